@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_node_asks_for_is_a_floor() {
+    fn the_nodes_retry_delay_is_a_lower_bound() {
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(1), 3);
         let asked = Duration::from_millis(50);
         let delay = backoff.next(Some(asked));
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_gives_one_sequence() {
+    fn the_same_seed_gives_the_same_delays() {
         let delays = |seed| {
             let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1), seed);
             (0..20).map(|_| backoff.next(None)).collect::<Vec<_>>()

@@ -376,7 +376,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_is_told_once() {
+    fn an_error_mentions_each_fault_once() {
         let refusal = Refusal {
             code: Code::InvalidArgument,
             reason: ErrorReason::Invalid.into(),

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_says_why_whether_and_when() {
+    fn a_node_status_needs_a_reason_a_disposition_and_a_retry_delay() {
         let applied = [("disposition", "NOT_APPLIED")];
         let delay = Some(Duration::from_millis(20));
         for (code, details, lacks) in [
@@ -125,12 +125,12 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_promises_nothing() {
+    fn a_transport_error_needs_no_details() {
         assert_eq!(fault_of_status(&Status::unavailable("reset")), None);
     }
 
     #[test]
-    fn the_library_hands_on_what_a_node_left_out() {
+    fn a_library_error_without_a_reason_is_a_fault() {
         let refused = |reason| {
             Arc::new(Refusal {
                 code: Code::FailedPrecondition,

@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_power_cut_takes_what_was_not_synced_and_leaves_what_was() {
+    fn a_power_cut_loses_only_unsynced_data() {
         let Some((_dir, disk)) = disk_of(16 << 20) else {
             return;
         };
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_killed_process_left_behind_is_found_and_removed() {
+    fn leftovers_of_a_killed_process_are_removed() {
         let Some((_dir, disk)) = disk_of(8 << 20) else {
             return;
         };
@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_is_filled_again_has_the_room_it_was_told_last() {
+    fn refilling_a_disk_leaves_the_requested_free_space() {
         let Some((_dir, disk)) = disk_of(32 << 20) else {
             return;
         };

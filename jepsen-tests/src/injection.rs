@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_attach_says_why() {
+    fn a_failed_attach_reports_the_reason() {
         if std::process::Command::new("strace")
             .arg("-V")
             .output()

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_ignored_is_told_by_the_kernel_s_mask() {
+    fn ignored_signals_are_read_from_the_kernel_mask() {
         let under_nohup = "Name:\tx\nSigBlk:\t0000000000000002\nSigIgn:\t0000000000000001\n";
         assert!(is_ignored(Signal::HUP, under_nohup));
         assert!(!is_ignored(Signal::INT, under_nohup));

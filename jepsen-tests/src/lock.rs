@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_held_is_not_taken_over_and_what_was_let_go_is() {
+    fn only_a_released_lock_can_be_taken_over() {
         let dir = TempDir::new().expect("a directory");
         let path = dir.path().join("lock");
         let held = LockFile::hold(&path).expect("locked");
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_taken_away_before_it_was_locked_is_made_again() {
+    fn a_lock_file_deleted_before_locking_is_recreated() {
         let dir = TempDir::new().expect("a directory");
         let path = dir.path().join("lock");
         let leftover = LockFile::hold(&path).expect("locked");

@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gauge_is_told_from_others_that_begin_like_it() {
+    fn gauge_lookup_does_not_match_by_prefix() {
         let text = "# TYPE huntlog_clock_skew_seconds gauge\n\
                     huntlog_clock_skew_seconds -120.5\nhuntlog_clock_skew_seconds_max 3\n\
                     huntlog_sessions{partition=\"0\"} 7\n\

@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_called_like_ours_is_ours() {
+    fn only_names_in_the_harness_format_have_an_owner() {
         for name in ["huntlog-jepsen-12-3-bridge", "huntlog-jepsen-12-3-n1"] {
             assert_eq!(owner(name).as_deref(), Some("12-3"), "{name}");
         }
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_in_use_is_no_leftover_and_one_that_was_let_go_is() {
+    fn leftover_removal_deletes_only_released_networks() {
         let network = match Network::create(1) {
             Ok(network) => network,
             Err(why) => {

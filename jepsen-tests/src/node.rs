@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_end_of_its_own_is_told_apart_from_a_kill() {
+    async fn a_crash_is_distinguished_from_a_kill() {
         let mut node = running("exec sleep 60");
         node.kill().await.expect("killed");
         assert_eq!(node.take_own_end(), None);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_does_not_stop_in_time_is_there_still() {
+    async fn a_node_still_runs_after_a_wait_times_out() {
         let mut node = running("exec sleep 60");
         let limit = Duration::from_millis(50);
         let stopped = tokio::time::timeout(limit, node.wait()).await;

@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_overlooked_answer_opens_the_way_for_attempts_that_were_rejected() {
+    fn accepting_the_overlooked_answer_counts_rejected_attempts() {
         let attempts = [
             ("x", 0, OVERLOOKED),
             ("x", 1, RIGHT),

@@ -578,7 +578,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_session_has_to_go_on_and_the_rate_is_that_between_the_steps() {
+    fn stalls_are_measured_per_session_and_the_rate_between_steps() {
         const MS: u64 = 1_000_000;
         let batch = |(session, acked_ms): (&str, u64)| Acknowledged {
             session: session.to_owned(),

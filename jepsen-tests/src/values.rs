@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn each_value_is_an_operation_with_an_offset_of_its_own() {
+    fn each_value_is_recorded_as_an_operation_with_its_own_offset() {
         let outcomes = (2..5).map(accepted).collect();
         let (kinds, offsets) = recorded(|batch| {
             let (appends, last) = batch.answered(Some(&outcomes)).expect("accepted");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_batch_that_is_not_answered_whole_nothing_is_known() {
+    fn an_incomplete_response_makes_the_whole_batch_unknown() {
         let too_few = vec![accepted(2)];
         for outcomes in [Some(&too_few), None] {
             let (kinds, _) = recorded(|batch| assert!(batch.answered(outcomes).is_none()));

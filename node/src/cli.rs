@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_errors_have_the_status_of_configuration() {
+    fn usage_errors_exit_with_the_configuration_status() {
         for arguments in [
             &["huntlog-node"][..],
             &["huntlog-node", "check"],

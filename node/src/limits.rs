@@ -819,7 +819,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_session_s_batches_in_flight_are_those_the_machine_keeps_results_for() {
+    fn the_in_flight_limit_matches_the_machines_stored_results() {
         let machine = huntlog_machine::Limits::default();
         assert_eq!(
             SESSION_IN_FLIGHT_BATCHES_MAX,

@@ -12,7 +12,7 @@ fn huntlog_node(arguments: &[&str], report: impl Into<Stdio>) -> Output {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
+fn a_closed_stdout_pipe_is_not_a_failure() {
     let dir = tempfile::tempdir().expect("a directory");
     let opened = Storage::open(dir.path(), Options::default());
     opened.expect("opened").0.close().expect("closed");
@@ -32,7 +32,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
 }
 
 #[test]
-fn a_report_that_finds_no_room_is_a_failure() {
+fn a_full_stdout_is_a_failure() {
     let full = File::options().write(true).open("/dev/full");
     let output = huntlog_node(&["check", "missing.toml"], full.expect("it is there"));
     let told = String::from_utf8_lossy(&output.stderr);

@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_take_hundreds_of_megabytes_is_seen_before() {
+    fn a_huge_decoded_size_is_detected_before_decoding() {
         let events = field(2, &field(4, &[]).repeat(2_000_000));
         assert!(events.len() < 5 << 20);
         let bytes = decoded_bytes(&events, APPEND_REQUEST).expect("sound");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn full_batches_pass() {
+    fn full_batches_are_within_the_decoded_size_limit() {
         let clue = |number: usize| v1::Clue {
             id: format!("{number:04}"),
             answers: vec!["x".to_owned()],
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_is_left_to_prost() {
+    fn malformed_messages_are_left_to_prost() {
         assert!(items_bytes(&[0xff; 20], APPEND_REQUEST).is_err());
         // A batch whose length exceeds the message.
         assert!(items_bytes(&[0x12, 0x7f, 0x22, 0x00], APPEND_REQUEST).is_ok());

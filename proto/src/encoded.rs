@@ -187,7 +187,7 @@ mod tests {
 
     /// Lengths that are encoded in one, two and three bytes.
     #[test]
-    fn a_message_of_any_length_is_within_another() {
+    fn nested_messages_of_any_length_encode_correctly() {
         for length in [0, 1, 127, 128, 16_383, 16_384] {
             let event = v1::CommittedEvent {
                 session: "s".repeat(length),

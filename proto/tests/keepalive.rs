@@ -123,7 +123,7 @@ async fn large_messages_cross_a_slow_link_in_both_directions_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_receipts_only_a_writer_that_has_to_wait_sees_progress() {
+async fn without_receipts_only_a_blocked_writer_sees_progress() {
     let link = Link::new(64 << 10, false).await;
     link.exchange(LARGE, 0).await.expect("an upload");
     let link = Link::new(2 * LARGE, false).await;

@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_is_consistent() {
+    fn the_clap_definition_is_consistent() {
         Arguments::command().debug_assert();
     }
 
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_nobody_reads_are_told() {
+    fn unknown_environment_variables_cause_a_warning() {
         let told = |name: &str| stray_variables([(name.into(), "x".into())].into_iter());
         for read in ["HUNTLOG_LOG", "HUNTLOG_NODE__ID", "HUNTLOG_CONFIG", "PATH"] {
             assert_eq!(told(read), [""; 0], "{read}");

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_has_its_line_and_its_clue() {
+    fn a_definition_error_names_its_line_and_clue() {
         for (line, fault) in [
             ("points = 1.0\nunlock_after = '2d'\nmatch = 'exact'", ""),
             (
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_taken_with_quotes_and_without_and_held_against_the_clock() {
+    fn times_parse_quoted_or_unquoted_and_are_checked_against_the_clock() {
         for (times, words) in [
             ("starts_at = 2127-01-01T10:00:00Z", ""),
             ("starts_at = '2127-01-01 12:00:00+02:00'", ""),

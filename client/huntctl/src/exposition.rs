@@ -226,7 +226,7 @@ h_bucket{le=\"+Inf\",partition=\"0\"} 10
 ";
 
     #[test]
-    fn labels_are_summed_up_and_what_was_before_is_taken_off() {
+    fn expositions_sum_over_labels_and_subtract_a_baseline() {
         let added = Exposition::parse(AFTER).since(&Exposition::parse(BEFORE));
         assert_eq!(added.value("a_total"), 4.5);
         assert_eq!(added.value("b"), 0.0);
@@ -238,7 +238,7 @@ h_bucket{le=\"+Inf\",partition=\"0\"} 10
     }
 
     #[test]
-    fn quantiles_are_spread_evenly_within_a_bucket() {
+    fn quantiles_are_interpolated_within_a_bucket() {
         let metrics = Exposition::parse(AFTER);
         let near = |quantile, expected: f64| {
             let actual = metrics.quantile("h", quantile).expect("observations");

@@ -156,7 +156,7 @@ mod tests {
 
     /// Another name would leave the groups of existing installations behind.
     #[tokio::test]
-    async fn the_name_depends_on_the_filter_and_the_ordering_only() {
+    async fn the_group_name_depends_only_on_filter_and_ordering() {
         let of = |more| name(&endpoint(more));
         assert_eq!(of("retries = 3"), "notify-a-82b41d");
         assert_eq!(of("hunts = ['x', 'y']"), of("hunts = ['y', 'x', 'y']"));

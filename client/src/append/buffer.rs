@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_of_several_partitions_gets_half_or_one_batch() {
+    fn one_partition_gets_half_the_buffer_or_one_batch() {
         let buffer = Buffer::new(100);
         let reserve = |partition, bytes| buffer.reserve(partition, bytes).now_or_never();
         assert!(reserve(None, 100).is_some() && reserve(Some(0), 51).is_some());

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn it_doubles_until_answers_take_long_or_something_is_refused() {
+    fn the_window_doubles_until_responses_slow_down_or_are_refused() {
         for refused in [false, true] {
             let window = CongestionWindow::new(4);
             full_round_trip(&window, LONG);
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_is_not_used_tells_nothing() {
+    fn an_underused_window_does_not_change() {
         let window = CongestionWindow::new(1);
         for _ in 0..10_000 {
             window.acknowledged(100, SHORT);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_halved_once_in_a_round_trip() {
+    fn the_window_halves_at_most_once_per_round_trip() {
         let window = CongestionWindow::new(2);
         window.acknowledged(0, LONG);
         let at = |milliseconds| Duration::from_millis(milliseconds);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn one_batch_may_always_be_under_way_and_soon_more() {
+    fn the_window_stays_at_least_one_and_grows_again() {
         let window = CongestionWindow::new(3);
         for second in 0..20 {
             let sent = Duration::from_secs(second);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_share_the_room_and_few_batches_are_refused() {
+    fn clients_share_capacity_fairly_with_few_refusals() {
         const ROOM: usize = 3200;
         const ROUND_TRIPS: u32 = 5000;
         // All clients fill their windows; the first half started earlier.

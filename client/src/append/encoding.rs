@@ -63,7 +63,7 @@ mod tests {
     use crate::event;
 
     #[test]
-    fn the_wire_sees_an_ordinary_append_request() {
+    fn the_encoding_equals_an_ordinary_append_request() {
         let events = vec![
             event::clue_attempted("hunt", "team", "clue", "ANSWER"),
             event::custom("hunt", "", "chat", &b"\x00\xff"[..]),

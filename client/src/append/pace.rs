@@ -50,7 +50,7 @@ mod tests {
     use crate::status::refusal_of_failure;
 
     #[test]
-    fn the_tighter_rate_spaces_batches_until_the_refusal_is_old() {
+    fn the_lower_rate_paces_batches_until_the_refusal_expires() {
         let ms = Duration::from_millis;
         let rates = [("events_per_second", "100"), ("bytes_per_second", "1000")];
         let refusal = Refusal {

@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_fail_the_one_first_cleared_is_tried() {
+    fn if_all_nodes_fail_the_earliest_failure_is_retried_first() {
         let mut nodes = directory(true);
         nodes.failed("b:1", MS);
         nodes.failed("c:1", 2 * MS);
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_cluster_is_not_chosen_before_one_that_fails() {
+    fn a_failing_node_is_preferred_to_one_of_another_cluster() {
         let mut nodes = directory(true);
         nodes.note_foreign("a:1", MS);
         assert_eq!(&*nodes.choose(0, 2 * MS), "b:1");
@@ -354,7 +354,7 @@ mod tests {
     /// have all been down for a while. Node `a` missed the replacement of the other members,
     /// and still lists the old ones.
     #[test]
-    fn a_node_that_knows_only_members_of_before_hides_nobody() {
+    fn a_stale_member_list_does_not_evict_current_members() {
         let mut nodes = Directory::new(vec!["a:1".into()], true);
         nodes.learn_members(&named(["a:1", "d:1", "e:1"]), true);
         for _ in 0..20 {
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn no_more_nodes_are_learned_than_the_limit_and_those_named_last_are_known() {
+    fn learned_nodes_are_limited_and_the_most_recent_are_kept() {
         let given = (0..2 * limits::LEARNED_NODES).map(|n| format!("a{n}:1").into());
         let mut nodes = Directory::new(given.collect(), true);
         for round in 0..2 * limits::LEARNED_NODES {
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn who_makes_room_does_not_take_the_turn_of_others() {
+    fn evicting_a_learned_node_does_not_disturb_the_rotation() {
         let mut nodes = Directory::new(vec!["a:1".into()], true);
         for n in 0..limits::LEARNED_NODES {
             nodes.note_leader(0, &format!("m{n}:1"), MS);
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn members_come_and_go_and_what_was_given_stays() {
+    fn learned_members_change_and_configured_endpoints_stay() {
         let mut nodes = directory(true);
         nodes.note_leader(0, "d:1", MS);
         nodes.learn_members(&named(["c:1", "d:1", "e:1"]), true);

@@ -28,7 +28,7 @@ fn endpoints_are_host_and_port() {
 }
 
 #[test]
-fn options_outside_what_works_are_named() {
+fn an_out_of_range_option_is_named() {
     let options = ClientOptions {
         timeout: Duration::from_hours(1),
         ..ClientOptions::default()
@@ -41,7 +41,7 @@ fn options_outside_what_works_are_named() {
 }
 
 #[tokio::test]
-async fn connections_to_nodes_that_are_members_no_more_are_closed() {
+async fn connections_to_removed_members_are_closed() {
     let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
     let status = |member: &str| GetStatusResponse {
         partitions: vec![PartitionStatus {
@@ -75,7 +75,7 @@ async fn connections_to_nodes_that_are_members_no_more_are_closed() {
 }
 
 #[tokio::test]
-async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
+async fn a_timed_out_call_reports_the_last_refusal() {
     let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
     cluster.id.set("known".to_owned()).expect("not yet set");
     for repeat in [Repeat::Idempotent, Repeat::OnlyIfNotApplied] {
@@ -105,7 +105,7 @@ async fn what_a_node_said_is_told_though_the_last_attempt_was_cut_off() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_connection_is_told_though_the_last_attempt_was_cut_off() {
+async fn a_timed_out_call_reports_a_refused_connection() {
     let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
     cluster.id.set("known".to_owned()).expect("not yet set");
     let attempts = AtomicU64::new(0);
@@ -120,7 +120,7 @@ async fn a_refused_connection_is_told_though_the_last_attempt_was_cut_off() {
 }
 
 #[test]
-fn only_a_member_tells_the_number_of_partitions() {
+fn the_partition_count_is_learned_only_from_a_member() {
     let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
     for (id, partition_count) in [("", 1), ("formed", 4)] {
         let status = GetStatusResponse {
@@ -134,7 +134,7 @@ fn only_a_member_tells_the_number_of_partitions() {
 }
 
 #[test]
-fn most_voters_have_answered_whoever_else_is_known() {
+fn most_voters_answered_counts_only_the_newest_membership() {
     let view = |term: u64, voters: &[&str]| PartitionStatus {
         term,
         members: voters

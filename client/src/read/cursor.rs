@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_delivered_is_left_out() {
+    fn the_cursor_skips_events_already_delivered() {
         let mut cursor = Cursor::new(5, false);
         assert_eq!(take_page(&mut cursor, &[5, 6], 7), Ok(vec![5, 6]));
         assert_eq!(take_page(&mut cursor, &[6, 7, 8], 9), Ok(vec![7, 8]));
@@ -98,7 +98,7 @@ mod tests {
 
     /// I5: one order of events, without gaps.
     #[test]
-    fn holes_and_disorder_are_faults() {
+    fn the_cursor_rejects_gaps_and_reordering() {
         let mut cursor = Cursor::new(0, false);
         assert!(take_page(&mut cursor, &[0, 2], 3).is_err());
         assert!(take_page(&mut cursor, &[0], 3).is_err());
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_makes_holes_but_no_disorder() {
+    fn a_filtered_cursor_allows_gaps_but_rejects_reordering() {
         let mut cursor = Cursor::new(0, true);
         assert_eq!(take_page(&mut cursor, &[3, 9], 20), Ok(vec![3, 9]));
         assert_eq!(take_page(&mut cursor, &[], 30), Ok(vec![]));

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_reason_keeps_both_ends_whatever_its_characters() {
+    fn a_long_reason_is_truncated_in_the_middle_at_char_boundaries() {
         for padding in 0..4 {
             let reason = format!("START{}{}THE END", "x".repeat(padding), "🦆".repeat(100));
             let short = shorten_reason(reason);

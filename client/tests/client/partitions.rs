@@ -106,7 +106,7 @@ async fn every_fault_leaves_each_batch_once_in_its_partition() {
 }
 
 #[tokio::test]
-async fn stuck_partitions_hold_up_no_other_and_the_watch_frees_them() {
+async fn stuck_partitions_block_no_other_and_recover_via_the_watch() {
     let (mut peers, client) = cluster();
     // Partition 1 applies a whole window of batches without answering, and partition 2 has no
     // leader.
@@ -144,7 +144,7 @@ async fn stuck_partitions_hold_up_no_other_and_the_watch_frees_them() {
 }
 
 #[tokio::test]
-async fn refusals_of_misplaced_batches_are_clear_and_the_session_goes_on() {
+async fn a_misplaced_batch_is_refused_clearly_and_the_session_continues() {
     let (peers, client) = cluster();
     let producer = client.session("s").await.expect("opens");
     let expected = vec![event::expect_no_event(&hunt(2))];

@@ -194,7 +194,7 @@ async fn a_subscription_follows_its_hunt_into_a_new_pool_unless_it_is_pinned() {
 }
 
 #[tokio::test]
-async fn only_a_pinned_subscription_of_a_program_that_has_the_layout_claims_to_know_pools() {
+async fn a_pinned_subscription_claims_pool_support_only_with_the_layout() {
     let (peers, client) = cluster(true).await;
     for (client, asks_layout) in [
         (client.at(0), false),

@@ -124,7 +124,7 @@ async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
 
 /// Invariant I3.
 #[tokio::test]
-async fn an_answer_that_is_lost_is_asked_for_again_and_comes_as_a_duplicate() {
+async fn a_lost_response_causes_a_resend_that_returns_a_duplicate() {
     let peers = Peers::start(1);
     peers.state().faults = [Some(Fault::LoseAnswer { breaks: true })].into();
     let client = patient(&peers);
@@ -136,7 +136,7 @@ async fn an_answer_that_is_lost_is_asked_for_again_and_comes_as_a_duplicate() {
 }
 
 #[tokio::test]
-async fn a_stream_that_falls_silent_is_given_up() {
+async fn a_silent_stream_is_abandoned() {
     let peers = Peers::start(1);
     peers.state().faults = [None, Some(Fault::LoseAnswer { breaks: false })].into();
     let client = client(&peers);
@@ -166,7 +166,7 @@ async fn killing_the_leader_under_load_loses_and_duplicates_nothing() {
 }
 
 #[tokio::test]
-async fn a_restart_of_all_nodes_is_outlasted() {
+async fn a_producer_survives_a_restart_of_all_nodes() {
     let mut peers = Peers::start(3);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -183,7 +183,7 @@ async fn a_restart_of_all_nodes_is_outlasted() {
 }
 
 #[tokio::test]
-async fn the_client_goes_to_the_leader_it_is_told_of() {
+async fn the_client_follows_a_leader_hint() {
     let peers = Peers::start(3);
     peers.change(|state| state.leader = Some(2));
     let client = patient(&peers);
@@ -194,7 +194,7 @@ async fn the_client_goes_to_the_leader_it_is_told_of() {
 }
 
 #[tokio::test]
-async fn a_leader_that_hangs_is_left_for_the_one_that_the_others_name() {
+async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
     let peers = Peers::start(3);
     let client = patient(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -216,7 +216,7 @@ async fn a_leader_that_hangs_is_left_for_the_one_that_the_others_name() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_only_slow_is_not_doubted_again_at_once() {
+async fn a_slow_leader_is_not_suspected_again_immediately() {
     let peers = Peers::start(3);
     let client = patient(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -239,7 +239,7 @@ async fn a_leader_that_is_only_slow_is_not_doubted_again_at_once() {
 /// sequence. The batch's session must then be told that the stream is lost, or it waits for
 /// ever.
 #[tokio::test]
-async fn an_answer_that_does_not_fit_from_a_node_that_is_being_left_loses_nothing() {
+async fn a_misnumbered_response_on_a_draining_stream_loses_nothing() {
     let peers = Peers::start(3);
     let client = patient(&peers);
     let leaver = client.session("leaver").await.expect("opens");
@@ -276,7 +276,7 @@ async fn an_answer_that_does_not_fit_from_a_node_that_is_being_left_loses_nothin
 /// The leader refuses appends because the clocks are too far ahead of the log's time. Any
 /// other leader would refuse them too, so the client stays with this one.
 #[tokio::test]
-async fn a_leader_that_refuses_by_the_clocks_is_not_left() {
+async fn a_time_jump_refusal_does_not_make_the_client_change_nodes() {
     let peers = Peers::start(3);
     let client = patient(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -310,7 +310,7 @@ async fn a_session_opened_elsewhere_fences_this_producer() {
 
 /// Invariant I4.
 #[tokio::test]
-async fn a_fenced_producer_does_not_take_the_session_back_when_it_opens_it_again() {
+async fn a_fenced_producer_cannot_reclaim_the_session_by_reopening() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let fenced = client.session_with("s", short()).await.expect("opens");
@@ -346,7 +346,7 @@ async fn a_fenced_producer_does_not_take_the_session_back_when_it_opens_it_again
 }
 
 #[tokio::test]
-async fn one_client_opens_a_name_once_at_a_time() {
+async fn a_client_cannot_open_the_same_session_twice() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let first = client.session("s").await.expect("opens");
@@ -394,7 +394,7 @@ async fn a_batch_that_was_only_ever_refused_is_not_applied() {
 
 /// Invariant I10.
 #[tokio::test]
-async fn errors_say_when_nobody_knows_whether_the_batch_was_applied() {
+async fn errors_report_an_unknown_outcome() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session_with("s", short()).await.expect("opens");
@@ -418,7 +418,7 @@ async fn errors_say_when_nobody_knows_whether_the_batch_was_applied() {
 }
 
 #[tokio::test]
-async fn a_batch_the_node_finds_invalid_does_not_stop_those_behind_it() {
+async fn an_invalid_batch_does_not_block_later_batches() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -454,7 +454,7 @@ async fn a_batch_the_node_finds_invalid_does_not_stop_those_behind_it() {
 }
 
 #[tokio::test]
-async fn impossible_batches_are_refused_before_they_are_sent() {
+async fn invalid_batches_are_refused_before_they_are_sent() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -484,7 +484,7 @@ async fn impossible_batches_are_refused_before_they_are_sent() {
 }
 
 #[tokio::test]
-async fn after_a_crash_fixed_numbers_find_out_and_resume() {
+async fn fixed_sequences_detect_duplicates_and_resume_after_a_crash() {
     let peers = Peers::start(1);
     let before = patient(&peers);
     let producer = before.session("s").await.expect("opens");
@@ -530,7 +530,7 @@ async fn after_a_crash_fixed_numbers_find_out_and_resume() {
 }
 
 #[tokio::test]
-async fn other_content_under_a_used_number_is_refused() {
+async fn a_different_payload_under_a_used_sequence_is_refused() {
     let peers = Peers::start(1);
     let before = client(&peers);
     let producer = before.session("s").await.expect("opens");
@@ -547,7 +547,7 @@ async fn other_content_under_a_used_number_is_refused() {
 
 /// Invariants I3, I10.
 #[tokio::test]
-async fn a_forgotten_session_is_opened_anew_for_what_was_never_applied() {
+async fn a_forgotten_session_is_reopened_for_unapplied_batches() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -574,7 +574,7 @@ async fn a_forgotten_session_is_opened_anew_for_what_was_never_applied() {
 }
 
 #[tokio::test]
-async fn a_failed_expectation_is_not_applied_and_the_session_goes_on() {
+async fn a_failed_expectation_is_not_applied_and_the_session_continues() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -600,7 +600,7 @@ async fn a_failed_expectation_is_not_applied_and_the_session_goes_on() {
 
 /// Invariant I11.
 #[tokio::test]
-async fn at_most_a_window_of_batches_is_under_way() {
+async fn batches_in_flight_never_exceed_the_window() {
     let peers = Peers::start(1);
     let client = patient(&peers);
     let slow = SessionOptions::default();
@@ -627,7 +627,7 @@ async fn at_most_a_window_of_batches_is_under_way() {
 
 /// Invariant I11.
 #[tokio::test]
-async fn a_refusal_for_want_of_room_halves_what_a_client_has_under_way() {
+async fn an_overload_refusal_halves_the_clients_window() {
     for (refused, window) in [(false, 256), (true, 128)] {
         let peers = Peers::start(1);
         let options = ClientOptions {
@@ -699,7 +699,7 @@ async fn a_full_buffer_makes_appending_wait() {
 }
 
 #[tokio::test]
-async fn single_events_gather_into_batches() {
+async fn single_events_are_coalesced_into_batches() {
     let peers = Peers::start(1);
     let client = patient(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -746,7 +746,7 @@ async fn thousands_of_sessions_share_a_connection() {
 }
 
 #[tokio::test]
-async fn what_was_submitted_is_seen_through_after_its_producer_is_dropped() {
+async fn a_submitted_event_completes_after_its_producer_is_dropped() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let producer = client.session("s").await.expect("opens");
@@ -756,7 +756,7 @@ async fn what_was_submitted_is_seen_through_after_its_producer_is_dropped() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_reason() {
+async fn an_unreachable_cluster_is_reported_with_the_cause() {
     let mut peers = Peers::start(1);
     peers.kill(0);
     let options = ClientOptions {

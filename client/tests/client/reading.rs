@@ -41,7 +41,7 @@ async fn read(client: &Client, request: proto::ReadRequest) -> Result<Vec<u64>, 
 
 /// Invariant I5.
 #[tokio::test]
-async fn a_read_goes_on_where_it_broke_off() {
+async fn an_interrupted_read_resumes_where_it_stopped() {
     let peers = Peers::start(3);
     let client = client(&peers);
     fill(&client, "h", 100).await;
@@ -57,7 +57,7 @@ async fn a_read_goes_on_where_it_broke_off() {
 }
 
 #[tokio::test]
-async fn a_filtered_read_leaves_out_the_rest() {
+async fn a_filtered_read_returns_only_matching_events() {
     let peers = Peers::start(1);
     let client = client(&peers);
     fill(&client, "a", 10).await;
@@ -74,7 +74,7 @@ async fn a_filtered_read_leaves_out_the_rest() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_is_refused_at_once() {
+async fn a_bad_offset_or_unknown_hunt_is_refused_immediately() {
     let peers = Peers::start(1);
     let client = client(&peers);
     let beyond = proto::ReadRequest {
@@ -97,7 +97,7 @@ async fn what_cannot_be_read_is_refused_at_once() {
 
 /// Invariant I5.
 #[tokio::test]
-async fn a_subscription_survives_its_nodes_without_gap_or_duplicate() {
+async fn a_subscription_survives_node_failures_without_gap_or_duplicate() {
     let mut peers = Peers::start(3);
     let client = client(&peers);
     fill(&client, "h", 50).await;
@@ -122,7 +122,7 @@ async fn a_subscription_survives_its_nodes_without_gap_or_duplicate() {
 }
 
 #[tokio::test]
-async fn a_subscription_from_the_end_has_all_that_follows_its_first_answer() {
+async fn a_subscription_from_the_end_gets_all_events_after_its_first_page() {
     let peers = Peers::start(1);
     let client = client(&peers);
     fill(&client, "h", 20).await;
@@ -138,7 +138,7 @@ async fn a_subscription_from_the_end_has_all_that_follows_its_first_answer() {
 }
 
 #[tokio::test]
-async fn administration_reaches_the_cluster() {
+async fn admin_calls_reach_the_cluster() {
     let peers = Peers::start(3);
     let client = client(&peers);
     let status = client.status().await.expect("answers");
@@ -153,7 +153,7 @@ async fn administration_reaches_the_cluster() {
 
 /// An idle client discovers all members as long as one of its bootstrap nodes answers.
 #[tokio::test]
-async fn members_are_learned_past_a_node_that_is_gone() {
+async fn members_are_learned_despite_a_dead_node() {
     let mut peers = Peers::start(3);
     let given = peers.addresses();
     peers.kill(0);

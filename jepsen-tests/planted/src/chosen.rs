@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_for_the_process() {
+    fn only_one_bug_can_be_planted_per_process() {
         assert!(!is_planted(Bug::NoDedup));
         assert_eq!(plant(Bug::NoDedup), Ok(()));
         assert!(is_planted(Bug::NoDedup));

@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_bug_has_a_name_of_its_own() {
+    fn bug_names_are_unique() {
         for bug in Bug::ALL {
             assert_eq!(bug.name().parse(), Ok(bug));
         }

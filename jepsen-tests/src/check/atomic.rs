@@ -161,7 +161,7 @@ mod tests {
                         1 > append h p0 1 18 b2";
 
     #[test]
-    fn a_batch_of_which_a_part_is_refused() {
+    fn a_partly_refused_batch_is_a_violation() {
         assert_violates(
             I9,
             &format!(
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_which_a_part_is_there() {
+    fn a_partly_present_batch_is_a_violation() {
         for entries in ["0:18 1:30", "0:17"] {
             assert_violates(
                 I9,
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_something_came_between() {
+    fn an_interleaved_or_reordered_batch_is_a_violation() {
         for entries in ["0:17 1:30 2:18", "0:18 1:17"] {
             assert_violates(
                 I9,
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_shows_a_part() {
+    fn a_stale_read_of_part_of_a_batch_is_a_violation() {
         assert_violates(
             I9,
             &format!(
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_in_one_piece_is_no_violation() {
+    fn a_contiguous_batch_is_valid() {
         let judgement = judged(&format!(
             "{SENT}
              2 > append h p0 1 40 e2

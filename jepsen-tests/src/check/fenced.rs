@@ -197,7 +197,7 @@ mod tests {
     use super::Invariant::{I2, I4, I10};
 
     #[test]
-    fn a_fenced_epoch_that_is_acknowledged() {
+    fn an_acknowledgement_for_a_fenced_epoch_is_a_violation() {
         assert_violates(
             I4,
             "0 > open p
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_falls() {
+    fn a_decreasing_epoch_is_a_violation() {
         assert_violates(
             I4,
             "0 > open p
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_epoch_after_a_higher_in_the_log() {
+    fn a_lower_epoch_after_a_higher_in_the_log_is_a_violation() {
         assert_violates(
             I4,
             "0 > append h p 1 17 e5
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_lands_after_its_fence() {
+    fn a_batch_applied_after_its_fence_is_a_violation() {
         assert_violates(
             I4,
             "0 > open p
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn an_opening_that_has_forgotten() {
+    fn an_open_that_forgets_acknowledged_batches_is_a_violation() {
         assert_violates(
             I2,
             "0 > open p
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_opening_that_knows_what_was_never_sent() {
+    fn an_open_that_reports_an_unsent_sequence_is_a_violation() {
         assert_violates(
             I10,
             "0 > open p

@@ -68,7 +68,7 @@ mod tests {
     use super::Invariant::I10;
 
     #[test]
-    fn what_failed_and_is_there() {
+    fn a_failed_append_in_the_log_is_a_violation() {
         assert_violates(
             I10,
             "0 > append h p0 1 17
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_sent() {
+    fn a_value_that_was_never_sent_is_a_violation() {
         assert_violates(
             I10,
             "1 > read h 0
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_seen_before_it_is_sent() {
+    fn a_value_read_before_it_was_sent_is_a_violation() {
         assert_violates(
             I10,
             "1 > read h 0

@@ -110,7 +110,7 @@ mod tests {
     use super::Invariant::I6;
 
     #[test]
-    fn a_read_that_misses_what_was_acknowledged_before_it() {
+    fn a_read_missing_an_acknowledged_append_is_a_violation() {
         assert_violates(
             I6,
             "0 > append h p0 1 17
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_misses_what_was_acknowledged_when_it_was_sent_again() {
+    fn a_read_missing_an_acknowledged_resend_is_a_violation() {
         assert_violates(
             I6,
             "0 > append h p0 1 17
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_that_goes_back_behind_another() {
+    fn a_read_older_than_an_earlier_read_is_a_violation() {
         assert_violates(
             I6,
             "0 > append h p0 1 17
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_before_one_that_was_acknowledged_earlier() {
+    fn an_append_ordered_before_an_earlier_acked_one_is_a_violation() {
         assert_violates(
             I6,
             "0 > append h p0 1 17
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn an_append_before_a_read_that_was_over() {
+    fn an_append_ordered_before_a_completed_read_is_a_violation() {
         // The outcome of the second append is unknown, but the last read shows its
         // offset.
         assert_violates(
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_read_below_its_minimum() {
+    fn a_stale_read_below_its_minimum_is_a_violation() {
         assert_violates(
             I6,
             "0 > stale h 0 1
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_overlaps_may_come_in_any_order() {
+    fn concurrent_operations_are_valid_in_any_order() {
         assert_valid(
             "0 > append h p0 1 17
              1 > append h p1 1 18

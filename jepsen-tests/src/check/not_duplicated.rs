@@ -86,7 +86,7 @@ mod tests {
     use super::Invariant::I3;
 
     #[test]
-    fn a_value_that_is_there_twice() {
+    fn a_duplicated_value_is_a_violation() {
         assert_violates(
             I3,
             "0 > append h p0 1 17
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_of_another_offset_than_readers_see() {
+    fn an_acknowledged_offset_that_reads_contradict_is_a_violation() {
         assert_violates(
             I3,
             "0 > append h p0 1 17
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_resend_that_is_applied_anew() {
+    fn a_resend_that_is_applied_again_is_a_violation() {
         assert_violates(
             I3,
             "0 > append h p0 1 17
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_on_two_values() {
+    fn two_values_with_one_sequence_are_a_violation() {
         assert_violates(
             I3,
             "0 > append h p0 1 17
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sequence_on_two_batches() {
+    fn two_batches_with_one_sequence_are_a_violation() {
         assert_violates(
             I3,
             "0 > append h p0 1 17 e1 b2

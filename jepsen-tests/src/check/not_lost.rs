@@ -116,7 +116,7 @@ mod tests {
     use super::Invariant::I2;
 
     #[test]
-    fn an_acknowledged_value_that_the_final_read_lacks() {
+    fn an_acked_value_missing_from_the_final_read_is_a_violation() {
         assert_violates(
             I2,
             "0 > append h p0 1 17
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledged_value_that_the_subscription_lacks() {
+    fn an_acked_value_missing_from_the_subscription_is_a_violation() {
         assert_violates(
             I2,
             "0 > append h p0 1 17
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_was_acknowledged_when_it_was_sent_again() {
+    fn a_lost_value_with_an_acknowledged_resend_is_a_violation() {
         assert_violates(
             I2,
             "0 > append h p0 1 17
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_was_shown_and_is_gone() {
+    fn a_value_that_was_read_and_then_lost_is_a_violation() {
         for shown in [
             "2 > poll h s
              2 ok poll h s = 0:17",
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_that_was_left_for_another_is_not_judged() {
+    fn a_replaced_subscription_is_not_checked() {
         let judgement = judged(
             "0 > append h p0 1 17
              0 ok append h p0 1 17 @0
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_read_to_the_end_has_no_verdict() {
+    fn a_key_that_is_not_read_to_the_end_has_no_verdict() {
         assert_insufficient(
             "0 > append h p0 1 17
              0 ok append h p0 1 17 @0
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shown_needs_a_subscription_whoever_was_told_of_it() {
+    fn a_visible_value_needs_a_subscription_even_if_unacknowledged() {
         assert_insufficient(
             "0 > append h p0 1 17
              0 info append h p0 1 17
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_is_not_lost_and_the_rest_has_to_be_there() {
+    fn values_deleted_by_retention_are_excused_but_no_others() {
         let script = |late: &str| {
             format!(
                 "0 > append h p0 1 17

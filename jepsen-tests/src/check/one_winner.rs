@@ -240,7 +240,7 @@ mod tests {
     use super::Invariant::{I6, I8, I10};
 
     #[test]
-    fn two_winners_of_one_treasure() {
+    fn two_winners_of_one_treasure_are_a_violation() {
         assert_violates(
             I8,
             "0 > claim t ann
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_disagree() {
+    fn responses_that_disagree_on_winners_are_a_violation() {
         assert_violates(
             I8,
             "0 > claim t ann
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_wins_though_somebody_claimed() {
+    fn a_claimed_treasure_without_a_winner_is_a_violation() {
         assert_violates(
             I8,
             "0 > claim t ann
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_later_claim_wins() {
+    fn a_win_by_the_later_claim_is_a_violation() {
         assert_violates(
             I8,
             "0 > claim t ann
@@ -314,7 +314,7 @@ mod tests {
     }
 
     #[test]
-    fn winners_in_another_order_than_their_claims() {
+    fn winners_out_of_claim_order_are_a_violation() {
         assert_violates(
             I8,
             "0 > claim t ann limit=2
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_winner_who_did_not_claim_or_whose_claim_failed() {
+    fn a_winner_without_a_successful_claim_is_a_violation() {
         assert_violates(
             I10,
             "2 > who t
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_that_nobody_asks_about_have_no_verdict() {
+    fn claims_that_are_never_queried_have_no_verdict() {
         assert_insufficient(
             "0 > claim t ann
              0 ok claim t ann won",
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_of_unknown_fate_may_win() {
+    fn a_claim_with_an_unknown_outcome_may_win() {
         assert_valid(
             "0 > claim t ann
              0 info claim t ann

@@ -138,7 +138,7 @@ mod tests {
     use super::Invariant::I5;
 
     #[test]
-    fn readers_that_disagree() {
+    fn readers_that_disagree_are_a_violation() {
         assert_violates(
             I5,
             "0 > append h p0 1 17
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn two_acknowledged_at_one_offset() {
+    fn two_acknowledgements_of_one_offset_are_a_violation() {
         assert_violates(
             I5,
             "0 > append h p0 1 17
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_with_a_gap() {
+    fn a_read_with_a_gap_is_a_violation() {
         for entries in ["0:17 2:19 end=3", "0:17 1:18 end=3", "1:18 2:19 end=3"] {
             assert_violates(
                 I5,
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_that_skips_or_repeats() {
+    fn a_subscription_that_skips_or_repeats_is_a_violation() {
         for second in ["2:19", "0:17", "1:18 1:18"] {
             assert_violates(
                 I5,
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscription_that_begins_too_late() {
+    fn a_subscription_that_begins_too_late_is_a_violation() {
         assert_violates(
             I5,
             "0 > append h p0 1 17
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_out_of_order() {
+    fn a_session_out_of_order_is_a_violation() {
         assert_violates(
             I5,
             "0 > append h p0 1 17

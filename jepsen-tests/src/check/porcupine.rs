@@ -170,7 +170,7 @@ fn changed(mut events: Vec<Event>, at: prop::sample::Index, how: u8) -> Vec<Even
 
 proptest! {
     #[test]
-    fn the_search_comes_to_the_same(
+    fn porcupine_and_the_checker_agree_on_generated_histories(
         events in valid_history(),
         at in any::<prop::sample::Index>(),
         how in any::<u8>(),

@@ -331,13 +331,13 @@ fn falsified(events: &[Event], at: prop::sample::Index, how: u8) -> Option<Vec<E
 
 proptest! {
     #[test]
-    fn a_log_that_keeps_its_promise_passes(events in valid_history()) {
+    fn a_correct_history_is_valid(events in valid_history()) {
         let judgement = judge(&History::new(events).expect("sound"), MINIMUM);
         prop_assert_eq!(judgement.verdict(), Verdict::Valid, "{:?}", judgement);
     }
 
     #[test]
-    fn one_false_answer_does_not(
+    fn a_history_with_one_falsified_response_is_invalid(
         events in valid_history(),
         at in any::<prop::sample::Index>(),
         how in any::<u8>(),
@@ -350,7 +350,7 @@ proptest! {
 }
 
 #[test]
-fn a_run_that_did_too_little_has_no_verdict() {
+fn a_run_with_too_few_operations_has_no_verdict() {
     let fault = |phase| Event {
         index: 0,
         time_ns: 0,

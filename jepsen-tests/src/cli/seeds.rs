@@ -233,7 +233,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_says_only_that_too_little_happened_is_no_violation() {
+    fn too_few_operations_give_no_verdict_rather_than_a_violation() {
         let ending_of = |violations: &[&str]| {
             let violations: Vec<String> = violations.iter().map(ToString::to_string).collect();
             ending(&violations)
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_may_say_more_than_a_pipe_holds() {
+    fn process_output_larger_than_a_pipe_buffer_is_captured() {
         let said = Said::new().expect("a temporary file");
         let mut command = Command::new("sh");
         command.args(["-c", "head -c 1000000 /dev/zero; echo late >&2"]);

@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_never_happened_is_said_of_one_seed_and_of_many() {
+    fn zero_coverage_is_reported_for_one_seed_and_for_many() {
         let one = outcome(&[("fenced", 0), ("duplicates", 9)]);
         let run = SeedRun {
             seed: 7,
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_seed_decides_and_each_that_is_not_valid_is_named() {
+    fn the_worst_seed_sets_the_result_and_non_valid_seeds_are_listed() {
         let run = |seed| SeedRun {
             seed,
             ticks: 1,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_traced_seed_that_is_not_valid_says_how_to_repeat_it() {
+    fn an_invalid_traced_seed_prints_its_reproduction_command() {
         let run = SeedRun {
             seed: 7,
             ticks: 20,

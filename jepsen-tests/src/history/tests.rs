@@ -27,7 +27,7 @@ fn text(history: &History) -> String {
 }
 
 #[test]
-fn what_is_recorded_is_written_as_the_format_says() {
+fn recorded_events_are_written_in_the_specified_format() {
     let recorder = recorder();
     let mut client = recorder.client();
     client.invoke(append(17, None)).ok(append(17, Some(0)));
@@ -60,7 +60,7 @@ fn what_is_recorded_is_written_as_the_format_says() {
 }
 
 #[test]
-fn what_is_written_is_read_again() {
+fn a_history_round_trips() {
     let recorder = recorder();
     let mut client = recorder.client();
     let answered = [
@@ -116,7 +116,7 @@ fn what_is_written_is_read_again() {
 }
 
 #[test]
-fn lines_that_are_no_history_are_named() {
+fn malformed_history_lines_are_reported() {
     let line = |index: u64, process: &str, kind: &str, rest: &str| {
         format!(r#"{{"index":{index},"time":{index},"process":{process},"type":"{kind}",{rest}}}"#)
     };
@@ -201,7 +201,7 @@ fn lines_that_are_no_history_are_named() {
 }
 
 #[test]
-fn an_observer_is_shown_each_event_as_it_comes() {
+fn an_observer_sees_each_event_as_it_is_recorded() {
     let shown = Arc::new(Mutex::new(Vec::new()));
     let recorder = Recorder::observed(|| 0, {
         let shown = shown.clone();

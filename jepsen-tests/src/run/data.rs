@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_data_goes_and_what_tells_of_the_run_stays() {
+    fn cleanup_removes_node_data_and_keeps_logs_and_history() {
         let out = TempDir::new().expect("a directory");
         let node = out.path().join("node4");
         for name in ["data", "empty"] {

@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_explains_what_its_victims_say_of_it_and_nothing_else() {
+    fn a_fault_excuses_only_matching_errors_of_its_victims() {
         let excuses = Excuses::default();
         let now = SystemTime::now();
         let error = "storage failed: No space left on device";
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_says_is_explained_also_while_its_clock_is_off() {
+    fn excuses_apply_while_a_nodes_clock_is_skewed() {
         for ahead_s in [1_800, -1_800] {
             let stamp = |real: SystemTime| match ahead_s > 0 {
                 true => real + Duration::from_secs(1_800),

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_light_fault_goes_with_what_does_not_take_it_back() {
+    fn a_light_fault_combines_only_with_faults_that_do_not_undo_it() {
         let beside = |light: Fault| Fault::survivable().filter(move |f| light.goes_with(*f));
         for light in Fault::LIGHT {
             assert!(!light.goes_with(light), "{light:?}");

@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_later_is_as_slow_as_the_others() {
+    fn an_added_node_gets_the_same_link_delay() {
         alone(|network| {
             let links = Links::start(network, &[1, 2]).expect("links");
             network.add_node(3).expect("added");

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_did_not_happen_is_named() {
+    fn a_missing_kind_of_operation_is_reported() {
         let plan = plan(Workload::Mixed, Nemesis::Mix(Mix::None));
         let kinds: Vec<&str> = plan.minimum_of_kinds().into_keys().collect();
         assert_eq!(plan.lacking(&counts(&kinds, &[])), [""; 0]);
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_member_is_no_fault_of_the_nemesis() {
+    fn a_member_replacement_does_not_count_as_a_nemesis_fault() {
         let plan = plan(Workload::Membership, Nemesis::One(Fault::KillLeader));
         let kinds: Vec<&str> = plan.minimum_of_kinds().into_keys().collect();
         let lacking = |faults: &[&str]| plan.lacking(&counts(&kinds, faults));

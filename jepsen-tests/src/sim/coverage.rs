@@ -274,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kind_of_fault_that_never_landed_has_its_zero() {
+    fn coverage_lists_faults_that_never_occurred_with_zero() {
         let rows = Coverage::new().rows();
         for fault in Fault::value_variants() {
             let row = (format!("fault_{}", name_of(fault)), 0);

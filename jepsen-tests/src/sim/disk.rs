@@ -417,7 +417,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_slow_until_every_fault_that_makes_it_so_is_over() {
+    fn a_disk_stays_slow_until_all_its_slowdowns_end() {
         let disk = Disk::new(1, Random::new(1, 1));
         let (slow, slower) = (
             Duration::from_millis(10)..Duration::from_millis(20),

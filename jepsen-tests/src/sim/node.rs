@@ -446,7 +446,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_node_counts_is_found() {
+    fn counters_are_parsed_from_a_nodes_metrics() {
         let metrics = Metrics::new("simulated", 1, "simulated");
         let partition = metrics.partition(PartitionId(0));
         partition.snapshot(SnapshotKind::Built).inc_by(2);

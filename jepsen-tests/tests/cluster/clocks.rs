@@ -125,7 +125,7 @@ async fn clocks_apart(shift: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_clock_before_1970_is_named_and_harms_nothing() {
+async fn a_clock_before_1970_is_reported_and_does_no_harm() {
     let Some(library) = libfaketime() else { return };
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let node = cluster.node(1);

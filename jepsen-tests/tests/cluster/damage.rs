@@ -289,7 +289,7 @@ async fn stopped_after_history() -> (Cluster, Acknowledged, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn damage_is_repaired_or_refused_and_always_said() {
+async fn damage_is_repaired_or_refused_and_always_reported() {
     let (mut cluster, acknowledged) = cluster_with_history().await;
     inflict_all(&mut cluster, ROWS, 0, &acknowledged).await;
 }
@@ -455,7 +455,7 @@ async fn a_damaged_old_entry_is_named_and_never_served() {
 /// the damage it finds, and the node goes on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn the_scrub_finds_what_goes_bad_under_a_running_node() {
+async fn the_scrub_detects_damage_on_a_running_node() {
     let (mut cluster, mut acknowledged) = cluster_with_history().await;
     let oldest = segments(&cluster.node(VICTIM).spec().data_dir()).swap_remove(0);
     bring_up(&mut cluster, VICTIM).await;

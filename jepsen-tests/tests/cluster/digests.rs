@@ -6,7 +6,7 @@ use huntlog_jepsen::Cluster;
 use crate::support::{Load, append_wrong_digest, assert_contains, ended};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_differs_from_the_leader_s_digest_ends() {
+async fn a_node_exits_on_a_digest_mismatch_with_the_leader() {
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let load = Load::start(&cluster, 1).await;
     load.progress(&cluster, 10).await;

@@ -98,19 +98,19 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn a_disk_full_of_segments_is_named_and_room_brings_the_node_back() {
+async fn a_node_reports_a_disk_full_of_segments_and_recovers_with_space() {
     a_full_disk(60 << 20, 128 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn a_disk_with_no_room_for_the_index_is_named_and_room_brings_the_node_back() {
+async fn a_node_reports_no_space_for_the_index_and_recovers_with_space() {
     a_full_disk(400 << 20, 64 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn a_failing_disk_ends_the_node_and_a_failed_sync_is_not_tried_again() {
+async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
     if !is_possible(Injection::unavailable()) {
         return;
     }
@@ -295,7 +295,7 @@ async fn a_leader_whose_disk_hangs_under_load_gives_way() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn a_slow_disk_slows_its_node_alone() {
+async fn a_slow_disk_on_one_node_does_not_stop_writes() {
     if !is_possible(Injection::unavailable()) {
         return;
     }
@@ -326,7 +326,7 @@ async fn syncs(node: &NodeProcess) -> (f64, f64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn a_disk_of_few_writes_a_second_slows_its_node_alone() {
+async fn a_low_iops_disk_on_one_node_does_not_stop_writes() {
     if !is_possible(Throttle::unavailable()) {
         return;
     }

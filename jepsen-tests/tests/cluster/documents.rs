@@ -233,7 +233,7 @@ async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_readme_s_commands_work() {
+async fn the_readme_commands_work() {
     check("README.md").await;
 }
 
@@ -274,7 +274,7 @@ async fn the_commands_for_access_work() {
 
 /// Skipped without Python, like the tests of the Python client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_python_producer_produces() {
+async fn the_documented_python_producer_works() {
     if let Some(python) = crate::python_client::interpreter() {
         let page = CLIENTS_PAGE;
         let mut all = blocks(page);
@@ -288,7 +288,7 @@ async fn the_python_producer_produces() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn performance_is_measured_as_its_page_says() {
+async fn the_documented_performance_measurement_works() {
     check("docs/performance.md").await;
 }
 
@@ -318,7 +318,7 @@ fn figures_are_replaced_after_a_complete_measurement_only() {
 /// Each file breaks a different wording rule. The check must find them although git does not
 /// track them.
 #[test]
-fn wording_that_has_to_be_read_twice_is_found() {
+fn the_wording_lint_finds_unclear_phrases() {
     let dir = tempfile::tempdir().expect("a directory");
     symlink(repository().join("scripts"), dir.path().join("scripts")).expect("linked");
     let files = [
@@ -343,7 +343,7 @@ fn wording_that_has_to_be_read_twice_is_found() {
 }
 
 #[test]
-fn shown_output_may_leave_things_out() {
+fn an_ellipsis_in_documented_output_matches_any_text() {
     assert!(describes("a ... d", "a  b\nc d e"));
     assert!(!describes("a ... d", "d a"));
     assert!(!describes("a b", "a c b"));

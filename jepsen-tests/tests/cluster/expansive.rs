@@ -182,7 +182,7 @@ fn memory_is_bounded(cluster: &Cluster) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
+async fn unlocking_all_clues_for_all_players_does_not_affect_other_clients() {
     let config = "[snapshot]\nevery_bytes = 1048576\n";
     let mut cluster = start_cluster(3, config).await;
     let client = patient_client(&cluster);
@@ -216,7 +216,7 @@ async fn who_unlocks_all_clues_for_all_players_at_once_harms_nobody() {
 /// Their record of the entry has the names of all unlocked clues, which makes the answer to
 /// the append too large to send.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_holds_such_an_entry_goes_on() {
+async fn an_upgraded_cluster_survives_an_oversized_unlock_record() {
     const PLAYERS: usize = 100;
     let Some(old) = old_release("v0.1.0") else {
         eprintln!("skipped: no binary of v0.1.0, which scripts/upgrade v0.1.0 builds");

@@ -9,7 +9,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_leaders_lose_and_repeat_nothing() {
+async fn leader_kills_lose_and_duplicate_nothing() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
     for _ in 0..3 {
@@ -56,7 +56,7 @@ async fn a_broken_connection_ends_the_wait_for_a_killed_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_whole_cluster_that_is_killed_comes_back_with_everything() {
+async fn a_cluster_recovers_all_events_after_all_nodes_are_killed() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
     for _ in 0..2 {
@@ -74,7 +74,7 @@ async fn a_whole_cluster_that_is_killed_comes_back_with_everything() {
 /// HUNTLOG_KILL_SECONDS (10 when not set). HUNTLOG_KILL_SEED repeats the random choices.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn random_kills_lose_and_repeat_nothing() {
+async fn random_kills_lose_and_duplicate_nothing() {
     let seconds = setting("HUNTLOG_KILL_SECONDS", 10);
     let mut random = Random::seeded_by("HUNTLOG_KILL_SEED");
     let mut cluster = Cluster::start(3).await.expect("a cluster");
@@ -98,7 +98,7 @@ async fn random_kills_lose_and_repeat_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_leader_hands_over_first() {
+async fn a_stopping_leader_transfers_leadership_first() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     load.progress(&cluster, 100).await;

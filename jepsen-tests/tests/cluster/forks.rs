@@ -40,7 +40,7 @@ async fn set_two_nodes_back() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_peers_were_set_back_says_so_and_keeps_its_events() {
+async fn a_node_with_rolled_back_peers_reports_a_fork_and_keeps_its_events() {
     let mut cluster = set_two_nodes_back().await;
     let before = cluster.node(1).inspect().await.expect("inspected");
     for id in [2, 3] {
@@ -67,7 +67,7 @@ async fn a_node_whose_peers_were_set_back_says_so_and_keeps_its_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fork_is_found_by_a_node_that_already_runs() {
+async fn a_running_node_detects_a_fork() {
     let mut cluster = set_two_nodes_back().await;
     // Paused, the survivor has made its checks at the start, and cannot win the election.
     cluster.node(1).start().expect("started");

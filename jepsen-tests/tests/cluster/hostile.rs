@@ -49,7 +49,7 @@ async fn say(address: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_protocols_and_slow_ones_are_given_up_on_every_port() {
+async fn foreign_protocols_and_slow_clients_are_dropped_on_every_port() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let spec = cluster.nodes()[0].spec().clone();
     let (client, peer) = (spec.client_address(), spec.peer_address());
@@ -218,7 +218,7 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
 /// I3: when a client retries its unanswered batches, each is applied exactly once, whether or
 /// not the first attempt arrived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_disconnects_in_mid_stream_goes_on_where_it_was() {
+async fn retries_after_a_mid_stream_disconnect_are_applied_once() {
     // Few enough that the session keeps the result of every batch.
     const BATCHES: u64 = 60;
     let mut cluster = Cluster::start(3).await.expect("a cluster");

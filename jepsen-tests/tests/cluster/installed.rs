@@ -72,7 +72,7 @@ fn manual_refuses_a_remote_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn root_in_a_service_directory_gives_files_away_or_warns() {
+async fn root_in_a_service_directory_transfers_ownership_or_warns() {
     const SERVICE: u32 = 7650;
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let (etc, data) = (cluster.dir().join("etc"), cluster.node(1).spec().data_dir());

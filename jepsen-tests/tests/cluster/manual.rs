@@ -117,7 +117,7 @@ const END: &str = "<!-- /workflow -->";
 /// The diagram in the docs matches the state machine's own table. Run this test with
 /// UPDATE_DOCUMENTS=1 to generate the diagram again.
 #[test]
-fn the_workflow_diagram_is_the_machines_table() {
+fn the_workflow_diagram_matches_the_state_machine() {
     let path = repository().join("docs/reference/hunt-definition.md");
     let text = fs::read_to_string(&path).expect("readable");
     let (before, rest) = text.split_once(BEGIN).expect("the diagram's beginning");

@@ -197,7 +197,7 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_cannot_be_added_is_told_why() {
+async fn member_add_reports_why_a_node_is_refused() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let known = cluster.nodes()[1].spec().clone();
@@ -258,7 +258,7 @@ async fn who_cannot_be_added_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_formed_by_hand_and_once() {
+async fn cluster_init_forms_a_cluster_only_once() {
     let mut cluster = Cluster::prepare_waiting(3).expect("files");
     cluster.start_all().expect("started");
     for id in 1..=3 {
@@ -307,7 +307,7 @@ async fn a_cluster_is_formed_by_hand_and_once() {
 
 /// A request gets "already done" only if it exactly matches the request that was carried out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_there_is_not_taken_for_something_else() {
+async fn already_done_is_returned_only_for_an_identical_request() {
     let mut cluster = Cluster::prepare_waiting(2).expect("files");
     cluster.start_all().expect("started");
     for id in [1, 2] {
@@ -376,7 +376,7 @@ async fn what_is_there_is_not_taken_for_something_else() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_goes_to_the_one_that_is_named() {
+async fn leadership_transfers_to_the_named_node() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     for round in 0..3 {
@@ -403,7 +403,7 @@ async fn leadership_goes_to_the_one_that_is_named() {
 /// first step is in its log but not committed. The next leader finishes the change, even
 /// if it is the node to be removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_whose_leader_dies_is_finished_by_the_next() {
+async fn the_next_leader_finishes_an_interrupted_member_change() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
     let [silent, live] = [leader % 3 + 1, (leader + 1) % 3 + 1];
@@ -432,7 +432,7 @@ async fn a_change_whose_leader_dies_is_finished_by_the_next() {
 /// The coordinator dies as soon as it has chosen the cluster's id. Repeating the same
 /// command finishes the formation of the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn forming_a_cluster_survives_the_death_of_who_forms_it() {
+async fn cluster_init_survives_the_death_of_its_coordinator() {
     let mut cluster = Cluster::prepare_waiting(3).expect("files");
     cluster.start_all().expect("started");
     for id in 1..=3 {
@@ -460,7 +460,7 @@ async fn forming_a_cluster_survives_the_death_of_who_forms_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_node_does_not_lead_until_it_is_taken_back() {
+async fn a_drained_node_does_not_lead_until_it_is_undrained() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     load.progress(&cluster, 50).await;
@@ -519,7 +519,7 @@ fn drained_of(list: &Value) -> Vec<u64> {
 /// Draining takes several steps. A concurrent undrain must leave the node either fully drained
 /// or fully in service.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drain_and_its_undo_at_once_leave_one_state() {
+async fn concurrent_drain_and_undrain_leave_a_consistent_state() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     for _ in 0..6 {
         let leader = cluster.leader().await.expect("a leader");
@@ -541,7 +541,7 @@ async fn a_drain_and_its_undo_at_once_leave_one_state() {
 /// The last node in service cannot be drained. While it is down, a drained node leads and
 /// accepts writes, and leadership does not flap.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn drained_nodes_lead_only_while_nobody_else_can() {
+async fn drained_nodes_lead_only_if_no_other_node_can() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 20).await;
@@ -593,7 +593,7 @@ async fn drained_nodes_lead_only_while_nobody_else_can() {
 
 /// A leader without a successor keeps its leadership and says so.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_not_handed_to_a_node_that_does_not_answer() {
+async fn leadership_is_not_transferred_to_an_unresponsive_node() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     load.progress(&cluster, 50).await;
@@ -673,7 +673,7 @@ async fn leader_among(cluster: &Cluster, members: &[u64]) -> u64 {
 /// the random choices.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn random_changes_with_dying_leaders_lose_and_repeat_nothing() {
+async fn random_changes_with_leader_kills_lose_and_duplicate_nothing() {
     let seconds = setting("HUNTLOG_MEMBER_SECONDS", 10);
     let mut random = Random::seeded_by("HUNTLOG_MEMBER_SEED");
     let mut cluster = Cluster::start(3).await.expect("a cluster");

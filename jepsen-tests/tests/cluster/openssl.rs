@@ -167,7 +167,7 @@ async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_and_handshakes_of_openssl_are_understood() {
+async fn openssl_certificates_and_handshakes_interoperate() {
     if !has_openssl().await {
         return;
     }

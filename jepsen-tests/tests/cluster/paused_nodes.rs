@@ -13,7 +13,7 @@ use crate::support::{Load, end_offset, events_at, term_on, until};
 /// node is asked. The read waits in the paused node's socket, so that it is the first
 /// thing the node sees when it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leader_answers_no_read_from_its_past() {
+async fn a_deposed_leader_serves_no_stale_read() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     for _ in 0..3 {
@@ -63,7 +63,7 @@ async fn a_deposed_leader_answers_no_read_from_its_past() {
 /// Raft dissertation, section 9.6: a node that was cut off stands for election. It must
 /// not depose a working leader when it comes back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_comes_back_does_not_depose_the_leader() {
+async fn a_resumed_follower_does_not_depose_the_leader() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 50).await;

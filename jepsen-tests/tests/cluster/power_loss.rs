@@ -173,7 +173,7 @@ async fn power_cuts_lose_and_repeat_nothing() {
 /// Shows that the test above can fail. On disks that lie, where syncs return at once
 /// and do nothing, acknowledged events are gone after the cut.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn disks_that_lie_are_found_out() {
+async fn data_loss_from_lying_disks_is_detected() {
     if !is_possible(Injection::unavailable()) {
         return;
     }

@@ -81,7 +81,7 @@ async fn append(client: &Client, events: usize, event_bytes: usize) -> Appended 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_append_stays_with_its_follower_if_the_leader_is_out_of_reach() {
+async fn a_slow_append_stays_with_its_follower_if_the_leader_is_unreachable() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     create_hunt(&cluster).await;
     let follower = cluster.leader().await.expect("a leader") % 3;

@@ -26,7 +26,7 @@ async fn an_unknown_key_is_named_with_a_suggestion() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_ends_at_once_is_not_waited_for() {
+async fn wait_ready_fails_if_a_node_exits_at_startup() {
     let mut cluster = Cluster::prepare(1, "[raft]\nheartbeet_ms = 50\n").expect("files");
     cluster.start_all().expect("started");
     let error = cluster.wait_ready().await.expect_err("it ends");

@@ -56,7 +56,7 @@ fn of_its_own(ip: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_second_node_of_an_id_is_refused() {
+async fn a_second_node_with_the_same_id_is_refused() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     let like = cluster.nodes()[1].spec().clone();
     let mut second = stranger(&cluster, &like, |text| text);
@@ -256,7 +256,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
 /// accepted, a wrong term would stay for ever, and a gap in the log would make a node
 /// stop.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn impossible_numbers_of_a_member_change_nothing() {
+async fn impossible_terms_and_indexes_from_a_member_change_nothing() {
     // The test impersonates a dead member.
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
@@ -390,7 +390,7 @@ async fn impossible_numbers_of_a_member_change_nothing() {
 /// receiver has to answer every request and continue to work.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn one_who_is_no_member_cannot_bring_a_node_to_a_stop() {
+async fn requests_from_a_non_member_cannot_stall_a_node() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
     let leader = cluster.leader().await.expect("a leader");

@@ -8,7 +8,7 @@ use huntlog_jepsen::Cluster;
 use crate::support::{Load, bring_up, check_all_nodes, end_offset, patient_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_subscription_goes_on_when_its_node_dies() {
+async fn a_subscription_continues_when_its_node_dies() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
     let client = patient_client(&cluster);

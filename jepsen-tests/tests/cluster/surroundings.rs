@@ -23,7 +23,7 @@ use crate::support::{
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn idle_connections_take_neither_the_log_s_descriptors_nor_anybody_s_place() {
+async fn idle_connections_exhaust_neither_descriptors_nor_slots() {
     const DESCRIPTORS: u64 = 256;
     let mut cluster = Cluster::prepare(3, "").expect("files");
     limit_descriptors(&mut cluster, DESCRIPTORS);
@@ -68,7 +68,7 @@ async fn idle_connections_take_neither_the_log_s_descriptors_nor_anybody_s_place
 /// Subscribers must not take all connection slots. They get a progress message every second, so
 /// their connections are never closed as idle.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn subscribers_leave_connections_to_writers() {
+async fn subscribers_leave_connection_slots_for_writers() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     limit_descriptors(&mut cluster, 256);
     start_nodes(&mut cluster).await;
@@ -96,7 +96,7 @@ async fn subscribers_leave_connections_to_writers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_few_descriptors_are_named_with_what_to_do() {
+async fn too_few_descriptors_are_reported_with_a_remedy() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     limit_descriptors(&mut cluster, 64);
     cluster.start_all().expect("started");
@@ -105,7 +105,7 @@ async fn too_few_descriptors_are_named_with_what_to_do() {
 
 /// The node's standard error is a pipe that nobody reads, and the node logs a lot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_nobody_reads_stops_no_node() {
+async fn unread_log_output_does_not_block_a_node() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let _reader = log_into_unread_pipe(&mut cluster);
     start_nodes(&mut cluster).await;
@@ -121,7 +121,7 @@ async fn a_log_that_nobody_reads_stops_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn signals_do_what_the_help_says() {
+async fn signals_behave_as_the_help_describes() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
     send_signal(cluster.node(leader).pid(), Signal::XFSZ);
@@ -164,7 +164,7 @@ async fn signals_do_what_the_help_says() {
 /// Calls time out while the node is frozen. When it resumes, it sees all their stream resets at
 /// once, and must not treat them as a flood.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_given_up_while_a_node_stood_still_cost_no_connection() {
+async fn calls_cancelled_during_a_node_pause_do_not_close_the_connection() {
     const CALLS: usize = 2_000;
     let cluster = Cluster::start(1).await.expect("a cluster");
     let mut client = events_at(&cluster, 1).await;

@@ -9,7 +9,7 @@ use huntlog_jepsen::Cluster;
 use crate::support::{append_batch, ask, assert_contains, bring_up, end_offset, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_keeps_to_the_cluster_that_answered_first() {
+async fn a_client_sticks_to_the_first_cluster_that_responds() {
     let mut own = Cluster::start(1).await.expect("a cluster");
     let other = Cluster::start(1).await.expect("another");
     let foreign = other.endpoints()[0].clone();

@@ -94,7 +94,7 @@ async fn start(cluster: &mut Cluster) -> u32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_of_each_data_version_opens_with_everything_in_it() {
+async fn a_directory_of_each_data_version_opens_with_all_its_data() {
     let opens = async |version: u32| {
         let mut cluster = on_fixture(version);
         assert_eq!(data_version(&mut cluster).await, version);
@@ -115,7 +115,7 @@ async fn a_directory_of_each_data_version_opens_with_everything_in_it() {
 /// An event that needs a new level is refused before that level is in force, and accepted
 /// afterwards. The directory moves to the new data version and keeps its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_goes_to_the_next_version_when_it_is_finalized() {
+async fn finalize_raises_the_data_version_of_a_directory() {
     let mut cluster = on_fixture(1);
     assert_eq!(start(&mut cluster).await, 1);
     create_hunt(&cluster).await;

@@ -49,7 +49,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn unknown_names_are_answered_with_the_known_ones() {
+fn an_unknown_name_is_rejected_with_the_valid_choices() {
     let workload = refused("run --workload chess --nemesis none --out x", &[]);
     assert!(
         workload.contains("chess")
@@ -66,13 +66,13 @@ fn unknown_names_are_answered_with_the_known_ones() {
 }
 
 #[test]
-fn a_table_of_no_runs_is_wrong_usage() {
+fn a_matrix_with_zero_runs_is_a_usage_error() {
     let said = refused("matrix --times 0 --out x", &[]);
     assert!(said.contains("--times"), "{said}");
 }
 
 #[test]
-fn what_comes_between_nodes_needs_namespaces() {
+fn network_faults_require_namespaces() {
     let dir = TempDir::new().expect("a directory");
     let output = run(
         dir.path(),
@@ -97,7 +97,7 @@ fn what_comes_between_nodes_needs_namespaces() {
 }
 
 #[test]
-fn what_the_machine_lacks_is_no_wrong_usage() {
+fn a_missing_requirement_exits_with_4() {
     let dir = TempDir::new().expect("a directory");
     let output = run(dir.path(), 5, &["--nemesis", "disk-slow", "--loopback"])
         .env("PATH", dir.path())
@@ -118,7 +118,7 @@ fn occupied(dir: &Path) -> PathBuf {
 
 /// A leftover network namespace must not make the run report that namespaces are missing.
 #[test]
-fn what_a_dead_process_with_the_same_id_left_behind_is_removed_first() {
+fn leftovers_of_a_dead_process_with_the_same_pid_are_removed() {
     if let Some(why) = Plan::namespaces_missing() {
         println!("skipped: {why}");
         return;
@@ -140,7 +140,7 @@ fn what_a_dead_process_with_the_same_id_left_behind_is_removed_first() {
 }
 
 #[test]
-fn a_directory_with_something_in_it_is_left_alone() {
+fn a_non_empty_output_directory_is_left_untouched() {
     let dir = TempDir::new().expect("a directory");
     let out = occupied(dir.path());
     let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback"])
@@ -153,7 +153,7 @@ fn a_directory_with_something_in_it_is_left_alone() {
 }
 
 #[test]
-fn a_file_that_is_no_history_is_named_by_line() {
+fn a_malformed_history_file_is_reported_with_its_line() {
     let dir = TempDir::new().expect("a directory");
     let file = dir.path().join("history.jsonl");
     let path = file.display().to_string();
@@ -193,7 +193,7 @@ fn a_run_without_faults_is_valid_and_leaves_its_files() {
 }
 
 #[test]
-fn a_run_over_tls_is_valid_and_says_how_to_repeat_it() {
+fn a_run_over_tls_is_valid_and_prints_its_reproduction_command() {
     let dir = TempDir::new().expect("a directory");
     let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback", "--tls"])
         .output()
@@ -205,7 +205,7 @@ fn a_run_over_tls_is_valid_and_says_how_to_repeat_it() {
 }
 
 #[test]
-fn sessions_that_route_write_to_every_partition() {
+fn routing_sessions_write_to_every_partition() {
     let dir = TempDir::new().expect("a directory");
     let more = ["--nemesis", "none", "--loopback", "--partitions", "3"];
     let output = run_workload("spread", dir.path(), 5, &more)
@@ -220,7 +220,7 @@ fn sessions_that_route_write_to_every_partition() {
 }
 
 #[test]
-fn the_only_partition_cannot_be_singled_out() {
+fn a_single_partition_nemesis_needs_two_partitions() {
     let nemesis = "--nemesis=one-partition-quorum";
     let said = refused("run --workload log --out x", &[nemesis]);
     assert!(said.contains("--partitions 2 or more"), "{said}");
@@ -307,7 +307,7 @@ fn an_interrupted_run_leaves_nothing_behind() {
 }
 
 #[test]
-fn one_that_is_interrupted_while_it_finds_out_what_it_may_leaves_nothing_behind() {
+fn an_interrupt_during_the_requirement_checks_leaves_nothing_behind() {
     interrupted_when(Signal::TERM, |_, dir| {
         let mut disks = fs::read_dir(temporary(dir)).expect("readable");
         disks.next().is_some() && !dir.join("run").exists()
@@ -315,7 +315,7 @@ fn one_that_is_interrupted_while_it_finds_out_what_it_may_leaves_nothing_behind(
 }
 
 #[test]
-fn one_that_is_interrupted_while_it_makes_its_network_leaves_nothing_behind() {
+fn an_interrupt_during_network_setup_leaves_nothing_behind() {
     // A closed terminal sends SIGHUP.
     interrupted_when(Signal::HUP, |pid, dir| {
         dir.join("run").exists() && !left_of(pid, dir).is_empty()
@@ -326,7 +326,7 @@ fn one_that_is_interrupted_while_it_makes_its_network_leaves_nothing_behind() {
 /// later check of its history file must report the loss.
 #[test]
 #[ignore = "scripts/test --all slow"]
-fn acknowledged_writes_that_a_lying_disk_loses_are_missed() {
+fn acknowledged_writes_lost_by_a_lying_disk_are_detected() {
     let dir = TempDir::new().expect("a directory");
     let output = run(dir.path(), 20, &["--nemesis", "disk-lying", "--seed", "1"])
         .output()

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use super::{harness, said, send};
 
 #[test]
-fn a_seed_in_which_nothing_happened_has_no_verdict_and_says_how_to_repeat_it() {
+fn an_idle_seed_has_no_verdict_and_prints_its_reproduction_command() {
     let no_time = ["sim", "--ticks", "1", "--seeds", "1"];
     let output = harness().args(no_time).output().expect("it starts");
     let simulated = said(&output);
@@ -61,7 +61,7 @@ fn long_ones() -> Child {
 }
 
 #[test]
-fn one_that_is_interrupted_ends_its_seeds() {
+fn an_interrupted_simulation_stops_its_seed_processes() {
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let running = long_ones();
         let pid = running.id();
@@ -74,7 +74,7 @@ fn one_that_is_interrupted_ends_its_seeds() {
 }
 
 #[test]
-fn the_seeds_of_one_that_is_killed_end_with_it() {
+fn a_killed_simulation_stops_its_seed_processes() {
     let mut running = long_ones();
     let pid = running.id();
     running.kill().expect("killed");
@@ -83,7 +83,7 @@ fn the_seeds_of_one_that_is_killed_end_with_it() {
 }
 
 #[test]
-fn a_seed_whose_process_is_killed_has_no_end() {
+fn a_killed_seed_process_is_reported_as_unfinished() {
     let running = harness()
         .args(["sim", "--seeds", "1", "--ticks", "3600000"])
         .stdout(Stdio::piped())

@@ -14,7 +14,7 @@ fn token_line(token: &str) -> String {
 }
 
 #[test]
-fn each_fault_has_its_place_and_no_token_is_quoted() {
+fn each_error_has_a_location_and_quotes_no_token() {
     let shared = format!(
         "{0}\n[[identity]]\nname = 'b'\nroles = []\n{0}",
         token_line("t")
@@ -76,7 +76,7 @@ fn a_scope_has_exact_ids_and_prefixes_in_both_unicode_forms() {
 }
 
 #[test]
-fn the_hash_follows_every_rule_and_nothing_else() {
+fn the_hash_changes_with_every_rule_but_not_with_formatting() {
     let hash = |roles, rest: &str| parse(roles, rest).expect("sound").hash().to_owned();
     assert_eq!(
         hash("'reader', 'admin'", ""),
@@ -126,7 +126,7 @@ fn a_scope_selects_what_a_scan_finds_and_skips_the_rest() {
 }
 
 #[test]
-fn a_token_that_was_made_for_another_identity_is_ignored_with_its_place() {
+fn a_token_for_another_identity_is_ignored_with_a_warning() {
     let hash = hash_token("t");
     for ending in ["\n", "\r\n\r\n  "] {
         let lines = |name| token_lines(name, &hash).replace('\n', ending);
@@ -144,7 +144,7 @@ fn a_token_that_was_made_for_another_identity_is_ignored_with_its_place() {
 }
 
 #[test]
-fn a_spiffe_id_is_a_name() {
+fn a_spiffe_id_is_a_valid_identity_name() {
     for (name, is_sound) in [
         ("spiffe://example.org/ns/game_1", true),
         ("spiffe://example.org/", false),
@@ -156,7 +156,7 @@ fn a_spiffe_id_is_a_name() {
 }
 
 #[test]
-fn a_wrong_value_is_told_with_its_key_and_no_type_of_rust() {
+fn a_type_error_names_the_key_and_no_rust_type() {
     let text = "[[identity]]\nname = 'a'\nroles = ['admin']\nquota = 5";
     let error = Access::parse(Path::new("a"), text).expect_err("no table");
     let fault = "a:4:9: `quota`: invalid type: integer `5`, expected a table";

@@ -186,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writing_does_not_matter() {
+    fn normalise_ignores_case_spacing_punctuation_and_width() {
         for same in [
             "open sesame",
             "OPEN-SESAME!",
@@ -206,7 +206,7 @@ mod tests {
     /// a second pass can reorder the marks. Hashes in logs depend on the order after the
     /// first pass, so `normalise` cannot be corrected.
     #[test]
-    fn normalising_twice_gives_what_is_canonically_the_same() {
+    fn normalise_is_idempotent_up_to_canonical_equivalence() {
         let check = |answer: &str| {
             let once = normalise(answer);
             let twice: String = normalise(&once).nfd().collect();
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn case_is_folded_in_full() {
+    fn full_case_folding_is_applied() {
         for same in [
             "STRAẞE",
             "straße",
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_too_long_is_compared_by_the_first_rule() {
+    fn an_overlong_answer_is_compared_by_the_first_rule() {
         let rule = AnswerRule::CaseFolding;
         for (sharps, same) in [(FOLDED_ANSWER_BYTES_MAX / 3, true), (1_000, false)] {
             let (upper, lower) = ("ẞ".repeat(sharps), "ss".repeat(sharps));
@@ -256,7 +256,7 @@ mod tests {
 
     /// Case folding keeps marks; [`normalise`] drops those that are not alphanumeric.
     #[test]
-    fn marks_make_another_word() {
+    fn case_folding_keeps_combining_marks() {
         for (one, other) in [("ไม้", "ไม่"), ("क्या", "कया"), ("q\u{303}", "q")]
         {
             assert_eq!(normalise(one), normalise(other), "{one}, {other}");
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn folding_twice_changes_nothing() {
+    fn case_folding_is_idempotent() {
         proptest::proptest!(|(answer in "\\PC*")| {
             let once = folded(&answer);
             proptest::prop_assert_eq!(folded(&once), once);
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn hashes_are_those_of_the_contract() {
+    fn answer_hashes_match_the_contract() {
         // printf 'saltOPENSESAME' | sha256sum
         let expected = "bd247d2e81bbe9e4f89805586d69a25877110357884c90b24ee89fe83305fa67";
         let hash = answer_hash(b"salt", "open sesame");

@@ -146,7 +146,7 @@ mod tests {
 
     /// Level numbers are assigned in the table of formats, so the code must agree with it.
     #[test]
-    fn the_page_of_formats_lists_every_level() {
+    fn the_formats_page_lists_every_level() {
         let document = include_str!("../../../docs/internals/formats.md");
         let rows = document.lines();
         let row = rows
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_told_in_words() {
+    fn a_level_range_displays_as_text() {
         assert_eq!(LevelRange { min: 1, max: 3 }.to_string(), "1 to 3");
         assert_eq!(LevelRange::UNTOLD.to_string(), "1");
     }

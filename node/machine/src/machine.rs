@@ -331,7 +331,7 @@ mod tests {
     /// Other threads read views and write them to snapshots, so a view must be `Send` and
     /// `Sync`.
     #[test]
-    fn threads_may_share_it() {
+    fn machine_and_view_are_send_and_sync() {
         fn check<T: Send + Sync + 'static>() {}
         check::<Machine>();
         check::<View>();

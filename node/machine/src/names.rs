@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_name_is_where_it_was_put() {
+    fn find_returns_the_position_of_each_inserted_name() {
         let list: Vec<String> = (0..10_000).map(|number| format!("name-{number}")).collect();
         let name_at = |place: u32| list[place as usize].as_str();
         let mut names = Names::of(5_000, name_at);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_is_used() {
+    fn names_spread_evenly_over_the_parts() {
         let list: Vec<String> = (0..10_000).map(|number| number.to_string()).collect();
         let names = Names::of(10_000, |place| &list[place as usize]);
         for part in &names.parts {

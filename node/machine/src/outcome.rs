@@ -455,7 +455,7 @@ mod tests {
     /// A batch crafted to have the same hash as an earlier batch must not get the earlier
     /// outcomes, which do not match its events.
     #[test]
-    fn outcomes_are_not_told_of_another_batch() {
+    fn a_stored_outcome_does_not_fit_a_different_batch() {
         let (two, three) = (body_of(2), body_of(3));
         let (two, three) = (Body::decode(&two).unwrap(), Body::decode(&three).unwrap());
         let plain = StoredOutcome::Plain {

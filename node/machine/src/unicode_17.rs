@@ -288,7 +288,7 @@ mod tests {
 
     /// With another compiler, `the_first_rule_is_the_same_in_every_build` still holds the tables.
     #[test]
-    fn the_tables_are_those_of_a_compiler_with_unicode_17() {
+    fn the_tables_match_the_standard_library_of_unicode_17() {
         assert!(!is_alphanumeric('\u{a7dd}'), "a letter since Unicode 18");
         if char::UNICODE_VERSION == (17, 0, 0) {
             for c in '\0'..=char::MAX {

@@ -199,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_and_columns_are_where_they_are_looked_for() {
+    fn table_positions_match_event_and_state_numbers() {
         for (position, (kind, _)) in TABLE.into_iter().enumerate() {
             assert_eq!(usize::from(kind.number()), position + 1);
         }
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_an_end() {
+    fn terminal_states_have_no_outgoing_transition() {
         for state in [Finished, Cancelled] {
             for kind in EventType::ALL {
                 // Only the organisers' decisions are accepted there.

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn only_the_thread_in_the_background_is_nice() {
+    async fn only_the_background_thread_has_lower_priority() {
         let before = getpriority_process(None).expect("its own");
         let there = in_background("test", || getpriority_process(None))
             .await
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_panic_in_the_background_is_an_error() {
+    async fn a_background_panic_returns_an_error() {
         let ended = in_background("test", || -> () { panic!("as asked") }).await;
         let error = ended.expect_err("it panicked").to_string();
         assert_eq!(error, "the thread 'test' panicked");

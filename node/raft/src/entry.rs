@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn payloads_survive_the_round_trip() {
+    fn payloads_round_trip() {
         let node = |n: u64| MemberNode {
             uuid: format!("{n:032x}"),
             peer_address: format!("127.0.0.1:{}", 7651 + n),

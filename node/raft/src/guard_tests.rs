@@ -326,7 +326,7 @@ async fn a_snapshot_within_the_log_does_not_stall_apply() {
 }
 
 #[tokio::test]
-async fn a_group_goes_on_after_its_disk_has_hung_for_long() {
+async fn a_raft_group_continues_after_a_long_disk_hang() {
     let node = Node::start().await;
     let held = node.sync.hold();
     // The core waits for this request's vote to be synced.
@@ -340,7 +340,7 @@ async fn a_group_goes_on_after_its_disk_has_hung_for_long() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_not_handed_to_a_node_that_no_longer_votes() {
+async fn leadership_is_not_transferred_to_a_former_voter() {
     let node = Node::start().await;
     node.lead().await;
     let raft = &node.raft;
@@ -493,7 +493,7 @@ async fn a_membership_change_waits_for_the_leaders_first_commit() {
 
 /// I33.
 #[tokio::test]
-async fn a_snapshot_whose_chunks_do_not_arrive_is_no_progress() {
+async fn a_stalled_snapshot_transfer_does_not_count_as_progress() {
     let node = Node::start().await;
     let start = peer::SnapshotStart {
         vote: Some(vote_to_proto(&Vote::new_committed(1, LEADER))),

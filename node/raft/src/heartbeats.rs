@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_counts_only_for_its_own_heartbeat() {
+    fn a_response_counts_only_for_its_own_heartbeat() {
         let answer = |partition, sequence| peer::BeatAnswer {
             partition,
             sequence,

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_wait_until_those_before_them_are_answered() {
+    fn requests_over_the_budget_wait_for_earlier_responses() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
         let responses = requests.clone().responses();
         let takes = |bytes| requests.reserve_bytes(bytes).now_or_never();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_larger_than_the_room_goes_alone() {
+    fn a_request_larger_than_the_budget_is_admitted_alone() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
         let responses = requests.clone().responses();
         assert_eq!(requests.reserve_bytes(1).now_or_never(), Some(Some(())));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_waits_for_answers_that_do_not_come() {
+    fn waiting_requests_end_when_the_response_side_closes() {
         let requests = InFlight::new(100, InboundBudget::default().bytes);
         let responses = requests.clone().responses();
         assert_eq!(requests.reserve_bytes(100).now_or_never(), Some(Some(())));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_share_the_node_s_room_and_give_it_back_when_they_end() {
+    fn streams_share_the_node_budget_and_release_it_when_they_end() {
         let node = Arc::new(Semaphore::new(150));
         let [first, second] = [(); 2].map(|()| InFlight::new(100, node.clone()));
         assert_eq!(first.reserve_bytes(100).now_or_never(), Some(Some(())));

@@ -89,7 +89,7 @@ mod tests {
     /// openraft's defaults for these options are unsafe or very costly here, and no other test
     /// would notice if an option reverted to its default.
     #[test]
-    fn what_openraft_would_do_by_itself_is_turned_off() {
+    fn unsafe_openraft_defaults_are_overridden() {
         let timings = RaftTimings {
             heartbeat_ms: 50,
             election_min_ms: 150,

@@ -214,7 +214,7 @@ fn apply(data: &Bytes) {
 }
 
 #[test]
-fn the_whole_messages_are_taken() {
+fn the_undamaged_sample_messages_are_accepted() {
     let request = append_from_proto(append()).expect("it is whole");
     assert_eq!(request.entries.len(), 3);
     let mut machine = Machine::new(PartitionId(0), huntlog_machine::Limits::default());
@@ -228,7 +228,7 @@ fn the_whole_messages_are_taken() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_message_or_an_error(
+    fn decoding_arbitrary_bytes_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..2_048),
     ) {
         let before = reserved_bytes_max();
@@ -240,7 +240,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_messages_are_taken_or_refused((edits, cut, more) in damage()) {
+    fn damaged_messages_are_accepted_or_refused((edits, cut, more) in damage()) {
         let before = reserved_bytes_max();
         take_as_anything(&damaged(append().encode_to_vec(), &edits, cut, &more));
         prop_assert!(reserved_bytes_max() - before < MEMORY_MAX);

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_nothing_a_snapshot_is_built_only_when_it_is_forced() {
+    async fn an_empty_machine_builds_a_snapshot_only_when_forced() {
         let dir = tempfile::tempdir().expect("a directory");
         let (storage, _) =
             Storage::open(dir.path(), Options::default()).expect("a fresh directory");

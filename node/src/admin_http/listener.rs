@@ -63,7 +63,7 @@ mod tests {
 
     /// Bytes that never make up a request do not keep a connection open.
     #[tokio::test]
-    async fn a_connection_without_a_request_is_given_up() {
+    async fn a_connection_without_a_complete_request_times_out() {
         let (mut slow, mut connection) = begun().await;
 
         let began = Instant::now();
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answered_connection_may_stay_until_it_is_idle() {
+    async fn a_served_connection_stays_open_until_the_idle_timeout() {
         let (_client, mut connection) = begun().await;
         connection.write_all(b"an answer").await.expect("sent");
         let answered = Instant::now();

@@ -82,7 +82,7 @@ async fn get(address: SocketAddr, path: &str) -> Answer {
 }
 
 #[tokio::test]
-async fn readyz_names_every_reason_until_there_is_none() {
+async fn readyz_lists_every_reason_until_the_node_is_ready() {
     let node = serve().await;
     node.health.report(
         Condition::NoLeader,
@@ -120,7 +120,7 @@ async fn readyz_names_every_reason_until_there_is_none() {
 }
 
 #[tokio::test]
-async fn livez_is_about_failure_only() {
+async fn livez_fails_only_after_a_node_failure() {
     let node = serve().await;
     let answer = get(node.address, "/livez").await;
     assert_eq!(answer.status, 200, "starting is alive");
@@ -172,7 +172,7 @@ async fn other_paths_and_methods_are_refused() {
 }
 
 #[tokio::test]
-async fn it_stops_although_a_connection_stays_open() {
+async fn the_server_stops_despite_an_open_connection() {
     let node = serve().await;
     let mut idle = TcpStream::connect(node.address).await.expect("connects");
     ask(&mut idle).await;
@@ -199,7 +199,7 @@ async fn ask(connection: &mut TcpStream) {
 }
 
 #[tokio::test]
-async fn connections_that_are_kept_alive_lock_nobody_out() {
+async fn keep_alive_connections_do_not_block_new_clients() {
     let node = serve().await;
     let mut held = Vec::new();
     for _ in 0..PLACES {

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_never_take_what_the_log_needs() {
+    fn connection_limits_reserve_descriptors_for_the_log() {
         assert!(Capacity::within(limits::DESCRIPTORS_MIN - 1).is_err());
         for descriptors in [limits::DESCRIPTORS_MIN, 256, 1024, 4096, usize::MAX] {
             let capacity = Capacity::within(descriptors).expect("enough");

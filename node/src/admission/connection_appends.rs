@@ -124,7 +124,7 @@ mod tests {
     const MAX: usize = limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX;
 
     #[test]
-    fn a_connection_is_refused_what_is_beyond_its_share() {
+    fn appends_beyond_a_connections_share_are_refused() {
         let share = ConnectionAppends::default();
         let first = share.count(None, MAX - 1).expect("there is room");
         // The largest batch is admissible at any load below the limit.
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_has_few_watchers() {
+    fn watchers_per_connection_are_limited() {
         let (share, max) = (
             ConnectionAppends::default(),
             limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX,

@@ -16,7 +16,7 @@ fn message(next_offset: u64) -> Page {
 const SMALL: usize = 100;
 
 #[tokio::test]
-async fn messages_arrive_in_order_and_then_the_end() {
+async fn messages_arrive_in_order_before_the_stream_ends() {
     let (page_queue, mut stream) = page_queue(0);
     let watch = page_queue.watch();
     let sending = async {
@@ -42,7 +42,7 @@ async fn messages_arrive_in_order_and_then_the_end() {
 
 /// I11: no more messages are prepared than the limit allows.
 #[tokio::test]
-async fn no_more_is_queued_than_the_limits_allow() {
+async fn the_queue_stays_within_its_limits() {
     let (sender, mut stream) = page_queue(0);
     for offset in 0..limits::READ_MESSAGES_AHEAD_MAX as u64 {
         let sent = sender.send(message(offset), SMALL, None).now_or_never();
@@ -63,7 +63,7 @@ async fn no_more_is_queued_than_the_limits_allow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_nothing_is_told_where_to_resume() {
+async fn a_stalled_reader_is_disconnected_with_its_resume_offset() {
     let (page_queue, mut stream) = page_queue(7);
     page_queue
         .send(message(8), SMALL, None)
@@ -99,7 +99,7 @@ async fn who_takes_nothing_is_told_where_to_resume() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_takes_slowly_is_not_disconnected() {
+async fn a_slow_reader_is_not_disconnected() {
     let (page_queue, mut stream) = page_queue(0);
     let sending = async {
         for offset in 1..=5 {
@@ -119,7 +119,7 @@ async fn who_takes_slowly_is_not_disconnected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn budget_is_held_until_the_next_message_is_asked_for() {
+async fn budget_is_held_until_the_next_message_is_polled() {
     let budget = Arc::new(Semaphore::new(10));
     let permit = || budget.clone().try_acquire_many_owned(3).expect("enough");
     let (page_queue, mut stream) = page_queue(0);
@@ -157,7 +157,7 @@ async fn budget_is_held_until_the_next_message_is_asked_for() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_away_is_noticed() {
+async fn a_client_disconnect_is_detected() {
     let (page_queue, stream) = page_queue(0);
     let watch = page_queue.watch();
     let abandoned = tokio::spawn(async move { watch.abandoned().await });
@@ -170,7 +170,7 @@ async fn a_client_that_goes_away_is_noticed() {
 }
 
 #[tokio::test]
-async fn a_delivery_that_is_dropped_fails_the_stream() {
+async fn a_dropped_sender_fails_the_stream() {
     let (page_queue, mut stream) = page_queue(0);
     page_queue
         .send(message(1), SMALL, None)
@@ -185,7 +185,7 @@ async fn a_delivery_that_is_dropped_fails_the_stream() {
 /// I11: a client that stops reading loses its part of the budget after a timeout, even if
 /// nothing more is sent to it.
 #[tokio::test(start_paused = true)]
-async fn who_takes_nothing_is_given_up_while_nothing_is_sent() {
+async fn a_stalled_reader_times_out_without_further_sends() {
     let budget = Arc::new(Semaphore::new(3));
     let permit = budget.clone().try_acquire_many_owned(3).expect("enough");
     let (page_queue, mut stream) = page_queue(0);
@@ -205,7 +205,7 @@ async fn who_takes_nothing_is_given_up_while_nothing_is_sent() {
 }
 
 #[tokio::test]
-async fn a_delivery_is_empty_once_the_transport_asks_for_more() {
+async fn the_queue_is_empty_once_the_transport_polls_again() {
     let (page_queue, mut stream) = page_queue(0);
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned();
     page_queue
@@ -224,7 +224,7 @@ async fn a_delivery_is_empty_once_the_transport_asks_for_more() {
 /// I11: a message being sent holds its budget until its bytes are dropped. The transport
 /// asks for the next message before that.
 #[tokio::test]
-async fn what_is_being_sent_counts_for_as_long_as_its_bytes_say() {
+async fn a_message_being_sent_holds_its_budget_until_dropped() {
     let budget = Arc::new(Semaphore::new(1));
     let permit = budget.clone().try_acquire_owned().expect("it is free");
     let (page_queue, mut stream) = page_queue(0);

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_never_asked_for_anything_goes_before_who_did() {
+    async fn an_unused_connection_is_closed_before_a_used_one() {
         let slots = ConnectionSlots::new(2);
         let used = slots.take_slot().await;
         drop(used.usage.open());
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_longest_idle_makes_room_and_what_is_in_use_does_not() {
+    async fn the_longest_idle_connection_is_evicted_and_busy_ones_stay() {
         let slots = ConnectionSlots::new(3);
         let in_use = slots.take_slot().await;
         let request = in_use.usage.open();

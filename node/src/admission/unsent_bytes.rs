@@ -172,7 +172,7 @@ mod tests {
     use crate::admission::slots::{ConnectionSlot, ConnectionSlots};
 
     #[tokio::test]
-    async fn who_leaves_answers_unread_cannot_append_and_nobody_else_is_hit() {
+    async fn unread_responses_block_appends_only_on_their_own_connection() {
         const MAX: usize = limits::UNSENT_BYTES_PER_CONNECTION_MAX;
         let slots = ConnectionSlots::new(64);
         let unsent = UnsentBytes::default();

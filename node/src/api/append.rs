@@ -212,7 +212,7 @@ mod tests {
 
     /// I10: a command that was proposed and got no response in time may still be applied.
     #[tokio::test(start_paused = true)]
-    async fn a_passed_deadline_is_told_as_such() {
+    async fn an_unanswered_proposal_fails_with_a_deadline_error() {
         let call = Call::new(&MetadataMap::new(), Caller::local());
         let started = tokio::time::Instant::now();
         let (_sender, receiver) = oneshot::channel();
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proposer_that_is_gone_has_failed() {
+    async fn a_dropped_proposer_gives_a_node_failed_error() {
         let call = Call::new(&MetadataMap::new(), Caller::local());
         let (sender, receiver) = oneshot::channel();
         drop(sender);

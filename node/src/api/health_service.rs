@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_node_and_its_services_are_as_ready_says() {
+    async fn service_health_follows_node_readiness() {
         let health = Health::starting();
         let stop = CancellationToken::new();
         let api = HealthApi::new(health.clone(), &SERVICES, stop.clone());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_unknown_service_is_not_found_and_can_be_waited_for() {
+    async fn an_unknown_service_is_not_found_but_can_be_watched() {
         let stop = CancellationToken::new();
         let api = HealthApi::new(Health::starting(), &SERVICES, stop.clone());
         let refused = api.check(of("b.Service")).await.expect_err("unknown");

@@ -48,7 +48,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn readers_that_take_nothing_hold_a_bounded_part_and_keep_nobody_waiting() {
+async fn stalled_readers_hold_bounded_memory_and_block_no_other_reader() {
     let cluster = Cluster::start().await;
     let epoch = cluster.with_hunt().await;
     for sequence in 0..EVENTS as u64 {

@@ -305,7 +305,7 @@ async fn a_batch_with_a_wrong_revision_uses_up_its_sequence() {
 }
 
 #[tokio::test]
-async fn requests_with_faults_are_refused_whole() {
+async fn invalid_requests_are_refused_entirely() {
     let cluster = Cluster::start().await;
     let epoch = cluster.with_hunt().await;
     let fields = faulty_fields(cluster.append(batch(1, 0, vec![custom("", "", 1)])).await);
@@ -475,7 +475,7 @@ async fn history_is_read_in_bounded_messages() {
 }
 
 #[tokio::test]
-async fn events_are_read_of_the_hunt_as_given() {
+async fn a_hunt_filter_distinguishes_unicode_forms() {
     let cluster = Cluster::start().await;
     let epoch = cluster.open("s", 1).await.epoch;
     let hunts = ["Fa\u{308}hre", "F\u{e4}hre"];
@@ -500,7 +500,7 @@ async fn events_are_read_of_the_hunt_as_given() {
 }
 
 #[tokio::test]
-async fn a_read_says_where_it_ends_and_how_old_it_can_be() {
+async fn a_read_reports_its_end_offset_and_staleness() {
     let cluster = Cluster::start().await;
     cluster.with_hunt().await;
     let at_end = cluster.read(from_offset(1)).await.expect("read");
@@ -533,7 +533,7 @@ async fn a_read_says_where_it_ends_and_how_old_it_can_be() {
 /// I5: a subscription gets history, then new events, without a gap and without a
 /// repetition.
 #[tokio::test]
-async fn a_subscription_goes_on_from_history_into_the_present() {
+async fn a_subscription_continues_from_history_to_live_events() {
     use v1::subscribe_request::Start;
     let cluster = Cluster::start().await;
     let epoch = cluster.with_hunt().await;
@@ -595,7 +595,7 @@ async fn a_subscription_goes_on_from_history_into_the_present() {
 }
 
 #[tokio::test]
-async fn a_filtered_subscription_hears_of_its_progress() {
+async fn a_filtered_subscription_receives_progress_messages() {
     use v1::subscribe_request::Start;
     let cluster = Cluster::start().await;
     let epoch = cluster.with_hunt().await;
@@ -624,7 +624,7 @@ async fn a_filtered_subscription_hears_of_its_progress() {
 }
 
 #[tokio::test]
-async fn hunts_are_answered_and_what_is_missing_is_named() {
+async fn hunt_queries_return_data_or_name_the_missing_item() {
     let cluster = Cluster::start().await;
     let epoch = cluster.with_hunt().await;
     let registered = event(
@@ -720,7 +720,7 @@ async fn hunts_are_answered_and_what_is_missing_is_named() {
 }
 
 #[tokio::test]
-async fn an_operator_sees_the_node_and_its_sessions() {
+async fn admin_calls_report_the_node_and_its_sessions() {
     let cluster = Cluster::start().await;
     cluster.with_hunt().await;
     for number in 0..3 {
@@ -920,7 +920,7 @@ async fn garbage_is_refused_by_every_method() {
 
 /// D29: a connection that only watches the cluster is idle, and makes room on a full port.
 #[tokio::test]
-async fn watchers_of_the_cluster_lock_nobody_out() {
+async fn cluster_watchers_do_not_block_other_clients() {
     let cluster = Cluster::start().await;
     let port = serve_on_small_port(&cluster).await;
     let mut watchers = Vec::new();
@@ -933,7 +933,7 @@ async fn watchers_of_the_cluster_lock_nobody_out() {
 }
 
 #[tokio::test]
-async fn watchers_of_the_cluster_are_limited() {
+async fn cluster_watchers_are_limited() {
     let cluster = Cluster::start().await;
     let watch = admin::ClusterWatch::default();
     let open = || {

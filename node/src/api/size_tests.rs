@@ -51,7 +51,7 @@ impl Cluster {
 }
 
 #[tokio::test]
-async fn hunts_from_before_the_limits_are_listed_answered_and_read() {
+async fn hunts_that_predate_the_size_limits_can_be_listed_queried_and_read() {
     let cluster = Cluster::start().await;
     let epoch = cluster.open("s", 1).await.epoch;
     // The `x` shifts the two-byte characters, so that the limit falls inside one of them.
@@ -104,7 +104,7 @@ async fn hunts_from_before_the_limits_are_listed_answered_and_read() {
 /// I10: a batch that was applied at a lower feature level is still recognised as a
 /// duplicate at level 3, which would refuse it as a new batch.
 #[tokio::test]
-async fn what_is_taken_without_limits_below_level_3_is_answered_at_it() {
+async fn oversized_data_from_below_level_3_is_still_served_at_level_3() {
     let cluster = Cluster::start().await;
     let epoch = cluster.open("s", 1).await.epoch;
     let registered = v1::PlayerRegistered {
@@ -153,7 +153,7 @@ async fn what_is_taken_without_limits_below_level_3_is_answered_at_it() {
 /// I11: the responses that one client leaves unread are limited, and do not delay other
 /// clients.
 #[tokio::test]
-async fn answers_that_are_not_taken_are_bounded() {
+async fn unread_responses_are_bounded() {
     let cluster = Cluster::start().await;
     let epoch = cluster.open("s", 1).await.epoch;
     let hashes = 40_000;

@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn refusals_below_the_limit_of_a_second_meet_that_of_a_minute() {
+    async fn refusals_under_the_per_second_limit_hit_the_per_minute_limit() {
         let (audit, queue) = Audit::new(NodeId(1), Some("log".into()), SecurityMetrics::default());
         for minutes in 1..=2 {
             for _ in 0..120 {

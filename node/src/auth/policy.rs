@@ -171,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_counts_once_it_is_read_twice() {
+    fn a_file_change_applies_only_after_two_identical_reads() {
         for (reads, in_force) in [
             (&["old"][..], Some("old")),
             (&["new", "new"], Some("new")),

@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_have_a_status_of_their_own_and_say_what_to_do() {
+    fn damage_exits_with_the_faults_status_and_suggests_a_remedy() {
         let dir = tempfile::tempdir().expect("a directory");
         sample(dir.path());
         let segment = dir.path().join("segments/00000000000000000001.segment");

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn an_invalid_address_gives_a_specific_error() {
         assert_eq!(parse("node1"), Err(AddressError::NoPort));
         for port in ["node1:", "node1:0", "node1:65536", "node1:+5", "node1:http"] {
             assert_eq!(parse(port), Err(AddressError::Port), "{port}");

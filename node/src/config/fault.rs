@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_are_close_or_name_the_section() {
+    fn hints_suggest_a_similar_key_or_list_the_sections_keys() {
         let hint = |unknown| {
             let known = ["raft.heartbeat_ms", "log.level", "log.format"];
             hint(unknown, known.map(str::to_owned))

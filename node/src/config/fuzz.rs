@@ -53,26 +53,26 @@ fn fragments() -> impl Strategy<Value = String> {
 }
 
 #[test]
-fn the_sample_is_sound_before_it_is_damaged() {
+fn the_undamaged_sample_is_valid() {
     check(SAMPLE.as_bytes()).expect("no panic");
     assert!(SAMPLE.contains("[node]"));
 }
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_configuration_or_faults(
+    fn parsing_arbitrary_bytes_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..256),
     ) {
         check(&bytes)?;
     }
 
     #[test]
-    fn any_toml_is_a_configuration_or_faults(text in fragments()) {
+    fn parsing_arbitrary_toml_never_panics(text in fragments()) {
         check(text.as_bytes())?;
     }
 
     #[test]
-    fn a_damaged_sample_is_a_configuration_or_faults(
+    fn parsing_a_damaged_sample_never_panics(
         place in any::<Index>(),
         length in 0..200_usize,
         instead in fragments(),

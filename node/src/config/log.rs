@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_for_our_own_events() {
+    fn a_plain_level_applies_only_to_huntlog_targets() {
         let level: LogLevel = "Debug".parse().expect("a level");
         assert_eq!(level.directives(), format!("{LIBRARIES},huntlog=debug"));
         let filter: LogLevel = "info,openraft=debug".parse().expect("a filter");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_refused() {
+    fn an_unknown_log_level_is_refused() {
         for text in ["infoo", "", "info,verbose", "openraft=loud"] {
             assert!(text.parse::<LogLevel>().is_err(), "{text}");
         }

@@ -102,7 +102,7 @@ fn plus(more: &str) -> Setting {
 }
 
 #[test]
-fn what_is_not_set_has_its_default() {
+fn unset_keys_have_their_defaults() {
     let setting = Setting::new(SOUND);
     let config = setting.config();
     assert_eq!(setting.warnings(), [""; 0]);
@@ -124,7 +124,7 @@ fn what_is_not_set_has_its_default() {
 }
 
 #[test]
-fn an_unknown_key_is_shown_with_what_is_meant() {
+fn an_unknown_key_gets_a_suggestion() {
     assert_eq!(
         plus("\n[raft]\n  hartbeat_ms = 50\n").faults(),
         [
@@ -148,7 +148,7 @@ fn an_unknown_key_is_shown_with_what_is_meant() {
 }
 
 #[test]
-fn an_unknown_section_is_shown_with_what_is_meant() {
+fn an_unknown_section_gets_a_suggestion() {
     assert_eq!(
         plus("[snapshots]\nevery_bytes = 1\n").faults(),
         ["node.toml:12:2: error: there is no section [snapshots]; did you mean [snapshot]?"]
@@ -162,7 +162,7 @@ fn an_unknown_section_is_shown_with_what_is_meant() {
 }
 
 #[test]
-fn a_wrong_type_is_shown_with_the_right_one() {
+fn a_type_error_names_the_expected_type() {
     assert_eq!(
         plus("[raft]\nheartbeat_ms = \"50\"\nelection_min_ms = 1.5\n").faults(),
         [
@@ -186,7 +186,7 @@ fn a_wrong_type_is_shown_with_the_right_one() {
 }
 
 #[test]
-fn every_fault_is_shown_at_once_in_the_order_of_the_file() {
+fn all_faults_are_reported_in_file_order() {
     let text = r#"
 [node]
 id = 0
@@ -235,7 +235,7 @@ format = "jsn"
 }
 
 #[test]
-fn what_must_be_set_is_missed_where_it_would_stand() {
+fn a_missing_required_key_is_reported_at_its_section() {
     assert_eq!(
         Setting::new("[node]\n[cluster]\nname = \"harbour\"\n").faults(),
         [
@@ -253,7 +253,7 @@ fn what_must_be_set_is_missed_where_it_would_stand() {
 }
 
 #[test]
-fn what_is_no_toml_is_shown_as_such_and_nothing_else() {
+fn invalid_toml_reports_only_syntax_errors() {
     let faults = with("id = 1", "id = = 1\nid").faults();
     assert!(!faults.is_empty());
     for fault in &faults {
@@ -270,7 +270,7 @@ fn what_is_no_toml_is_shown_as_such_and_nothing_else() {
 
 /// Control sequences are escaped as well, so that no terminal executes them.
 #[test]
-fn what_is_no_text_is_shown_where_it_stands() {
+fn invalid_utf8_is_located_and_control_characters_are_escaped() {
     let setting = Setting::new("");
     let path = setting.directory.path().join("node.toml");
     fs::write(path, b"[node]\nid = \"\xff\"\n").expect("writes");
@@ -284,7 +284,7 @@ fn what_is_no_text_is_shown_where_it_stands() {
 }
 
 #[test]
-fn numbers_past_any_integer_are_out_of_range() {
+fn integer_overflow_is_reported_as_out_of_range() {
     for number in [
         "99999999999999999999999999999999999999999999",
         "-1",
@@ -324,7 +324,7 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn a_flag_wins_over_the_environment_and_that_over_the_file() {
+fn flags_override_variables_and_variables_override_the_file() {
     let text = "[raft]\nheartbeat_ms = 45\n";
     let heartbeat = |setting: Setting| setting.config().raft.heartbeat_ms;
     assert_eq!(heartbeat(plus("")), 30);
@@ -451,7 +451,7 @@ fn faults_of_variables_and_flags_name_them() {
 }
 
 #[test]
-fn variables_that_nothing_reads_are_warned_of() {
+fn unknown_environment_variables_cause_a_warning() {
     let loaded = Setting::new(SOUND)
         .variable("HUNTLOG_NODE_ID", "4")
         .variable("HUNTLOG_CONFG", "node.toml")
@@ -479,7 +479,7 @@ fn a_node_outside_its_own_cluster_is_refused() {
 }
 
 #[test]
-fn the_number_of_voters_is_judged() {
+fn the_number_of_initial_voters_is_validated() {
     let members = |count: u16| {
         let list: String = (1..=count)
             .map(|id| {
@@ -512,7 +512,7 @@ fn the_number_of_voters_is_judged() {
 }
 
 #[test]
-fn an_address_nobody_can_reach_is_a_warning() {
+fn an_unreachable_advertised_address_causes_a_warning() {
     let far = SOUND.replace("127.0.0.1:765", "10.0.0.1:765");
     assert_eq!(
         Setting::new(&format!("{far}[listen]\nclient = \"0.0.0.0:9000\"\n"))
@@ -526,7 +526,7 @@ fn an_address_nobody_can_reach_is_a_warning() {
 }
 
 #[test]
-fn a_port_off_loopback_needs_required_tls_or_consent() {
+fn a_non_loopback_port_needs_required_tls_or_the_insecure_setting() {
     for key in ["listen.client", "listen.peer", "listen.admin"] {
         plus("").flag(key, "[::1]:9000").config();
         for address in ["0.0.0.0:9000", "[::]:9000", "10.0.0.1:9000"] {
@@ -554,7 +554,7 @@ fn a_port_off_loopback_needs_required_tls_or_consent() {
 
 /// A forgotten setting never makes a node fall back to plaintext.
 #[test]
-fn the_files_that_tls_lacks_are_named() {
+fn missing_tls_files_are_named() {
     let all = ["tls.cert", "tls.key", "tls.ca", "security.access_file"];
     for (setting, missing) in [
         (plus("[tls]\nmode = 'required'\n"), &all[..]),
@@ -577,7 +577,7 @@ fn the_files_that_tls_lacks_are_named() {
 }
 
 #[test]
-fn a_wrong_value_about_security_is_shown_with_the_right_ones() {
+fn an_invalid_security_value_lists_the_valid_ones() {
     for (section, key, value, expected) in [
         ("tls", "mode", "'on'", "one of auto, off, permissive"),
         ("security", "insecure", "'true'", "true or false"),
@@ -597,7 +597,7 @@ fn a_wrong_value_about_security_is_shown_with_the_right_ones() {
 }
 
 #[test]
-fn ports_may_be_left_to_the_system_or_shared_between_addresses() {
+fn listeners_may_share_port_0_or_a_port_on_different_addresses() {
     plus("[listen]\nclient = \"127.0.0.1:0\"\npeer = \"127.0.0.1:0\"\nadmin = \"127.0.0.1:0\"\n")
         .config();
     plus("[listen]\nadmin = \"127.0.0.2:7651\"\n").config();
@@ -630,7 +630,7 @@ fn load_file(file: &Path) -> Result<Loaded, Faults> {
 }
 
 #[test]
-fn the_samples_are_sound_and_agree() {
+fn the_sample_configs_are_valid_and_consistent() {
     let mut loaded = Vec::new();
     for file in sample_files() {
         let sample = load_file(&file).expect("sound");

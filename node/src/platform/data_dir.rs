@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_made_with_its_parents_and_left_empty() {
+    fn prepare_creates_an_empty_directory_with_its_parents() {
         let root = tempfile::tempdir().expect("a temporary directory");
         let path = root.path().join("data/node1");
         prepare(&path).expect("made");
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_nodes_directory_is_closed_to_others() {
+    fn prepare_restricts_permissions_only_on_a_node_directory() {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let path = dir.path();
         let mode = || fs::metadata(path).expect("it exists").permissions().mode() & 0o777;
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_its_place_is_named() {
+    fn prepare_rejects_a_file_as_the_directory() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let text = prepare(file.path()).expect_err("a file").to_string();
         assert!(text.contains("is not a directory"), "{text}");
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_nobody_can_write_is_named() {
+    fn prepare_rejects_an_unwritable_directory() {
         // Not even root can create files in /proc.
         let error = prepare("/proc/self".as_ref()).expect_err("not writable");
         assert!(error.to_string().contains("is not writable"), "{error}");

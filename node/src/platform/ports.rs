@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_privileged_port_says_what_to_do() {
+    fn a_privileged_port_error_suggests_a_remedy() {
         let error = BindError {
             port: Port::Client,
             address: SocketAddr::from(([127, 0, 0, 1], 80)),

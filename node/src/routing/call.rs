@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timeouts_are_read_as_grpc_writes_them() {
+    fn grpc_timeout_headers_parse() {
         for (header, expected) in [
             ("2H", Duration::from_secs(7_200)),
             ("3M", Duration::from_secs(180)),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_answer_comes_before_the_callers_time_is_up() {
+    async fn the_deadline_ends_before_the_callers_timeout() {
         let call = |timeout: Option<&str>| {
             let mut headers = MetadataMap::new();
             if let Some(timeout) = timeout {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forwarded_request_is_known_by_its_header() {
+    fn a_forwarded_request_is_recognised_by_its_header() {
         let mut headers = MetadataMap::new();
         assert!(!is_forwarded(&headers));
         add_header(&mut headers, FORWARDED_BY, "2");

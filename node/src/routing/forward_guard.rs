@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_meant_for_this_node_passes() {
+    fn the_guard_accepts_only_requests_addressed_to_this_node() {
         let identity = LocalIdentity {
             partitions: 1,
             cluster_name: "c".into(),

@@ -35,7 +35,7 @@ async fn append_to(leader: &RemoteNode) -> ApiError {
 
 /// I10: if the connection is refused, the request cannot have been applied.
 #[tokio::test]
-async fn a_refused_connection_was_never_sent() {
+async fn a_refused_connection_means_the_request_was_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
@@ -49,7 +49,7 @@ async fn a_refused_connection_was_never_sent() {
 
 /// I10: a connection that was established may have carried the request.
 #[tokio::test]
-async fn a_connection_that_ends_may_have_carried_the_request() {
+async fn a_broken_connection_gives_an_unknown_outcome() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let accepting = tokio::spawn(async move {
@@ -65,7 +65,7 @@ async fn a_connection_that_ends_may_have_carried_the_request() {
 }
 
 #[test]
-fn statuses_of_nodes_are_told_from_the_transports() {
+fn node_statuses_are_distinguished_from_transport_errors() {
     let ours = ApiError::NoLeader.into_status(Operation::Write);
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
     let failure = |status| leader.failure(&status, Operation::Read);
@@ -75,7 +75,7 @@ fn statuses_of_nodes_are_told_from_the_transports() {
 }
 
 #[test]
-fn a_late_answer_is_a_passed_deadline() {
+fn a_deadline_exceeded_status_maps_to_a_deadline_error() {
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
     assert!(matches!(
         leader.failure(&Status::deadline_exceeded("late"), Operation::Write),
@@ -84,7 +84,7 @@ fn a_late_answer_is_a_passed_deadline() {
 }
 
 #[test]
-fn forwarded_requests_say_who_forwards_them() {
+fn forwarded_requests_name_the_forwarding_node() {
     let leader = leader_at(NodeId(2), "127.0.0.1:1".to_owned());
     let mut request = leader.request(&peers(), "local", ());
     request.set_timeout(Duration::from_secs(1));
@@ -136,7 +136,7 @@ async fn forwarded_until(
 }
 
 #[tokio::test]
-async fn what_the_leader_answers_is_passed_on_and_the_leader_named() {
+async fn the_leaders_response_is_relayed_with_the_leader_header() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 0, false).await;
     let time = Duration::from_secs(10);
     let response = forwarded(&leader, "s", time).await.expect("answered");

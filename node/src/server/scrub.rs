@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pace_is_the_limit_s() {
+    fn the_scrub_pace_matches_the_rate_limit() {
         assert_eq!(pace(limits::SCRUB_BYTES_PER_SECOND), Duration::from_secs(1));
         assert_eq!(pace(0), Duration::ZERO);
     }

@@ -184,7 +184,7 @@ fn each_error_has_its_code_reason_metadata_and_message() {
 }
 
 #[test]
-fn a_failure_in_a_stream_says_the_same_as_the_status() {
+fn an_in_band_failure_matches_the_status() {
     for (error, again) in errors_of_writes().into_iter().zip(errors_of_writes()) {
         let (status, failure) = (error.into_status(Operation::Write), again.into_failure());
         let (mut info, retry, _) = details_of(&status);
@@ -203,7 +203,7 @@ fn a_failure_in_a_stream_says_the_same_as_the_status() {
 
 /// I10: a write is reported as not applied only if that is certain.
 #[test]
-fn dispositions_agree_with_the_partition() {
+fn a_write_is_reported_as_not_applied_only_if_that_is_certain() {
     for error in write_errors() {
         let not_applied = error.not_applied();
         let disposition = ApiError::Write(error).into_failure().disposition();
@@ -248,7 +248,7 @@ fn malformed_requests_name_every_field() {
 
 /// Clients accept 8 KiB of headers, and refuse an answer that has more.
 #[test]
-fn however_many_faults_there_are_the_answer_can_be_received() {
+fn a_status_with_many_faults_fits_the_header_limit() {
     let faults = (0..4_096)
         .map(|position| FieldFault {
             path: format!("batch.events[{position}].custom.type"),

@@ -63,7 +63,7 @@ mod tests {
     use crate::telemetry::{Job, Metrics};
 
     #[tokio::test(start_paused = true)]
-    async fn pauses_double_up_to_a_limit_and_begin_anew_after_a_success() {
+    async fn retry_delays_double_up_to_a_limit_and_reset_on_success() {
         let metrics = Metrics::new("0", 1, "test");
         let mut attempts = metrics.attempts(Job::Scrub);
         for expected in [&[10, 20, 40, 80, 160, 320, 600, 600][..], &[10]] {

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn watchers_hear_of_changes_only() {
+    async fn watchers_are_notified_only_of_changes() {
         let health = Health::starting();
         let mut watch = health.watch();
         assert!(!watch.borrow_and_update().is_ready());
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_stays() {
+    fn the_first_failure_is_kept() {
         let health = Health::starting();
         health.resolve(Condition::Starting, None);
         health.fail("fsync failed");

@@ -135,7 +135,7 @@ mod tests {
 
     /// Nobody reads the pipe, and there are more lines than the pipe and the queue hold.
     #[test]
-    fn a_reader_that_stops_costs_lines_and_no_time() {
+    fn a_stalled_reader_drops_lines_without_blocking_the_logger() {
         let (reader, writer) = pipe().expect("a pipe");
         let dropped = Counter::default();
         let queue = LogQueue::start(writer, dropped.clone()).expect("a thread");

@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_lines_are_kept_cut_and_paged_without_gaps() {
+    fn the_newest_lines_are_kept_truncated_and_paged_without_gaps() {
         let ring = Recent::default().lines;
         let too_long = "é".repeat(limits::RING_LINE_BYTES_MAX);
         for number in 0..1_000 {

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_knows_is_one_label() {
+    fn unknown_methods_share_one_label() {
         let name = |path| Method::from_path(path).name();
         assert_eq!(
             name("/huntlog.v1.EventService/Read"),

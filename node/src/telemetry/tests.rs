@@ -39,7 +39,7 @@ fn value(scrape: &prometheus_parse::Scrape, name: &str, labels: &[(&str, &str)])
 }
 
 #[test]
-fn what_is_observed_is_exposed() {
+fn recorded_values_appear_in_the_exposition() {
     let metrics = metrics();
     let partition = metrics.partition(PartitionId(7));
     partition.proposal(ProposalResult::Duplicate).inc_by(3);
@@ -107,7 +107,7 @@ fn what_is_observed_is_exposed() {
 }
 
 #[test]
-fn a_peer_that_is_no_longer_followed_disappears() {
+fn metrics_of_a_peer_that_is_no_longer_followed_are_removed() {
     let metrics = metrics();
     let partition = metrics.partition(PartitionId(0));
     partition.set_matched_log_index(2, 41);
@@ -135,7 +135,7 @@ fn a_quarantined_partition_leaves_no_stale_gauges() {
 }
 
 #[test]
-fn the_diagnostics_of_the_most_partitions_fit_grpc_s_default_limit() {
+fn diagnostics_at_the_maximum_partition_count_fit_the_grpc_limit() {
     let metrics = metrics();
     for partition in 0..huntlog_ids::PARTITIONS_MAX {
         metrics.partition(PartitionId(partition));
@@ -262,7 +262,7 @@ fn human_lines_have_no_colours_unless_asked() {
 }
 
 #[test]
-fn rust_log_takes_the_place_of_the_level() {
+fn rust_log_overrides_the_configured_level() {
     let level = "off".parse().expect("a level");
     let filter = |rust_log: Option<&str>| {
         logs::filter(rust_log.map(str::to_owned), &level).map(|filter| filter.to_string())
@@ -280,7 +280,7 @@ fn rust_log_takes_the_place_of_the_level() {
 }
 
 #[test]
-fn lines_are_for_people_on_a_terminal_only() {
+fn the_auto_format_is_human_readable_only_on_a_terminal() {
     use crate::config::LogFormat::{Auto, Human, Json};
     let human = |ansi| Style::Human { ansi };
     assert_eq!(Style::of(Auto, true, false), human(true));

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn beginnings_are_told_as_soon_as_they_can_be() {
+    fn the_protocol_is_detected_from_the_shortest_prefix() {
         for (bytes, beginning) in [
             (&b""[..], None),
             (b"P", None),
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn http2_passes_unchanged_whatever_comes_beside_it() {
+    async fn http2_passes_unchanged_beside_silent_and_garbage_connections() {
         let (acceptor, address) = acceptor(8).await;
         let mut connections = Box::pin(connections(acceptor, Port::Client, Security::of_sample()));
         let client = async {
@@ -302,7 +302,7 @@ mod tests {
     /// A connection that does not begin as HTTP/2 gets a response in its own protocol, and
     /// frees its slot.
     #[tokio::test]
-    async fn what_is_not_http2_is_told_so_and_makes_room() {
+    async fn a_non_http2_connection_gets_an_error_and_frees_its_slot() {
         let (acceptor, address) = acceptor(1).await;
         let serving = tokio::spawn(async move {
             let mut connections =
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_beginning_that_drags_on_is_given_up() {
+    async fn a_slow_preface_times_out() {
         let (acceptor, address) = acceptor(1).await;
         let serving = tokio::spawn(async move {
             let mut connections =

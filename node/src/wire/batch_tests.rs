@@ -180,7 +180,7 @@ fn announced(clue: &str, text: &str) -> v1::Event {
 }
 
 #[test]
-fn every_kind_of_event_is_taken_and_has_its_number() {
+fn every_event_kind_converts_to_its_event_type() {
     let converted =
         batch_from_proto(batch([every_kind(), every_ruling()].concat())).expect("all are valid");
     let types: Vec<_> = converted
@@ -192,7 +192,7 @@ fn every_kind_of_event_is_taken_and_has_its_number() {
 }
 
 #[test]
-fn an_announcement_has_a_text_of_some_length_and_a_level_of_its_own() {
+fn an_announcement_has_a_length_limit_and_needs_its_level() {
     let text = "batch.events[0].announced.text";
     for (long, fault) in [(0, true), (1, false), (4_096, false), (4_097, true)] {
         let found = paths(batch(vec![announced("", &"x".repeat(long))]));
@@ -212,7 +212,7 @@ fn an_announcement_has_a_text_of_some_length_and_a_level_of_its_own() {
 }
 
 #[test]
-fn a_player_is_given_exactly_where_the_kind_has_one() {
+fn the_player_field_is_validated_per_event_kind() {
     for (position, mut one) in every_kind().into_iter().enumerate() {
         let optional = EventType::ALL[position] == EventType::Custom;
         let needed = !optional && !one.player.is_empty();
@@ -226,7 +226,7 @@ fn a_player_is_given_exactly_where_the_kind_has_one() {
 }
 
 #[test]
-fn what_was_sent_is_what_is_logged() {
+fn a_logged_batch_equals_the_request() {
     let mut sent = custom(300);
     sent.player = "p".to_owned();
     sent.occurred_at = Some(prost_types::Timestamp {
@@ -333,7 +333,7 @@ fn every_fault_of_a_batch_is_named() {
 }
 
 #[test]
-fn the_normal_forms_of_attempts_count_in_the_log() {
+fn normalised_attempts_count_towards_the_batch_size() {
     let attempts = vec![event("p", clue_attempted("c", &"x".repeat(3_000))); 1_000];
     let refused = batch_command(batch(attempts)).expect_err("6 MB are too many");
     assert_eq!(refused.0[0].path, "batch");

@@ -212,7 +212,7 @@ fn outcomes_name_every_effect_and_reason() {
 
 /// An event that cannot be read leaves the page as it was.
 #[test]
-fn a_damaged_definition_adds_nothing() {
+fn an_unreadable_event_leaves_the_page_unchanged() {
     let played = play(whole_hunt());
     let mut entry = played.entry.to_vec();
     let title = entry.windows(6).position(|bytes| bytes == b"Spring");
@@ -320,7 +320,7 @@ fn readers_see_hunts_that_pause_and_end() {
 }
 
 #[test]
-fn what_the_clock_does_has_no_session() {
+fn clock_events_have_no_session() {
     let mut scheduled = whole_hunt();
     scheduled.truncate(1);
     if let Some(Kind::HuntCreated(created)) = &mut scheduled[0].kind
@@ -345,7 +345,7 @@ fn what_the_clock_does_has_no_session() {
 }
 
 #[test]
-fn the_state_is_answered_as_it_is() {
+fn hunt_and_player_responses_match_the_machine_state() {
     let machine = play(whole_hunt()).replica.machine;
     let hunt = hunt_to_proto(machine.view().hunt("h").expect("created"));
     assert_eq!(hunt.state(), v1::HuntState::Running);

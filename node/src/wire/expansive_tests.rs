@@ -222,7 +222,7 @@ fn told(result: &CommandResult) -> Option<&BatchOutcome> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
     #[test]
-    fn the_most_that_is_unlocked_at_once_is_kept_answered_and_read(fan in fan()) {
+    fn the_largest_unlocks_fit_record_and_response_limits(fan in fan()) {
         let mut replica = fan.set_up();
         let commands = fan.solve(&replica);
         let (entry, applied) = replica.apply(&commands);

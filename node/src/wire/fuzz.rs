@@ -452,14 +452,14 @@ fn take_as_an_operators(bytes: &Bytes) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_request_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..1_024)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..1_024)) {
         take_as_anything(&bytes.into())?;
     }
 
     /// Every request is refused with its faults or ends up in the log, whatever came before
     /// it.
     #[test]
-    fn any_requests_are_refused_or_applied(requests in prop::collection::vec(request(), 1..6)) {
+    fn arbitrary_requests_are_refused_or_applied(requests in prop::collection::vec(request(), 1..6)) {
         let mut replica = replica();
         for request in requests {
             append(&mut replica, request)?;
@@ -472,7 +472,7 @@ proptest! {
     }
 
     #[test]
-    fn any_questions_are_taken_or_refused(
+    fn arbitrary_queries_are_accepted_or_refused(
         question in question(),
         edits in prop::collection::vec((any::<Index>(), any::<u8>()), 0..4),
     ) {
@@ -480,7 +480,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_requests_are_taken_or_refused(
+    fn damaged_requests_are_accepted_or_refused(
         request in request(),
         edits in prop::collection::vec((any::<Index>(), any::<u8>()), 1..6),
     ) {

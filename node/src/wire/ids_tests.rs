@@ -50,7 +50,7 @@ const DECOMPOSED: &str = "Fa\u{308}hre";
 const COMPOSED: &str = "F\u{e4}hre";
 
 #[test]
-fn new_ids_that_nobody_can_tell_apart_are_refused_by_field() {
+fn confusable_new_ids_are_refused_by_field() {
     let replica = replica_at(FIRST_LEVEL);
     let events = vec![
         created("pier ", "a\u{200b}"),
@@ -191,7 +191,7 @@ fn ids_of_a_lower_level_are_found_as_given() {
 /// I10: an applied batch is not refused when it is sent again, even if later rules forbid
 /// it.
 #[test]
-fn what_was_applied_without_limits_is_told_when_it_is_repeated() {
+fn a_retried_batch_is_a_duplicate_even_if_newer_limits_forbid_it() {
     let mut replica = replica_at(FIRST_LEVEL);
     let long = "x".repeat(limits::TEXT_BYTES_MAX + 1);
     let first = vec![
@@ -229,7 +229,7 @@ fn what_was_applied_without_limits_is_told_when_it_is_repeated() {
 /// An event can grow when its ids are composed and its answers hashed. The growth does not
 /// count towards its size limit.
 #[test]
-fn an_event_at_its_limit_is_taken() {
+fn an_event_at_its_size_limit_is_accepted() {
     let replica = replica_at(FIRST_LEVEL);
     let with_answer = |bytes| {
         let treasure = |number: usize| v1::Treasure {
@@ -336,7 +336,7 @@ fn every_text_has_a_limit() {
 
 /// The hash of a one-letter answer is larger than the answer.
 #[test]
-fn what_hashing_makes_too_large_is_refused() {
+fn a_definition_too_large_after_hashing_is_refused() {
     let created = |clues: usize, answers| {
         let clue = |number| v1::Clue {
             id: format!("c{number}"),
@@ -372,7 +372,7 @@ fn what_hashing_makes_too_large_is_refused() {
 }
 
 #[test]
-fn an_answer_needs_a_letter_by_the_rule_that_its_hunt_gets() {
+fn an_answer_needs_a_letter_under_its_hunts_answer_rule() {
     let mut replica = replica_at(3);
     let with_answer = |replica: &Replica, answer: &str| {
         let mut definition = definition("c");

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_and_addresses_of_a_list_differ() {
+    fn a_member_list_needs_unique_ids_and_addresses() {
         let list = vec![node(1, "a:1", "a:2"), node(1, "b:1", "a:2")];
         let faults = paths(members_from_proto(list).expect_err("twice"));
         assert_eq!(faults, ["members[1].client_address", "members[1].node_id"]);

@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_ends_where_its_bytes_do() {
+    fn a_page_ends_at_its_byte_limit() {
         let third = "x".repeat(limits::PAGE_BYTES_MAX / 3);
         let (names, token) = page_of(&["a", &third, &third, &third, "b"], 9);
         assert_eq!(names.len(), 3);
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_others_are_refused() {
+    fn malformed_page_tokens_are_refused() {
         for token in [
             "1",
             "161zz",

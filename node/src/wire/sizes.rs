@@ -132,7 +132,7 @@ proptest! {
     /// Close to the limits, a definition is either refused as too large, or accepted and
     /// later returned whole.
     #[test]
-    fn the_largest_hunts_are_refused_or_answered_whole(shape in shape(), over in 0..3_usize) {
+    fn the_largest_hunts_are_refused_or_returned_whole(shape in shape(), over in 0..3_usize) {
         let clues = (shape.clues_max() + over).saturating_sub(1).max(1);
         let request = batch(vec![created(&id(0, limits::ID_BYTES_MAX), shape.definition(clues))]);
         let (machine, page) = match play(request) {
@@ -153,7 +153,7 @@ proptest! {
 
 /// The longest possible titles fill more than one page.
 #[test]
-fn pages_of_hunts_are_bounded_and_lead_on() {
+fn hunt_pages_are_bounded_and_link_to_the_next_page() {
     let shape = Shape {
         id_bytes: 1,
         title_bytes: limits::TEXT_BYTES_MAX,
@@ -193,7 +193,7 @@ fn pages_of_hunts_are_bounded_and_lead_on() {
 
 /// Every field is at its longest, with as many items as possible.
 #[test]
-fn the_largest_answers_are_within_their_bounds() {
+fn the_largest_responses_are_within_their_bounds() {
     let name = || id(0, limits::ID_BYTES_MAX);
     let names = |count| vec![name(); count];
     let (clues, treasures) = (

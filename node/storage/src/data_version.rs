@@ -114,7 +114,7 @@ mod tests {
     use crate::files::OsFiles;
 
     #[test]
-    fn what_was_saved_is_loaded_and_changes_are_noticed() {
+    fn the_data_version_round_trips_and_tampering_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let files = OsFiles::new(dir.path());
         assert_eq!(DataVersion::load(&files, 2).unwrap(), None);
@@ -158,7 +158,7 @@ mod tests {
 
     /// Older releases know only version 1, so its bytes must never change.
     #[test]
-    fn the_first_version_is_what_it_was() {
+    fn the_version_1_encoding_is_unchanged() {
         let version = DataVersion {
             in_use: true,
             ..DataVersion::fresh([0xab; 16])

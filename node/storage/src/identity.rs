@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip_and_every_flipped_bit_is_noticed() {
+    fn identity_round_trips_and_every_flipped_bit_is_detected() {
         let identity = Identity {
             cluster_id: "c-1".to_owned(),
             cluster_name: "spring hunt".to_owned(),

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_slot_counts_and_a_torn_one_does_not() {
+    fn the_highest_intact_slot_wins() {
         let dir = tempfile::tempdir().unwrap();
         let files = OsFiles::new(dir.path());
         let salt = [3; 16];
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_in_its_place_is_named_with_what_to_do() {
+    fn a_directory_in_place_of_the_mark_is_reported_with_a_remedy() {
         let dir = tempfile::tempdir().unwrap();
         let files = OsFiles::new(dir.path());
         std::fs::create_dir(dir.path().join(NAME)).unwrap();

@@ -79,7 +79,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn agrees_with_a_plain_set(ranges in prop::collection::vec((0u64..60, 0u64..12), 0..24), cut in 0u64..70, hole in (0u64..70, 0u64..20)) {
+        fn ranges_match_a_set_model(ranges in prop::collection::vec((0u64..60, 0u64..12), 0..24), cut in 0u64..70, hole in (0u64..70, 0u64..20)) {
             let mut set = RangeSet::default();
             let mut plain = BTreeSet::new();
             for (start, length) in ranges {

@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_named_where_it_is() {
+    fn every_fault_names_its_path() {
         let mut short_hash = clue("b", &[]);
         short_hash.answer_hashes = vec![Bytes::from_static(&[1; 31])];
         let mut unknown = clue("c", &["x"]);
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered_can_be_submitted_again() {
+    fn a_returned_definition_can_be_submitted_again() {
         let mut full = clue("a", &["one", "two"]);
         full.title = "First".to_owned();
         full.points = 3;

@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_quoted_is_shortened() {
+    fn long_quoted_values_are_truncated() {
         let mut faults = Faults::default();
         faults.add(
             "hunt",
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_without_number_are_not_kept() {
+    fn the_number_of_stored_faults_is_limited() {
         let mut faults = Faults::default();
         for _ in 0..1_000_000 {
             faults.add("answers", "wrong");

@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn times_survive_the_round_trip() {
+    fn times_round_trip() {
         for (seconds, nanos) in [
             (0, 0),
             (SECONDS_MIN, 0),

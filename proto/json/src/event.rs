@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faulty_events_are_refused_with_their_fault() {
+    fn invalid_events_are_refused_with_the_reason() {
         let fault = |text: &str| {
             let document = serde_json::from_str::<Event>(text).map_err(|e| e.to_string())?;
             proto::Event::try_from(document).map_err(|e| e.to_string())

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_is_passed_over_and_other_encodings_are_named() {
+    fn a_byte_order_mark_is_skipped_and_other_encodings_are_named() {
         assert_eq!(text(b"\xef\xbb\xbfa").expect("UTF-8"), "a");
         let fault = |bytes: &[u8]| text(bytes).expect_err("no UTF-8").to_string();
         assert!(fault(b"\xff\xfea\0").contains("UTF-16"));
@@ -95,14 +95,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_end_as_any_system_ends_them() {
+    fn lf_crlf_and_cr_all_end_a_line() {
         let text = "a\nb\r\nc\rdü|";
         let place = LineColumn::of(text, text.len() - 1);
         assert_eq!(place, LineColumn { line: 4, column: 3 });
     }
 
     #[test]
-    fn places_count_lines_and_characters_from_one() {
+    fn line_and_column_numbers_start_at_one() {
         let text = "a = 1\nü = \"é\" # x\n";
         let place = |offset| LineColumn::of(text, offset).to_string();
         assert_eq!(place(0), "line 1, column 1");

@@ -297,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_are_read_as_other_programs_write_them() {
+    fn camel_case_nulls_and_arrays_parse_like_plain_events() {
         let plain = r#"{"hunt":"h","player":"a","player_registered":{}}
             {"hunt":"h","player":"a","points_adjusted":{"delta":5}}"#;
         let other = r#"[{"hunt":"h","player":"a","playerRegistered":{"displayName":null}},
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_has_its_line_and_its_field_and_no_type_of_rust() {
+    fn an_error_names_its_line_and_field_and_no_rust_type() {
         for (fields, fault) in [
             (
                 r#""points_adjusted":{"delta":"5"}"#,

@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_deceives_is_spelt_out_and_all_else_stays() {
+    fn printable_escapes_only_deceptive_characters() {
         let plain = "Ünïcode 🦆, №1 – “ok” שלום";
         assert_eq!(printable(plain), plain);
         let name = "a\u{1b}[2J\u{9b}\u{202e}\u{2028}\u{200d}\u{2800}\u{feff}\n\u{e0041}";

@@ -137,7 +137,7 @@ fn broken<'a>(before: &'a BTreeSet<String>, now: &BTreeSet<String>) -> Vec<&'a s
 }
 
 #[test]
-fn what_was_released_stays_readable() {
+fn the_contract_is_compatible_with_the_baseline() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("baseline.txt");
     let now = facts(&compiled());
     let text = fs::read_to_string(&file).unwrap_or_default();
@@ -179,7 +179,7 @@ fn what_was_released_stays_readable() {
 
 /// The check finds every kind of breaking change.
 #[test]
-fn changes_that_break_are_found() {
+fn breaking_changes_are_detected() {
     const BEFORE: &str = r#"
         message M { string a = 1; repeated string b = 2; oneof o { uint32 c = 3; } map<string, M> d = 4; }
         enum E { E_UNSPECIFIED = 0; E_A = 1; }

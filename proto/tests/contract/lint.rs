@@ -253,7 +253,7 @@ fn upper_snake(name: &str) -> String {
 }
 
 #[test]
-fn the_contract_keeps_the_rules() {
+fn the_contract_passes_the_lint() {
     let breaches = breaches(&compiled(), &EXCEPTIONS);
     assert!(breaches.is_empty(), "{}", breaches.join("\n"));
 }
@@ -272,7 +272,7 @@ fn every_exception_is_needed() {
 
 /// Each rule detects a breach. The rules on syntax and imports are not tested.
 #[test]
-fn breaches_are_found() {
+fn each_lint_rule_detects_a_violation() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("huntlog/v1/Bad-File.proto");
     std::fs::create_dir_all(file.parent().expect("it has one")).expect("made");

@@ -163,7 +163,7 @@ fn a_wrong_file_is_named_with_its_fault() {
 }
 
 #[test]
-fn only_a_single_exact_uri_makes_a_node() {
+fn only_a_single_exact_uri_identifies_a_node() {
     for (names, holder) in [
         (&["host", "huntlog:node/3"][..], "node/3"),
         (&["huntlog:client/node/3"], "client/node/3"),
@@ -204,7 +204,7 @@ fn issued_keys_are_p256() {
 }
 
 #[tokio::test]
-async fn a_ca_that_expires_after_it_was_read_is_trusted_no_longer() {
+async fn a_ca_that_expires_after_loading_is_no_longer_trusted() {
     let files = Files::new();
     let (mut ca, keys) = (
         files.authorities("ca.pem").expect("a CA"),
@@ -230,7 +230,7 @@ async fn a_ca_that_expires_after_it_was_read_is_trusted_no_longer() {
 }
 
 #[test]
-fn files_as_people_save_them_are_read_whole_or_their_fault_is_named() {
+fn pem_file_variants_load_fully_or_report_their_fault() {
     let files = Files::new();
     let text = |name: &str| fs::read_to_string(files.0.path().join(name)).expect("read");
     let (one, other) = (text("ca.pem"), text("other-ca.pem"));
@@ -279,7 +279,7 @@ fn files_as_people_save_them_are_read_whole_or_their_fault_is_named() {
 }
 
 #[test]
-fn the_end_of_a_certificate_is_near_only_within_a_share_of_its_lifetime() {
+fn the_expiry_warning_is_limited_to_a_share_of_the_lifetime() {
     let files = Files::new();
     let mut leaf = files
         .keys("node", "node")

@@ -448,7 +448,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_an_id_and_two_addresses() {
+    fn parse_member_requires_an_id_and_two_addresses() {
         let member = parse_member("3=a:1,b:2").expect("a member");
         assert_eq!(
             (member.id, &*member.peer_address, &*member.client_address),

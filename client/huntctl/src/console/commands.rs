@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_back_every_word() {
+    fn suggested_commands_are_quoted_correctly_for_the_shell() {
         let commands = Commands::new(&Context::default(), Some("my context")).unwrap();
         for word in ["-x", "-a b'c\"$(echo)`echo`\\!*", "-'\n\u{202e}é\u{1b}1\\"] {
             let line = commands.line("amend", &[word], &[("accept", word)]);

@@ -93,7 +93,7 @@ fn evidence_about_many_partitions_is_one_short_line() {
 }
 
 #[test]
-fn transfers_that_even_out_the_leaders_are_no_flapping() {
+fn balancing_transfers_are_not_reported_as_flapping() {
     let mut sample = healthy_sample();
     sample.nodes[0].diagnostics.uptime = Some(prost_types::Duration::default());
     sample.nodes[0].lately = Exposition::parse("huntlog_leader_changes_total{partition=\"0\"} 5");
@@ -123,7 +123,7 @@ fn digests_of_different_indexes_are_not_compared() {
 }
 
 #[test]
-fn a_firewall_in_front_of_the_doctor_is_no_loss_of_the_quorum() {
+fn nodes_unreachable_only_for_the_doctor_are_not_a_quorum_loss() {
     let mut sample = healthy_sample();
     sample.nodes.truncate(1);
     assert_eq!(found_in(&sample), [Condition::NoQuorum]);
@@ -145,7 +145,7 @@ fn voters_that_refuse_the_doctor_are_up() {
 }
 
 #[test]
-fn a_condition_of_a_later_release_is_not_passed_over() {
+fn an_unknown_condition_is_reported_as_a_partial_answer() {
     let mut sample = healthy_sample();
     report(&mut sample.nodes[0], "moon_is_full");
     assert_eq!(found_in(&sample), [Condition::PartialAnswer]);

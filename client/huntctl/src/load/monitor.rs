@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recovery_counts_from_the_kill_to_an_answer_to_something_sent_after_it() {
+    fn recovery_ends_at_the_first_ack_of_a_request_sent_after_the_kill() {
         const MS: u64 = 1_000_000;
         // The kill begins at 10 ms. The second acknowledgement arrives later, but does not
         // count, because its request was sent before the kill.

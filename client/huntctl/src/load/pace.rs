@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_rate_is_kept_over_all_sessions() {
+    async fn the_rate_limit_applies_across_all_sessions() {
         let pace = pace(&["--rate", "1000"]);
         let start = Instant::now();
         for _ in 0..10 {
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn after_the_signal_the_last_batch_waits_for_the_mark() {
+    async fn after_the_signal_the_last_batch_waits_for_the_mark_file() {
         let space = tempfile::tempdir().expect("a temporary directory");
         let mark = space.path().join("mark");
         let pace = pace(&["--mark-file", mark.to_str().expect("UTF-8")]);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_script_that_never_comes_is_not_waited_for_long() {
+    async fn the_wait_for_the_mark_file_times_out() {
         let pace = pace(&["--mark-file", "/nowhere/mark"]);
         pace.signalled();
         let start = Instant::now();

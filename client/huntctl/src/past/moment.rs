@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_of_a_moment_is_read() {
+    fn every_form_of_a_moment_parses() {
         let time = Timestamp {
             seconds: 1_795_168_800,
             nanos: 0,

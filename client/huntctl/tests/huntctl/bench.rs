@@ -42,7 +42,7 @@ fn name(path: &Path) -> &str {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_before_anything_runs() {
+async fn invalid_arguments_are_refused_before_anything_runs() {
     let refusals = [
         ("append --spawn 2", "1, 3 or 5 nodes"),
         ("append --spawn-port 7000", "--spawn"),
@@ -132,7 +132,7 @@ async fn a_disk_is_measured_without_a_cluster() {
 }
 
 #[tokio::test]
-async fn an_unreachable_cluster_is_told_as_such() {
+async fn an_unreachable_cluster_exits_with_4() {
     let arguments = ["--endpoints", "127.0.0.1:1", "--timeout", "300ms"];
     let output = huntctl(&[&arguments[..], &["bench", "append"]].concat()).await;
     assert_eq!(code(&output), Some(4), "{}", stderr(&output));
@@ -140,7 +140,7 @@ async fn an_unreachable_cluster_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn metrics_that_were_named_have_to_answer() {
+async fn an_unreachable_metrics_address_exits_with_4() {
     let arguments = ["bench", "append", "--metrics", "127.0.0.1:2"];
     let output = huntctl(&arguments).await;
     assert_eq!(code(&output), Some(4), "{}", stderr(&output));
@@ -160,7 +160,7 @@ async fn a_port_in_use_is_named() {
 }
 
 #[tokio::test]
-async fn a_short_run_gives_every_figure_and_leaves_nothing_behind() {
+async fn a_short_run_reports_every_figure_and_cleans_up() {
     let dir = spawn_dir();
     let arguments = [
         "bench",
@@ -229,7 +229,7 @@ async fn a_short_run_gives_every_figure_and_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn a_killed_leader_costs_no_event_and_a_broken_condition_is_told() {
+async fn failover_loses_no_event_and_a_failed_assertion_exits_with_3() {
     let kills = ["bench", "failover", "--spawn", "3", "--kills", "2"];
     let condition = ["--assert", "lost=0,duplicated=0,recovery_median<1us"];
     let output = huntctl(&[&kills[..], &condition].concat()).await;
@@ -269,7 +269,7 @@ fn processes_of(dir: &Path) -> usize {
 }
 
 #[tokio::test]
-async fn an_interrupted_run_takes_its_cluster_with_it() {
+async fn an_interrupted_run_stops_and_removes_its_cluster() {
     let dir = spawn_dir();
     let arguments = ["bench", "append", "--spawn", "3", "--duration", "10m"];
     let spawned = ["--spawn-dir", name(dir.path())];

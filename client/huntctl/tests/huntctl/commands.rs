@@ -164,7 +164,7 @@ async fn a_recording_is_replayed_in_order_and_every_verdict_agrees() {
 }
 
 #[tokio::test]
-async fn a_wrong_verdict_is_told_with_its_line() {
+async fn a_wrong_verdict_is_reported_with_its_line() {
     let space = Workspace::new();
     let text = "time,team,puzzle,guess,verdict\n\
         2020-02-02T00:00:00Z,a,p,RIGHT,Y\n\
@@ -242,7 +242,7 @@ async fn standard_input_is_read_with_or_without_a_byte_order_mark() {
 }
 
 #[tokio::test]
-async fn reading_begins_with_what_is_kept() {
+async fn event_read_starts_at_the_first_retained_offset() {
     let peers = Peers::start(1);
     json(&peers, &["play", "--events", "100"]).await;
     peers.state().released = 40;
@@ -258,7 +258,7 @@ async fn reading_begins_with_what_is_kept() {
 
 /// Untrusted names cannot send control characters to the operator's terminal.
 #[tokio::test]
-async fn names_are_shown_as_they_are() {
+async fn control_characters_in_names_are_escaped() {
     let space = Workspace::new();
     let peers = Peers::start(1);
     let file = space.write("hunt.toml", "[[clues]]\nid = \"c\"\nanswers = [\"a\"]\n");
@@ -286,7 +286,7 @@ async fn names_are_shown_as_they_are() {
 }
 
 #[tokio::test]
-async fn a_pipe_gets_no_colours_and_strange_variables_are_told() {
+async fn piped_logs_have_no_colours_and_unknown_variables_cause_a_warning() {
     let peers = Peers::start(1);
     let mut command = command(&peers, &["hunt", "list"]);
     command
@@ -301,7 +301,7 @@ async fn a_pipe_gets_no_colours_and_strange_variables_are_told() {
 
 /// I3: the process is killed, and the same command goes on where it stopped.
 #[tokio::test]
-async fn a_replay_that_was_killed_is_taken_up_again() {
+async fn a_killed_replay_resumes_where_it_stopped() {
     let space = Workspace::new();
     let file = space.write("hunt.csv", &recording(ROWS));
     let peers = Peers::start(3);
@@ -413,7 +413,7 @@ async fn a_generated_hunt_is_played_through_a_total_restart() {
 }
 
 #[tokio::test]
-async fn verify_finds_what_a_node_lost_changed_or_repeated() {
+async fn verify_detects_lost_changed_and_duplicated_events() {
     let space = Workspace::new();
     let peers = Peers::start(3);
     let ledger = space.name("ledger");
@@ -447,7 +447,7 @@ async fn verify_finds_what_a_node_lost_changed_or_repeated() {
 }
 
 #[tokio::test]
-async fn hunts_and_events_are_made_and_read() {
+async fn basic_commands_create_and_read_hunts_and_events() {
     let space = Workspace::new();
     let peers = Peers::start(3);
     let toml = "title = \"Walk\"\n[[clues]]\nid = \"c\"\nanswers = [\"Yes\"]\npoints = 3\n";
@@ -496,7 +496,7 @@ async fn hunts_and_events_are_made_and_read() {
 }
 
 #[tokio::test]
-async fn exit_codes_tell_usage_refused_and_unavailable_apart() {
+async fn exit_codes_distinguish_usage_refused_and_unavailable() {
     let space = Workspace::new();
     let mut peers = Peers::start(1);
     let file = space.write("hunt.json", r#"{"clues":[{"id":"c","answer":["typo"]}]}"#);
@@ -544,7 +544,7 @@ async fn exit_codes_tell_usage_refused_and_unavailable_apart() {
 
 /// I10: an event that cannot be sent does not hide the outcomes of those before it.
 #[tokio::test]
-async fn what_was_acknowledged_is_told_before_what_was_not_sent() {
+async fn an_oversized_event_does_not_hide_earlier_outcomes() {
     let space = Workspace::new();
     let peers = Peers::start(1);
     let event = |text: &str| format!(r#"{{"hunt":"h","custom":{{"type":"t","text":"{text}"}}}}"#);

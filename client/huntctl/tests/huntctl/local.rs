@@ -84,7 +84,7 @@ impl Drop for User {
 }
 
 #[test]
-fn concurrent_and_repeated_starts_make_one_cluster() {
+fn concurrent_and_repeated_starts_create_one_cluster() {
     let user = User::new(0);
     let up = "cluster up --port PORT --partitions 3 --tls";
     let (first, second) = std::thread::scope(|scope| {
@@ -122,7 +122,7 @@ fn concurrent_and_repeated_starts_make_one_cluster() {
 }
 
 #[test]
-fn nodes_do_not_keep_the_lock_of_their_caller() {
+fn nodes_do_not_inherit_their_callers_file_lock() {
     let user = User::new(4);
     let path = user.home.path().join("lock");
     let script = r#"(flock 9; "$0" cluster up --nodes 1 --port "$1") 9>"$2""#;

@@ -148,7 +148,7 @@ async fn planned_configurations_pass_the_check() {
 }
 
 #[tokio::test]
-async fn too_few_handlers_are_predicted_drawn_and_measured() {
+async fn plan_predicts_plots_and_measures_a_handler_bottleneck() {
     let dir = directory(&format!("{SMALL}handler = '200ms'\nconcurrency = 2"));
     let output = huntctl(
         &dir,
@@ -170,7 +170,7 @@ async fn too_few_handlers_are_predicted_drawn_and_measured() {
 }
 
 #[tokio::test]
-async fn a_trial_outlives_its_leader_and_judges_the_p99() {
+async fn a_trial_survives_a_leader_kill_and_checks_the_p99_target() {
     // No election is that fast.
     let dir = directory(&format!("p99 = '20ms'\n{SMALL}handler = '1ms'"));
     let output = huntctl(
@@ -198,7 +198,7 @@ async fn a_trial_outlives_its_leader_and_judges_the_p99() {
 
 #[tokio::test]
 #[ignore = "scripts/test --all slow"]
-async fn a_profile_finds_what_a_byte_costs_and_serves_a_search() {
+async fn a_measured_profile_has_byte_costs_and_works_with_find_limit() {
     let dir = directory(&format!("{SMALL}handler = '50ms'\nconcurrency = 4"));
     let output = huntctl(
         &dir,

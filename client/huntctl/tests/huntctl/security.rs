@@ -190,7 +190,7 @@ fn a_token_stays_in_its_own_private_file() {
 }
 
 #[test]
-fn a_context_applies_only_where_it_is_meant() {
+fn a_context_applies_only_to_the_intended_commands() {
     let home = Home::new();
     home.expect("token new a --out token", 0, "");
     home.expect(
@@ -269,7 +269,7 @@ fn a_cluster_spawned_with_tls_needs_none_of_the_users_credentials() {
 }
 
 #[test]
-fn a_token_goes_to_the_identity_that_it_was_made_for() {
+fn a_token_is_assigned_to_the_identity_it_was_created_for() {
     let home = Home::new();
     let (file, check) = ("certs/access.toml", "access check certs/access.toml");
     let fresh = home.read(file);

@@ -29,7 +29,7 @@ fn assert_errors(result: Result<Config, Vec<String>>, wanted: &[&str]) {
 }
 
 #[tokio::test]
-async fn every_error_has_its_place_and_none_quotes_a_secret() {
+async fn every_error_has_a_location_and_quotes_no_secret() {
     let text = "\
 [cluster]
 nodes = ['a:1', 'b']

@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outage_counts_nothing_and_its_trials_back_off() {
+    fn an_outage_parks_nothing_and_its_trial_requests_back_off() {
         let mut bench = Bench::new(1);
         bench.deliver("before");
         for (failures, id) in (1..).zip(["a", "b"].repeat(20)) {
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn pings_alone_get_three_events_parked_unless_the_status_blames_them() {
+    fn pings_alone_allow_parking_three_events_unless_they_were_refused() {
         for (cause, is_fourth_parked) in [(Cause::Unknown, false), (Cause::Refused, true)] {
             let mut bench = Bench::new(1);
             let parked = ["a", "b", "c", "d"].map(|id| {
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn retry_after_holds_for_all_events_despite_requests_in_flight() {
+    fn retry_after_applies_to_all_events_despite_requests_in_flight() {
         let mut bench = Bench::new(1);
         let [first, second, third] = ["a", "b", "c"].map(|id| bench.start(id, 1));
         let verdict = bench.end(&first, Cause::Unavailable, Some(300 * SECOND));

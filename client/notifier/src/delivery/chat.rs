@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn events_read_as_lines() {
+    fn events_are_formatted_as_chat_lines() {
         let wrong = event::clue_attempted("h", "p", "pier", "eight");
         assert_eq!(
             line("Ada", wrong),
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_can_neither_mention_nor_format() {
+    fn names_cannot_inject_mentions_or_formatting() {
         let name = "<!channel> @everyone **[a](https://b.invalid)**\u{202e}";
         let line = line(name, event::player_withdrawn("h", "p"));
         assert_eq!(

@@ -100,7 +100,7 @@ fn batches_are_pipelined_up_to_the_window() {
 }
 
 #[test]
-fn a_lost_stream_sends_all_unresolved_again_in_order_under_their_numbers() {
+fn a_lost_stream_resends_unresolved_batches_with_their_sequences() {
     let mut session = open(0);
     submit(&mut session, &["a", "b", "c"]);
     send_all(&mut session, SECOND);
@@ -110,7 +110,7 @@ fn a_lost_stream_sends_all_unresolved_again_in_order_under_their_numbers() {
 }
 
 #[test]
-fn after_a_refusal_all_in_flight_is_answered_before_anything_goes_again() {
+fn a_resend_after_a_refusal_waits_for_all_responses_in_flight() {
     let mut session = open(0);
     submit(&mut session, &["a", "b", "c"]);
     send_all(&mut session, SECOND);
@@ -129,7 +129,7 @@ fn after_a_refusal_all_in_flight_is_answered_before_anything_goes_again() {
 }
 
 #[test]
-fn overload_holds_the_session_back_and_the_timer_says_until_when() {
+fn overload_pauses_the_session_until_the_retry_delay_passes() {
     let mut session = open(0);
     submit(&mut session, &["a"]);
     send_all(&mut session, SECOND);
@@ -145,7 +145,7 @@ fn overload_holds_the_session_back_and_the_timer_says_until_when() {
 
 /// Invariant I10.
 #[test]
-fn unknown_is_sticky_over_later_refusals() {
+fn an_unknown_outcome_stays_unknown_after_later_refusals() {
     let mut session = open(0);
     submit(&mut session, &["a"]);
     send_all(&mut session, SECOND);
@@ -158,7 +158,7 @@ fn unknown_is_sticky_over_later_refusals() {
 
 /// Invariant I10.
 #[test]
-fn a_deadline_is_not_applied_only_when_every_attempt_was_refused_for_certain() {
+fn a_timeout_is_not_applied_only_if_no_attempt_can_have_succeeded() {
     let mut session = open(0);
     submit(&mut session, &["never sent"]);
     assert!(!session.tick(60 * SECOND));
@@ -177,7 +177,7 @@ fn a_deadline_is_not_applied_only_when_every_attempt_was_refused_for_certain() {
 }
 
 #[test]
-fn a_hole_with_nothing_sent_behind_it_closes_in_place() {
+fn a_hole_with_no_later_batch_sent_closes_in_place() {
     let mut session = open(0);
     submit(&mut session, &["a", "b"]);
     let out = session.next_send(SECOND).expect("open");
@@ -192,7 +192,7 @@ fn a_hole_with_nothing_sent_behind_it_closes_in_place() {
 }
 
 #[test]
-fn a_hole_closes_in_place_when_what_is_behind_was_refused_for_certain() {
+fn a_hole_closes_in_place_if_all_later_batches_were_refused() {
     let mut session = open(0);
     submit(&mut session, &["a", "b"]);
     send_all(&mut session, SECOND);
@@ -220,7 +220,7 @@ fn a_hole_before_an_unknown_batch_is_closed_by_a_fence() {
 }
 
 #[test]
-fn after_a_fence_what_was_applied_is_asked_for_again_and_the_rest_moves() {
+fn after_a_fence_applied_batches_are_resent_and_the_rest_renumbered() {
     let mut session = open(0);
     submit(&mut session, &["a", "b", "c"]);
     send_all(&mut session, SECOND);
@@ -243,7 +243,7 @@ fn after_a_fence_what_was_applied_is_asked_for_again_and_the_rest_moves() {
 
 /// Invariant I4.
 #[test]
-fn a_fenced_session_is_dead() {
+fn a_fenced_session_fails_permanently() {
     let mut session = open(0);
     submit(&mut session, &["a", "b", "c", "d", "e"]);
     send_all(&mut session, SECOND);
@@ -277,7 +277,7 @@ fn a_fenced_session_is_dead() {
 /// I4: a producer sends its current epoch when it reopens its session. So it cannot take the
 /// session back from a newer producer.
 #[test]
-fn a_session_that_was_fenced_when_it_is_opened_again_is_dead() {
+fn a_session_fenced_at_reopening_fails_permanently() {
     let mut session = open(0);
     submit(&mut session, &["a", "b"]);
     send_all(&mut session, SECOND);
@@ -301,7 +301,7 @@ fn a_session_that_was_fenced_when_it_is_opened_again_is_dead() {
 
 /// I3, I10: batches that are unknown when the session is forgotten stay unknown.
 #[test]
-fn a_forgotten_session_gives_unknown_batches_back_and_renumbers_the_others() {
+fn a_forgotten_session_fails_unknown_batches_and_renumbers_the_rest() {
     let mut session = open(5);
     submit(&mut session, &["a", "b", "c"]);
     let out = session.next_send(SECOND).expect("open");
@@ -340,7 +340,7 @@ fn a_cluster_that_lost_acknowledged_batches_is_reported() {
 }
 
 #[test]
-fn a_recorded_refusal_is_an_outcome_and_uses_up_its_number() {
+fn a_recorded_refusal_consumes_its_sequence() {
     let mut session = open(0);
     submit(&mut session, &["a", "b"]);
     send_all(&mut session, SECOND);
@@ -356,7 +356,7 @@ fn a_recorded_refusal_is_an_outcome_and_uses_up_its_number() {
 }
 
 #[test]
-fn fixed_numbers_resume_after_a_crash() {
+fn fixed_sequences_resume_after_a_crash() {
     let mut session = open(5);
     // Sequences 4 and 5 were applied before the crash; the caller asks for
     // their outcomes and goes on.
@@ -386,7 +386,7 @@ fn fixed_numbers_resume_after_a_crash() {
 }
 
 #[test]
-fn a_fixed_number_is_never_moved() {
+fn a_fixed_sequence_is_never_renumbered() {
     let mut session = open(0);
     for (sequence, name) in [(1, "a"), (2, "b")] {
         assert_eq!(
@@ -408,7 +408,7 @@ fn a_fixed_number_is_never_moved() {
 }
 
 #[test]
-fn an_answer_out_of_order_breaks_the_stream() {
+fn an_out_of_order_response_breaks_the_stream() {
     let mut session = open(0);
     submit(&mut session, &["a", "b"]);
     send_all(&mut session, SECOND);

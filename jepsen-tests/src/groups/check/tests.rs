@@ -91,7 +91,7 @@ fn both(story: &mut Story) {
 }
 
 #[test]
-fn a_sound_story_breaks_nothing() {
+fn a_correct_history_breaks_no_invariant() {
     assert_eq!(broken(&["2 5"], both), [""; 0]);
 }
 
@@ -180,7 +180,7 @@ fn a_needless_delivery_and_a_forgotten_attempt_break_i20() {
 }
 
 #[test]
-fn a_handler_that_begins_as_its_worker_dies_may_come_again() {
+fn a_delivery_started_as_its_worker_dies_may_be_repeated() {
     let dying = |dies: Life| {
         move |story: &mut Story| {
             story.add(Note::Stop {

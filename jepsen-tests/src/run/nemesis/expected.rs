@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_storage_that_fails_is_explained_by_faults_of_the_disk_alone() {
+    fn only_disk_faults_explain_a_storage_failure() {
         let eio = "storage failed, the node stops: write failed on data/mark: \
                    Input/output error (os error 5)";
         for fault in Fault::survivable() {
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn no_fault_explains_a_state_that_differs() {
+    fn no_fault_explains_a_state_divergence() {
         let differs = "its state differs from the leader's at log index 7";
         for fault in Fault::survivable() {
             for message in [
@@ -242,14 +242,14 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_explains_less_than_a_failing_disk() {
+    fn a_failing_disk_explains_a_raft_core_stop_but_a_restart_does_not() {
         let stopped = "stream_append: RaftCore stopped";
         assert!(is_unexpected(Fault::RollingRestart, stopped, ""));
         assert!(!is_unexpected(Fault::DiskFailing, stopped, ""));
     }
 
     #[test]
-    fn damage_is_explained_where_the_harness_has_done_it() {
+    fn only_injected_damage_is_explained() {
         let damaged = "segments/1.segment is damaged at byte 9510";
         let stops = |fault| is_unexpected(fault, "the node stops", damaged);
         assert!(!stops(Fault::Damage));

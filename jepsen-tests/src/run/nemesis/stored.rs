@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_is_named_with_its_file_and_a_torn_tail_is_none() {
+    fn only_a_refusal_that_names_the_file_counts_as_damage() {
         let (file, other) = ("1.segment", "2.segment");
         let named = |severity: &str, of: &str| {
             let found = json!({"findings": [{"severity": severity, "file": of}]});

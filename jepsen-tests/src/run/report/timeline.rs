@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_never_writes_again_is_silent_until_the_clients_give_up() {
+    fn without_further_writes_silence_lasts_until_the_clients_give_up() {
         let mut entries = writes([900]);
         entries.extend([(1_000, Entry::Start("kill")), (1_500, Entry::Stop("kill"))]);
         entries.extend([(4_000, Entry::Lost), (9_000, Entry::Read)]);
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_is_not_healed_lasts_until_the_end() {
+    fn an_unhealed_fault_lasts_until_the_end_of_the_run() {
         let mut entries = writes([900]);
         entries.push((1_000, Entry::Start("kill")));
         entries.extend(writes([1_200]));
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_told_by_a_write_that_began_in_the_fault() {
+    fn recovery_is_measured_by_a_write_that_began_during_the_fault() {
         let entries = [
             (1_000, Entry::Start("pause")),
             // The leader had received the write before the fault.

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_time_out_is_of_unknown_fate_and_a_refusal_is_not() {
+    fn a_timeout_has_an_unknown_outcome_and_a_refusal_does_not() {
         let vouched = |cause| is_not_applied(&AppendError::NotApplied { cause });
         assert!(!vouched(Cause::DeadlineExceeded { last: None }));
         assert!(vouched(Cause::Fenced));

@@ -81,7 +81,7 @@ mod tests {
     use crate::history::{Kind, Op, Read, Recorder};
 
     #[tokio::test(start_paused = true)]
-    async fn one_that_never_ends_is_named_at_the_deadline_and_ended() {
+    async fn a_stuck_client_is_reported_and_cancelled_at_the_deadline() {
         let recorder = Recorder::new(|| 0);
         let mut client = recorder.client();
         let mut clients = Clients::default();

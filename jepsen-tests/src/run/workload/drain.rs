@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_late_is_named_in_one_finding() {
+    fn late_reads_are_combined_into_one_finding() {
         let late = |key: u32| Stuck::Late(format!("reading h0-{key}"));
         let mut stuck: Vec<Stuck> = (0..100).map(late).collect();
         stuck.push(Stuck::Refused("reading h1-0: DAMAGED".to_owned()));

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn all_from_the_first_kept_offset_to_the_end_is_there() {
+    fn a_read_must_cover_every_retained_offset_once() {
         assert!(judged(3, &[3, 4, 5], 6));
         assert!(judged(3, &[3, 4, 5, 6], 6));
         assert!(judged(6, &[], 6));

@@ -343,7 +343,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_left_once_no_order_changes_them() {
+    fn membership_is_final_only_without_pending_member_changes() {
         let operator = Operator {
             keys: 1,
             limits: Vec::new(),

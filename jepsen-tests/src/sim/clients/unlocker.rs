@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn its_hunts_are_legal_and_unlock_what_is_expected() {
+    fn generated_hunts_are_valid_and_unlock_the_expected_clues() {
         let mut disk = Disk::new(Random::new(1, 0));
         let mut machine = Machine::new(PartitionId(0), Limits::default());
         let mut index = 0;

@@ -70,13 +70,13 @@ huntlog_proposer_queue_batches{partition=\"0\"} 0
     }
 
     #[test]
-    fn a_table_above_its_limit_is_seen() {
+    fn a_table_above_its_limit_is_detected() {
         assert_eq!(bounded(1, METRICS, &limits(7)), Ok(true));
         assert!(bounded(1, METRICS, &limits(6)).is_err());
     }
 
     #[test]
-    fn a_node_that_is_not_ready_is_not_judged_and_must_say_so() {
+    fn an_unready_node_is_skipped_but_needs_the_ready_metric() {
         let starting = METRICS.replace("huntlog_ready 1\n", "huntlog_ready 0\n");
         assert_eq!(bounded(1, &starting, &limits(6)), Ok(false));
         let renamed = METRICS.replace("huntlog_ready", "huntlog_is_ready");
@@ -84,7 +84,7 @@ huntlog_proposer_queue_batches{partition=\"0\"} 0
     }
 
     #[test]
-    fn what_is_not_measured_is_not_within_its_limit() {
+    fn a_missing_metric_fails_the_check() {
         let without = METRICS.replace("huntlog_reads 0\n", "");
         assert!(bounded(1, &without, &limits(7)).is_err());
     }

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_voter_an_unused_zone_and_uneven_shares_are_seen() {
+    fn a_dead_voter_an_unused_zone_and_uneven_shares_are_detected() {
         assert_eq!(judge("aaaa", &[[1, 2, 3], [2, 3, 4]]), Ok(()));
         assert_eq!(judge("aabc", &[[1, 3, 4], [2, 3, 4]]), Ok(()));
         let fault = |zones, voters| judge(zones, voters).expect_err("a fault");

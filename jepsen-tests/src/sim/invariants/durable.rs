@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_has_it() {
+    fn an_entry_on_a_quorum_is_durable() {
         use Held::{Covered, Entry, Nothing};
         assert!(judged(
             &[(1, Entry(3, 1)), (2, Entry(3, 1)), (3, Nothing)],
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_is_not_enough_and_other_entries_do_not_count() {
+    fn an_entry_on_a_minority_is_not_durable() {
         use Held::{Entry, Nothing};
         assert!(!judged(
             &[(1, Entry(3, 1)), (2, Nothing), (3, Nothing)],
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_of_the_members_before_a_change_is_one() {
+    fn a_quorum_of_the_previous_membership_suffices() {
         use Held::{Entry, Nothing};
         let disks = [
             (1, Entry(3, 1)),

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_that_falls_is_seen() {
+    fn a_decreasing_term_is_detected() {
         let mut leaders = LeadersRise::default();
         assert_eq!(leaders.see(&said(1, 4, 0)), Ok(()));
         assert_eq!(leaders.see(&said(2, 3, 2)), Ok(()));
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_leader_of_the_same_term_is_seen() {
+    fn a_lower_leader_of_the_same_term_is_detected() {
         let mut leaders = LeadersRise::default();
         assert_eq!(leaders.see(&said(1, 4, 2)), Ok(()));
         assert_eq!(leaders.see(&said(1, 4, 0)), Ok(()));

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn levels_that_rise_with_the_log_are_sound() {
+    fn levels_that_rise_with_the_log_are_valid() {
         let mut levels = LevelsRise::default();
         for (node, applied, level) in [(1, 0, 0), (1, 5, 1), (2, 9, 2), (3, 4, 1), (3, 8, 1)] {
             assert_eq!(levels.see(&said(node, applied, level)), Ok(()));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_level_that_is_not_the_logs_is_seen() {
+    fn a_level_that_contradicts_the_log_is_detected() {
         for (applied, level) in [(9, 1), (5, 2), (4, 2)] {
             let mut levels = LevelsRise::default();
             assert_eq!(levels.see(&said(1, 5, 1)), Ok(()));

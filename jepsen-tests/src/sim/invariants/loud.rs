@@ -62,7 +62,7 @@ mod tests {
     };
 
     #[test]
-    fn a_failure_is_explained_by_what_was_done_to_that_disk_alone() {
+    fn a_disk_failure_is_explained_only_by_the_matching_injected_fault() {
         let failed = Known {
             sync_failed: true,
             ..NOTHING
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn another_failure_of_a_disk_that_was_made_to_fail_is_not_explained() {
+    fn index_damage_is_not_explained_by_injected_disk_faults() {
         let all = Known {
             sync_failed: true,
             down: true,
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_removed_if_that_was_asked_for_and_it_is_meant() {
+    fn a_removal_is_explained_only_if_requested_for_that_node() {
         let text = "node 1 was removed from cluster 7";
         let asked = Known {
             removal_asked: true,

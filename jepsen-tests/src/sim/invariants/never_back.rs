@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_vote_and_a_lost_committed_entry_are_seen() {
+    fn a_lost_vote_and_a_lost_committed_entry_are_detected() {
         let sound = |vote, last_index| {
             let mut replicas = NeverBack::default();
             replicas.reported(1, 7);

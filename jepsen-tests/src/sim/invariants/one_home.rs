@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn another_partition_a_gap_and_a_second_creation_are_seen() {
+    fn another_partition_a_gap_and_a_second_creation_are_detected() {
         let home = Layout::new(2).partition_of("h").0;
         let sound = |partition, whole, revisions: &[u64]| {
             let mut homes = OneHome::new(partition, Layout::new(2), whole);

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_that_was_used_lately_is_not_forgotten() {
+    fn forgetting_a_recently_used_session_is_detected() {
         let mut seen = seen();
         seen.opened("a", 40, true);
         assert_eq!(seen.judge(7_000), (1, Vec::new()));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn each_life_is_judged_by_its_own_uses() {
+    fn each_session_incarnation_is_checked_against_its_own_uses() {
         let mut seen = seen();
         seen.opened("a", 30, true);
         seen.opened("a", 40, true);

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_bytes_stay() {
+    fn the_newest_bytes_must_be_retained() {
         let kept = |from, bytes, segment_bytes_max| {
             let kept = Kept {
                 from,
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_retention_everything_stays() {
+    fn without_a_retention_limit_everything_must_be_retained() {
         let kept = |from| {
             retained(
                 1,
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_snapshot_covers_stays() {
+    fn entries_that_no_snapshot_covers_must_be_retained() {
         assert_eq!(covered(1, 1, 0), Ok(()));
         assert_eq!(covered(1, 31, 30), Ok(()));
         assert!(covered(1, 32, 30).is_err());

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_digest_that_is_missing_is_seen() {
+    fn a_missing_digest_is_detected() {
         let mut state = SameState::default();
         let said = |applied| Said {
             node: 1,
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn another_digest_at_the_same_index_is_seen() {
+    fn different_digests_at_one_index_are_detected() {
         let mut state = SameState::default();
         let at = |node, applied, digest: &[u8]| Said {
             node,

@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_that_ends_leaves_the_others() {
+    fn lifting_one_fault_keeps_the_others() {
         let (a, b) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
         let mut links = Links::new(LinkQuality::default());
         let latency = Duration::from_millis(50)..Duration::from_millis(90);

@@ -41,7 +41,7 @@ fn read(socket: &mut Socket) -> Option<std::io::Result<Vec<u8>>> {
 }
 
 #[test]
-fn what_was_sent_arrives_after_its_sender_has_lost_the_connection() {
+fn sent_data_arrives_after_the_sender_loses_the_connection() {
     let (net, mut near, mut far) = connected();
     let held = net.hold_some(&[pair()], 1_000);
     write(&mut near, b"last words").expect("it does not know");
@@ -68,7 +68,7 @@ fn what_was_sent_arrives_after_its_sender_has_lost_the_connection() {
 }
 
 #[test]
-fn a_held_connection_with_nothing_under_way_is_reset() {
+fn a_held_connection_with_no_data_in_flight_is_reset() {
     let (net, mut near, mut far) = connected();
     let held = net.hold_some(&[pair()], 1_000);
     let late = Duration::from_millis(200)..Duration::from_millis(201);
@@ -78,7 +78,7 @@ fn a_held_connection_with_nothing_under_way_is_reset() {
 }
 
 #[test]
-fn what_two_faults_cut_is_cut_until_both_are_lifted() {
+fn a_link_cut_by_two_faults_stays_cut_until_both_are_lifted() {
     let (net, mut near, mut far) = connected();
     let first = net.impair(&[pair()], &Effect::Cut);
     let second = net.impair(&[pair()], &Effect::Cut);
@@ -96,7 +96,7 @@ fn what_two_faults_cut_is_cut_until_both_are_lifted() {
 }
 
 #[test]
-fn a_writer_without_room_learns_of_its_readers_power_cut() {
+fn a_blocked_writer_learns_of_its_readers_power_cut() {
     let (net, mut near, far) = connected();
     write(&mut near, &vec![0; state::PIPE_BYTES]).expect("it fits");
     net.advance(Duration::from_secs(1));

@@ -103,7 +103,7 @@ mod tests {
     use crate::sim::random::Random;
 
     #[test]
-    fn each_fault_of_a_clock_takes_back_its_own() {
+    fn removing_one_clock_fault_keeps_the_others() {
         let mut machine =
             NodeMachine::new(Disk::new(1, Random::new(1, 1)), &[], LevelRange::SUPPORTED);
         let jump = ClockFault {

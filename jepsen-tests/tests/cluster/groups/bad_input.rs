@@ -41,7 +41,7 @@ async fn attach(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_cannot_settle_what_it_was_not_given() {
+async fn a_worker_cannot_settle_a_delivery_it_did_not_receive() {
     let stage = Stage::start(1, 1, "").await;
     for (group, credit, code, reason) in [
         ("nobody", 1, Code::NotFound, "GROUP_UNKNOWN"),
@@ -109,7 +109,7 @@ async fn a_worker_cannot_settle_what_it_was_not_given() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_ends_when_its_name_is_taken_or_its_group_is_deleted() {
+async fn a_worker_exits_when_its_name_is_taken_or_its_group_is_deleted() {
     let stage = Stage::start(1, 2, "--lease 5m --backoff 10ms").await;
     stage.append(&["h0"], "one").await;
     let mut old = stage.worker("w");

@@ -21,7 +21,7 @@ pub(super) fn work(stage: &Stage, script: &str, flags: &str) -> Child {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_way_in_which_a_command_ends_settles_its_delivery() {
+async fn a_commands_exit_status_settles_its_delivery() {
     let stage = Stage::start(1, 1, "--max-deliveries 1").await;
     stage.append(&HUNTS, "one").await;
     for (name, text) in [
@@ -97,7 +97,7 @@ async fn the_way_in_which_a_command_ends_settles_its_delivery() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn output_is_read_to_its_end_and_has_failed_if_it_does_not_end() {
+async fn output_is_read_to_eof_and_fails_the_delivery_if_left_open() {
     let stage = Stage::start(1, 1, "--max-deliveries 1").await;
     stage.append(&["h0", "h1"], "one").await;
     let script = r#"effect='{"hunt":"h0","custom":{"type":"badge"}}'
@@ -157,7 +157,7 @@ async fn an_event_that_kills_its_worker_is_parked_alone_and_leaves_no_command_be
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_attempt() {
+async fn a_stopping_worker_releases_keys_and_a_second_signal_costs_no_attempt() {
     let stage = Stage::start(1, 1, "--lease 5m --max-deliveries 1").await;
     // This hunt has the share of the running key.
     let shard = |hunt: &str| Key::new(hunt, "").shard();
@@ -198,7 +198,7 @@ async fn a_stopping_worker_gives_up_all_other_keys_and_a_second_signal_costs_no_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_that_alone_is_unavailable_is_shown_and_stops_no_other() {
+async fn a_single_unavailable_key_is_reported_and_blocks_no_other() {
     let stage = Stage::start(1, 1, "--max-deliveries 1").await;
     stage.append(&["h0"], "one").await;
     let script = r#"if grep -q '"h0"'; then echo 'its webhook is down' >&2; exit 69; fi"#;
@@ -229,7 +229,7 @@ async fn a_process_that_passes_output_to_a_file_ends_before_its_event_is_done() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn standard_error_that_nobody_reads_blocks_no_time_limit_and_no_signal() {
+async fn unread_stderr_blocks_neither_timeouts_nor_signals() {
     let stage = Stage::start(1, 1, "--lease 2s --max-deliveries 1").await;
     stage.append(&HUNTS[..4], "one").await;
     let mut worker = huntctl(&stage.cluster.endpoints())
@@ -253,7 +253,7 @@ async fn standard_error_that_nobody_reads_blocks_no_time_limit_and_no_signal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sigterm_takes_nothing_more_and_waits() {
+async fn sigterm_stops_new_deliveries_and_waits_for_running_commands() {
     let stage = Stage::start(1, 1, "--lease 5m").await;
     stage.append(&["h0"], "one").await;
     stage.append(&["h0"], "two").await;
@@ -311,7 +311,7 @@ async fn a_descriptor_of_the_caller_reaches_the_command_but_not_the_watchdog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_that_stands_still_loses_its_keys_and_its_late_effects_are_refused() {
+async fn a_frozen_worker_loses_its_keys_and_its_late_effects_are_refused() {
     let stage = Stage::start(1, 1, "--lease 2s --backoff 10ms").await;
     stage.append(&["h0", "h1"], "one").await;
     let script = r#"case $(cat) in

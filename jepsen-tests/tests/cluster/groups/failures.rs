@@ -13,7 +13,7 @@ use super::{HUNTS, Handler, Stage};
 use crate::support::{direct_client, no_node_panicked, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_living_worker_gets_nothing_twice_when_leaders_die_hang_or_are_drained() {
+async fn leader_kills_pauses_and_drains_cause_no_redelivery() {
     let mut stage = Stage::start(3, 2, "").await;
     let mut worker = stage.worker("w");
     let faults = ["kill", "pause", "drain", "none"];
@@ -60,7 +60,7 @@ async fn a_living_worker_gets_nothing_twice_when_leaders_die_hang_or_are_drained
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_workers_deliveries_come_again_after_its_lease() {
+async fn a_dead_workers_events_are_redelivered_after_its_lease() {
     let mut stage = Stage::start(3, 1, "--lease 2s --backoff 10ms").await;
     stage.append(&["h0"], "one").await;
     let mut first = stage.worker("first");
@@ -118,7 +118,7 @@ async fn a_share_moves_only_once_its_owner_has_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failing_key_waits_for_its_backoff_while_others_go_on() {
+async fn a_failing_key_backs_off_while_others_continue() {
     let stage = Stage::start(1, 2, "--backoff 300ms --jitter 0 --max-deliveries 3").await;
     let mut worker = stage.worker("w");
     stage.append(&["h0"], "poison").await;
@@ -173,7 +173,7 @@ async fn a_failing_key_waits_for_its_backoff_while_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_never_answers_fails_while_blocking_ones_run_side_by_side() {
+async fn a_hung_handler_fails_while_blocking_handlers_run_concurrently() {
     let stage = Stage::start(1, 1, "--max-deliveries 1 --on-exhausted park").await;
     stage.append(&HUNTS, "one").await;
     let options = WorkerOptions {
@@ -207,7 +207,7 @@ async fn a_handler_that_never_answers_fails_while_blocking_ones_run_side_by_side
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cut_connection_brings_nothing_again() {
+async fn reconnect_causes_no_redelivery() {
     let mut stage = Stage::start(1, 1, "").await;
     stage.append(&HUNTS, "one").await;
     stage.append(&HUNTS, "two").await;

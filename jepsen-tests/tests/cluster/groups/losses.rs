@@ -48,13 +48,13 @@ async fn is_told_until_acknowledged(stage: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gap_is_told_everywhere_and_acknowledged_without_a_reset() {
+async fn a_gap_is_reported_until_acknowledged_without_a_reset() {
     let (stage, _) = start_with_gap().await;
     is_told_until_acknowledged(&stage).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_parked_event_that_retention_deletes_is_a_loss() {
+async fn a_parked_event_deleted_by_retention_counts_as_lost() {
     let cluster = Cluster::prepare(1, "[retention]\nmax_age_seconds = 1\n").expect("files");
     let stage = Stage::of(cluster, "--lease 2s").await;
     let mut worker = stage.worker("w");

@@ -89,7 +89,7 @@ async fn keys_are_held_released_and_skipped_and_parked_events_replayed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reset_delivers_again_and_voids_what_is_in_hand() {
+async fn a_reset_redelivers_and_invalidates_deliveries_in_flight() {
     let stage = Stage::start(1, 1, "").await;
     let mut worker = stage.worker("w");
     stage.append(&HUNTS, "one").await;
@@ -138,7 +138,7 @@ async fn a_reset_delivers_again_and_voids_what_is_in_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repeated() {
+async fn a_partly_failed_change_names_its_partitions_and_can_be_retried() {
     let stage = Stage::start(1, 3, "").await;
     stage.order("create half --lease 3s --partition 1").await;
     let told = stage
@@ -175,7 +175,7 @@ async fn a_change_that_fails_in_the_middle_names_its_partitions_and_can_be_repea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reset_that_is_run_again_with_its_id_leaves_the_partitions_that_are_done() {
+async fn a_reset_retried_with_its_id_skips_completed_partitions() {
     let stage = Stage::start(1, 2, "").await;
     stage.append(&HUNTS, "one").await;
     stage
@@ -201,7 +201,7 @@ async fn a_reset_that_is_run_again_with_its_id_leaves_the_partitions_that_are_do
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_update_of_the_most_in_flight_reaches_attached_workers() {
+async fn a_max_in_flight_update_reaches_attached_workers() {
     let stage = Stage::start(1, 1, "--max-in-flight 1").await;
     stage.append(&["h0", "h1"], "one").await;
     let mut worker = stage.worker("w");
@@ -249,7 +249,7 @@ pub(super) async fn delete_history(stage: &Stage) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_goes_on_after_deleted_events_and_tells_the_gap() {
+async fn a_group_continues_after_deleted_events_and_reports_the_gap() {
     let (stage, earliest) = start_with_gap().await;
     let mut worker = stage.worker("w");
     stage.append(&["h0"], "kept").await;
@@ -267,7 +267,7 @@ async fn a_group_goes_on_after_deleted_events_and_tells_the_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_request_says_that_nothing_changed_and_one_without_a_target_fails() {
+async fn repeated_requests_report_no_change_and_missing_targets_fail() {
     let stage = Stage::start(1, 2, "--ordering player").await;
     stage.append(&HUNTS, "one").await;
     for words in [

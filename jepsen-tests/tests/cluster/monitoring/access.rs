@@ -24,7 +24,7 @@ fn prepare_with_reader(count: u64) -> (Cluster, Secrets) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_refuses_the_doctor_is_not_called_down() {
+async fn a_node_that_refuses_the_doctor_is_not_reported_down() {
     let (mut cluster, secrets) = prepare_with_reader(2);
     write_access(cluster.node(2).spec(), "");
     start_nodes(&mut cluster).await;
@@ -49,7 +49,7 @@ async fn a_node_that_refuses_the_doctor_is_not_called_down() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_node_s_certificate_access_file_and_audit_log_go_bad() {
+async fn certificate_access_file_and_audit_log_failures_are_detected() {
     let (mut cluster, secrets) = prepare_with_reader(2);
     let node = cluster.node(1);
     let spec = node.spec().clone();
@@ -84,7 +84,7 @@ async fn a_node_s_certificate_access_file_and_audit_log_go_bad() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn callers_are_refused_again_and_again() {
+async fn repeated_refusals_of_callers_are_detected() {
     let (cluster, secrets) = prepare_with_reader(1);
     let ward = Ward::admit(cluster).await;
     let spec = ward.cluster.nodes()[0].spec();

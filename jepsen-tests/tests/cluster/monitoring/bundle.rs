@@ -24,7 +24,7 @@ fn unpacked(archive: &Path, members: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
+async fn a_bundle_contains_no_secrets() {
     // Log verbosely, and treat every request as slow.
     let config = "# sesame-comment\n[log]\nslow_request_ms = 1\n\
                   level = 'debug,h2=trace,sled=warn,openraft=info,sesame_filter=off'\n\
@@ -116,7 +116,7 @@ async fn a_bundle_holds_none_of_the_secrets_that_a_node_was_given() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bundle_of_a_broken_cluster_has_the_rest_and_says_what_it_lacks() {
+async fn a_bundle_of_a_broken_cluster_lists_its_missing_parts() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     cluster.node(1).kill().await.expect("killed");

@@ -36,7 +36,7 @@ fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_s_disk_fills_and_then_hangs() {
+async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
@@ -56,7 +56,7 @@ async fn the_leader_s_disk_fills_and_then_hangs() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn hung_disks_of_followers_stall_a_replica_and_then_commits() {
+async fn stalls_caused_by_hung_follower_disks_are_detected() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
@@ -90,7 +90,7 @@ impl Drop for Thaw<'_> {
 /// fast. The alert would need half an hour of real time, so only promtool tests it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_disk_fills_steadily() {
+async fn a_steadily_filling_disk_is_detected() {
     let timers = "[raft]\nheartbeat_ms = 2000\nelection_min_ms = 5000\nelection_max_ms = 9000\n";
     let mut cluster = Cluster::prepare(1, timers).expect("files");
     if !is_possible(LoopDisk::unavailable()) || !fake_clock(&mut cluster, 1, "+0 x15") {
@@ -108,7 +108,7 @@ async fn a_disk_fills_steadily() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn one_clock_is_wrong_and_then_all() {
+async fn clock_skew_and_a_time_jump_are_detected() {
     let mut cluster = Cluster::prepare(3, "").expect("files");
     if !fake_clock(&mut cluster, 2, "-30") {
         return;
@@ -128,7 +128,7 @@ async fn one_clock_is_wrong_and_then_all() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn files_of_the_data_directory_go_bad() {
+async fn damage_in_the_data_directory_is_detected() {
     let mut ward = Ward::start(1, "[snapshot]\nevery_seconds = 1\n").await;
     let data = ward.cluster.node(1).spec().data_dir();
     let mut events = events_at(&ward.cluster, 1).await;
@@ -158,7 +158,7 @@ async fn files_of_the_data_directory_go_bad() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn the_members_cannot_be_written_down() {
+async fn a_failure_to_persist_the_members_is_detected() {
     let mut ward = Ward::start(1, "").await;
     let obstacle = ward.cluster.node(1).spec().data_dir().join("identity.tmp");
     fs::create_dir(&obstacle).expect("made");
@@ -175,7 +175,7 @@ async fn the_members_cannot_be_written_down() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_node_has_few_descriptors_and_its_data_in_memory() {
+async fn few_descriptors_and_a_data_directory_in_memory_are_detected() {
     let memory = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let mut cluster = Cluster::prepare(1, "").expect("files");
     limit_descriptors(&mut cluster, 256);
@@ -208,7 +208,7 @@ async fn a_node_has_few_descriptors_and_its_data_in_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn nobody_reads_a_node_s_log() {
+async fn dropped_log_lines_are_detected() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let _reader = log_into_unread_pipe(&mut cluster);
     let ward = Ward::admit(cluster).await;
@@ -242,7 +242,7 @@ impl Drop for MemoryGroup {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_node_nearly_fills_its_cgroup() {
+async fn memory_near_the_cgroup_limit_is_detected() {
     let Some(group) = memory_group() else {
         is_possible(Some("no memory cgroup of version 1 can be made"));
         return;

@@ -192,7 +192,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_hundred_scrapers_at_once_all_get_whole_answers() {
+async fn a_hundred_concurrent_scrapers_get_complete_responses() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let admin = cluster.nodes()[0].spec().admin_address();
     let scrapers = (0..100).map(|_| get(&admin, "/metrics"));

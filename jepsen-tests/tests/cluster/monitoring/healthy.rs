@@ -42,7 +42,7 @@ async fn expect_healthy(cluster: &Cluster, shape: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn twenty_healthy_clusters_are_called_healthy() {
+async fn twenty_healthy_clusters_are_reported_healthy() {
     for count in [1, 3, 5, 7] {
         for shape in [
             "new",
@@ -87,7 +87,7 @@ async fn twenty_healthy_clusters_are_called_healthy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_new_cluster_of_twelve_partitions_is_called_healthy() {
+async fn a_new_cluster_of_twelve_partitions_is_reported_healthy() {
     let cluster = crate::partitions::start_three(12, 10).await;
     Load::start(&cluster, 1).await.finish().await;
     expect_healthy(&cluster, "with 12 partitions").await;
@@ -136,7 +136,7 @@ async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ports_that_are_not_a_node_s_client_port_get_exit_status_4() {
+async fn a_port_other_than_a_client_port_gives_exit_status_4() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let spec = cluster.nodes()[0].spec();
     let mute = TcpListener::bind("127.0.0.1:0").await.expect("a port");

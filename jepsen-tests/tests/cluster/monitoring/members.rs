@@ -17,7 +17,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_is_killed_and_another_paused() {
+async fn a_killed_and_a_paused_node_are_detected() {
     let mut ward = Ward::start(3, CALM).await;
     let leader = ward.leader().await;
     let (killed, paused) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -41,7 +41,7 @@ async fn one_node_is_killed_and_another_paused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn an_operator_leaves_things_half_done() {
+async fn unfinished_operator_actions_are_detected() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let new = start_waiting_with(
@@ -79,7 +79,7 @@ async fn an_operator_leaves_things_half_done() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_node_of_another_cluster_is_listed() {
+async fn a_node_of_another_cluster_is_detected() {
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let spec = cluster.prepare_node(2, "").expect("files").clone();
     let (peer, client) = (spec.peer_address(), spec.client_address());
@@ -93,7 +93,7 @@ async fn a_node_of_another_cluster_is_listed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn an_upgrade_is_not_finished() {
+async fn an_unfinished_upgrade_is_detected() {
     let ward = Ward::admit(on_fixture(1)).await;
     ward.finds(UpgradeNotFinalized, "level 1 is active").await;
     let old = old_release("v0.1.0");
@@ -111,7 +111,7 @@ async fn an_upgrade_is_not_finished() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_node_ends_again_and_again() {
+async fn a_restart_loop_is_detected() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     // `--pdeathsig` kills the node when its supervisor exits, so that even a failed test leaves
     // no process behind.
@@ -125,7 +125,7 @@ async fn a_node_ends_again_and_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_retention_is_taken_back_too_late() {
+async fn replicas_with_different_retained_history_are_detected() {
     let mut ward = Ward::start(3, "").await;
     // A stopping leader's segment would end with its successor's first entry, which has no age.
     ward.order("leader transfer --to 2").await;
@@ -149,7 +149,7 @@ async fn a_retention_is_taken_back_too_late() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn one_of_four_partitions_loses_replica_after_replica() {
+async fn successive_replica_failures_in_one_partition_are_detected() {
     let mut ward = Ward::watch(start_three(4, 0).await).await;
     for partition in 0..4 {
         ward.order(&format!("leader transfer --partition {partition} --to 1"))
@@ -215,7 +215,7 @@ async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn the_only_node_of_a_zone_gives_its_replicas_up() {
+async fn a_zone_majority_and_dormant_replicas_are_detected() {
     let settings: [Settings<'_>; 4] = [
         &[(ZONE, "a")],
         &[(ZONE, "a")],
@@ -231,7 +231,7 @@ async fn the_only_node_of_a_zone_gives_its_replicas_up() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn the_links_to_a_node_are_slow_and_then_cut() {
+async fn slow_and_cut_links_to_a_node_are_detected() {
     let mut cluster = Cluster::prepare(3, "").expect("files");
     let real = cluster.node(3).spec().peer_address();
     let relayed = real.replace(":7651", ":7654");

@@ -18,7 +18,7 @@ use crate::support::{
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_line_says_where_the_time_of_a_slow_append_went() {
+async fn a_slow_append_logs_one_line_with_its_latency_breakdown() {
     if !is_possible(Injection::unavailable()) {
         return;
     }
@@ -88,7 +88,7 @@ async fn start_callers(ward: &Ward, id: u64, count: usize, bytes: usize) -> Join
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_slow_disk_meets_more_load_than_there_is_room_for() {
+async fn slow_syncs_slow_appends_and_overload_are_detected() {
     if !is_possible(Injection::unavailable()) {
         return;
     }
@@ -103,7 +103,7 @@ async fn a_slow_disk_meets_more_load_than_there_is_room_for() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_leader_loses_its_quorum_again_and_again() {
+async fn unknown_outcomes_from_repeated_quorum_loss_are_detected() {
     let ward = Ward::start(2, CALM).await;
     let _callers = start_callers(&ward, 1, 4, 10).await;
     let other = &ward.cluster.nodes()[1];
@@ -125,7 +125,7 @@ async fn a_leader_loses_its_quorum_again_and_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_subscriber_takes_nothing() {
+async fn a_stalled_subscriber_is_detected() {
     let ward = Ward::start(1, "").await;
     let mut events = events_at(&ward.cluster, 1).await;
     let epoch = open_writer(&mut events).await;
@@ -143,7 +143,7 @@ async fn a_subscriber_takes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_hunt_is_too_large_to_be_folded() {
+async fn refused_folds_of_an_oversized_hunt_are_detected() {
     let ward = Ward::start(1, "").await;
     crate::past::ask_about_too_large_a_hunt(&client_of(&ward.cluster)).await;
     ward.finds(FoldsRefused, "1 refused").await;
@@ -151,7 +151,7 @@ async fn a_hunt_is_too_large_to_be_folded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn a_group_fails_at_more_keys_than_it_can_list() {
+async fn held_parked_stalled_and_lagging_groups_are_detected() {
     let stage = Stage::of(prepare(1, 2, CALM), "--max-deliveries 1").await;
     stage.append(&["h0", "h1"], "poison").await;
     let mut worker = stage.worker("w");
@@ -193,7 +193,7 @@ async fn a_group_fails_at_more_keys_than_it_can_list() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
-async fn retention_overtakes_a_group() {
+async fn a_group_gap_caused_by_retention_is_detected() {
     let ward = Ward::watch(start_with_gap().await.0.cluster).await;
     ward.finds(GroupGap, " g: ").await;
 }

@@ -12,7 +12,7 @@ use crate::monitoring::prometheus::{promtool, shipped};
 use crate::support::{Answer, repository};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_s_rights_suffice_for_every_format() {
+async fn worker_permissions_suffice_for_every_format() {
     let stage = Stage::start(1, 2, true).await;
     let Some(sink) = Sink::start(&stage).await else {
         return;
@@ -129,7 +129,7 @@ async fn a_worker_s_rights_suffice_for_every_format() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn reloads_and_stops_neither_lose_nor_repeat() {
+async fn reloads_and_stops_lose_and_duplicate_no_delivery() {
     let stage = Stage::start(1, 1, false).await;
     let Some(sink) = Sink::start(&stage).await else {
         return;

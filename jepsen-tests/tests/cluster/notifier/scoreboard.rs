@@ -172,7 +172,7 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn browsers_cost_the_cluster_nothing_and_outlast_reloads_and_outages() {
+async fn browsers_add_no_cluster_load_and_survive_reloads_and_outages() {
     let mut stage = Stage::start(1, 1, false).await;
     let started = Instant::now();
     let notifier = stage.serve_scoreboard("connections = 300").await;

@@ -25,7 +25,7 @@ fn names_both(text: &str, numbers: [&str; 2]) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_number_out_of_range_is_refused_with_the_range() {
+async fn an_out_of_range_partition_count_is_refused_with_the_range() {
     for number in [0, 65] {
         let mut cluster = prepare(1, number, "");
         cluster.start_all().expect("started");
@@ -36,7 +36,7 @@ async fn a_number_out_of_range_is_refused_with_the_range() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_form_no_cluster_until_their_numbers_agree() {
+async fn nodes_form_no_cluster_until_their_partition_counts_agree() {
     let mut cluster = prepare(2, 4, "");
     cluster
         .node(2)
@@ -55,7 +55,7 @@ async fn nodes_form_no_cluster_until_their_numbers_agree() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_keeps_its_number_against_newcomers_and_restarts() {
+async fn new_or_restarted_nodes_cannot_change_the_partition_count() {
     for (formed, other) in [(1, "63"), (4, "1")] {
         let mut cluster = Cluster::start_partitioned(1, formed)
             .await
@@ -91,7 +91,7 @@ async fn a_cluster_keeps_its_number_against_newcomers_and_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_knows_only_partition_0_is_told_where_other_hunts_are() {
+async fn a_partition_0_client_is_redirected_for_other_hunts() {
     let cluster = Cluster::start_partitioned(1, 4).await.expect("a cluster");
     let hunts = hunt_of_each(4);
     open_hunts(&client_of(&cluster), &hunts).await;

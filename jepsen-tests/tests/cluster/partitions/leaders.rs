@@ -97,7 +97,7 @@ async fn leaders_even_out_after_a_death_and_a_drain(partitions: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all partitions"]
-async fn the_most_partitions_bear_300_transfers_and_a_death() {
+async fn the_maximum_partition_count_survives_300_transfers_and_a_kill() {
     let mut cluster = start_three(64, 2).await;
     let load = Load::start(&cluster, SESSIONS).await;
     let client = client_of(&cluster);

@@ -43,8 +43,8 @@ async fn expect_quarantine(cluster: &Cluster) {
         .expect("it serves");
 }
 
-with_4_and_12!(a_node_serves_on_without_a_partition_that_differs);
-async fn a_node_serves_on_without_a_partition_that_differs(partitions: u32) {
+with_4_and_12!(a_node_keeps_serving_without_a_diverged_partition);
+async fn a_node_keeps_serving_without_a_diverged_partition(partitions: u32) {
     let mut cluster = start_three(partitions, 0).await;
     // Partition 0 is the hardest to do without, since it holds the cluster's members.
     make_node_3_differ(&mut cluster, 0).await;

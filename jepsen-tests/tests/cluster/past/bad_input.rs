@@ -101,7 +101,7 @@ async fn a_change_is_refused_with_all_its_faults() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_retention_the_past_begins_at_a_snapshot() {
+async fn after_retention_the_earliest_moment_is_a_snapshot() {
     let played = Played::start(1, "[retention]\nmax_age_seconds = 1\n").await;
     let client = &played.client;
     let refused = loop {

@@ -12,7 +12,7 @@ use super::{Played, definition, rows_of};
 use crate::support::{append, assert_contains, huntctl_on, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_form_of_a_moment_names_the_same_past() {
+async fn every_form_of_a_moment_gives_the_same_state() {
     let played = Played::start(1, "").await;
     let then = run(&played.cluster, "hunt scoreboard h --at offset:8")
         .await
@@ -75,7 +75,7 @@ async fn each_frame_of_a_history_is_the_scoreboard_of_its_moment() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
+async fn an_overlooked_answer_can_be_amended_after_the_hunt_ends() {
     let played = Played::start(3, "").await;
     run(&played.cluster, "hunt finish h").await.done();
     let what_if = run(&played.cluster, "hunt whatif h --accept a=aye")
@@ -104,7 +104,7 @@ async fn an_answer_that_should_have_counted_is_amended_after_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_amendment_is_refused_once_the_hunt_has_moved_on_but_not_for_a_position() {
+async fn an_amendment_conflicts_with_later_events_except_custom_ones() {
     let played = Played::start(1, "").await;
     let mut changed = definition();
     changed.clues[0].answers.push("aye".to_owned());
@@ -207,7 +207,7 @@ async fn a_lockout_ends_although_nothing_is_appended() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
+async fn what_if_accepts_treasures_and_times_and_pages_its_outcomes() {
     let played = Played::start(1, "").await;
     let mut rich = definition();
     rich.treasures.push(proto::Treasure {
@@ -244,7 +244,7 @@ async fn a_what_if_takes_treasures_and_times_and_lists_its_outcomes_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_amendment_is_computed_again_after_a_conflict_and_for_each_batch() {
+async fn an_amendment_is_recomputed_after_a_conflict_and_for_each_batch() {
     let played = Played::start(1, "").await;
     let mut events = vec![
         event::hunt_created("big", definition()),

@@ -30,7 +30,7 @@ async fn scoreboards(endpoint: &str, hunt: &str, revision: u64) -> Vec<Vec<proto
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all past"]
-async fn moments_and_amendments_are_right_through_the_deaths_of_leaders() {
+async fn moments_and_amendments_stay_correct_across_leader_kills() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let client = Client::connect(endpoints.clone(), ClientOptions::default()).expect("addresses");

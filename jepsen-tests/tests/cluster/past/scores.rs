@@ -112,7 +112,7 @@ async fn players_are_disqualified_after_the_finish_reinstated_and_listed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replayed_hunt_is_told_in_the_times_of_its_file() {
+async fn a_replayed_hunt_uses_the_timestamps_of_its_file() {
     let played = Played::start(1, "").await;
     let rows = "2024-05-03 10:00,late,two,B,y\n2024-05-02 10:00,late,one,a+,y\n\
         2024-05-01 10:00,early,one,a+,y\n2024-05-01 09:00,late,one,A,n";

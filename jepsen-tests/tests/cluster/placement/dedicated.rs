@@ -21,7 +21,7 @@ async fn kill(cluster: &mut Cluster, ids: &[u64]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn replicas_leave_their_kind_of_node_only_while_one_of_that_kind_is_dead() {
+async fn replicas_use_another_kind_of_node_only_while_their_own_is_dead() {
     let dedicated: Settings<'_> = &[(POOLS, "pos")];
     let settings: [Settings<'_>; 6] = [&[], &[], &[], dedicated, dedicated, dedicated];
     let mut cluster = start_placed(6, 1, &settings).await;
@@ -60,7 +60,7 @@ async fn start_with_dedicated_zone() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn a_pool_in_one_zone_is_warned_of_and_takes_appends_without_partition_0() {
+async fn a_single_zone_pool_warns_and_accepts_appends_without_partition_0() {
     let mut cluster = start_with_dedicated_zone().await;
     let all = cluster.endpoints();
     let shown = ask(&all, "placement show").await.done();

@@ -50,7 +50,7 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn the_only_whole_history_survives_the_replacement_of_its_node() {
+async fn the_only_complete_history_survives_the_replacement_of_its_node() {
     let short = [RETENTION, &[BALANCE_OFF]].concat();
     let mut cluster = start_placed(3, 2, &[&[BALANCE_OFF], &short, &short]).await;
     let client = patient_client(&cluster);

@@ -260,7 +260,7 @@ async fn restarts_and_pauses_shorter_than_the_delay_move_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn a_move_to_a_node_that_dies_is_given_up() {
+async fn a_move_is_abandoned_if_its_target_dies() {
     let mut cluster = start_placed(3, 2, &[]).await;
     // The copies take long enough for the kill to come in between.
     fill_hunts(&cluster, &hunt_of_each(2), 40).await;

@@ -61,7 +61,7 @@ async fn member_replace_moves_each_replica_once_and_keeps_the_zones_spread() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn a_removal_needs_responding_nodes_gives_way_to_healing_and_can_be_cancelled() {
+async fn a_removal_needs_live_nodes_yields_to_healing_and_can_be_cancelled() {
     let mut cluster = start_placed(4, 4, &[]).await;
     let (client, all) = (patient_client(&cluster), cluster.endpoints());
 

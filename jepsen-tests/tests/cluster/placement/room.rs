@@ -21,7 +21,7 @@ const RESERVE_BYTES: u64 = 1 << 30;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
-async fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
+async fn a_copy_starts_only_if_it_fits_and_stops_when_space_runs_out() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }

@@ -47,7 +47,7 @@ async fn a_changed_or_missing_byte_is_reported_with_its_file() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_refuses_what_does_not_fit_and_writes_nothing() {
+async fn a_restore_refuses_invalid_input_and_writes_nothing() {
     let (mut cluster, backup) = with_fixture();
     let target = cluster.node(1).spec().data_dir();
     for time in ["2020-01-01T00:00:00Z", "2090-01-01T00:00:00Z"] {
@@ -104,7 +104,7 @@ async fn a_node_refuses_the_directory_of_an_interrupted_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_that_cannot_go_on_stays_usable() {
+async fn a_backup_stays_usable_after_a_failed_extension() {
     let cluster = start_cluster(1, RETENTION).await;
     let dir = cluster.dir().join("backup");
     back_up(&cluster, &dir, &[]).await.done();

@@ -64,7 +64,7 @@ async fn an_interrupted_copy_restores_to_its_previous_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flipped_bit_in_partition_0_costs_no_other_partition() {
+async fn a_flipped_bit_in_partition_0_affects_no_other_partition() {
     let (cluster, backup) = start_with_pool().await;
     back_up(&cluster, &backup, &[]).await.done();
     let mut expected = events(&cluster).await;
@@ -88,7 +88,7 @@ async fn a_flipped_bit_in_partition_0_costs_no_other_partition() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_file_costs_no_other_partition() {
+async fn a_missing_file_affects_no_other_partition() {
     let (cluster, backup) = start_with_pool().await;
     back_up(&cluster, &backup, &[]).await.done();
     let (manifest, aside) = (backup.join("backup.json"), cluster.dir().join("aside"));

@@ -26,7 +26,7 @@ async fn run(cluster: &Cluster, dir: &Path, flags: &[&str]) -> (PathBuf, Vec<Pat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn generations_start_by_age_and_the_last_verified_outlives_the_count() {
+async fn generations_rotate_by_age_and_the_last_verified_one_is_kept() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let dir = cluster.dir().join("backups");
     let (first, _) = run(&cluster, &dir, KEEP).await;
@@ -128,7 +128,7 @@ async fn a_restored_cluster_starts_a_generation_and_an_unrelated_one_is_refused(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
-async fn an_overtaken_generation_is_followed_by_a_new_one_and_still_serves_its_times() {
+async fn a_generation_overtaken_by_retention_is_replaced_but_still_restores() {
     let cluster = start_cluster(1, RETENTION).await;
     let dir = cluster.dir().join("backups");
     play(&cluster, "first").await;
@@ -147,7 +147,7 @@ async fn an_overtaken_generation_is_followed_by_a_new_one_and_still_serves_its_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_newest_generation_without_an_intact_manifest_is_never_passed_over_in_silence() {
+async fn a_damaged_manifest_of_the_newest_generation_is_always_reported() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let dir = cluster.dir().join("backups");
     let (first, _) = run(&cluster, &dir, KEEP).await;
@@ -167,7 +167,7 @@ async fn a_newest_generation_without_an_intact_manifest_is_never_passed_over_in_
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
-async fn a_time_that_a_restore_discarded_comes_from_the_older_generation_or_fails() {
+async fn a_discarded_time_restores_from_the_older_generation_or_fails() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let dir = cluster.dir().join("backups");
     play(&cluster, "kept").await;

@@ -70,7 +70,7 @@ async fn histories_around_a_reverted_directory_are_never_joined() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
-async fn a_revert_in_one_partition_changes_no_generation_also_when_one_is_due() {
+async fn a_reverted_partition_changes_no_generation_even_if_one_is_due() {
     let mut cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
     let data_dir = cluster.node(1).spec().data_dir();
     let [dir, copy] = ["backups", "copy"].map(|it| cluster.dir().join(it));
@@ -101,7 +101,7 @@ async fn a_revert_in_one_partition_changes_no_generation_also_when_one_is_due() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_older_source_does_not_narrow_the_times_of_a_newer() {
+async fn an_older_source_does_not_narrow_a_newer_ones_time_range() {
     let cluster = Cluster::start_partitioned(1, 2).await.expect("a cluster");
     let [old, new] = ["old", "new"].map(|it| cluster.dir().join(it));
     super::play_in_each(&cluster, "first").await;

@@ -175,7 +175,7 @@ async fn restores(format: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_of_each_data_version_restores_and_stays_as_it_was() {
+async fn a_directory_of_each_data_version_restores_and_stays_unchanged() {
     let check = async |version: u32| {
         let old = on_fixture(version);
         let source = old.nodes()[0].spec().data_dir();

@@ -43,7 +43,7 @@ fn data_dirs(cluster: &Cluster) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all recovery"]
-async fn killed_survivors_without_an_index_yield_what_their_logs_prove() {
+async fn killed_survivors_without_an_index_restore_their_committed_entries() {
     let (mut cluster, writers, backup) = start_loaded().await;
     let before = events(&cluster).await;
     let proven = proven_ends(&cluster, &writers).await;

@@ -85,7 +85,7 @@ async fn may_stay(stream: &mut TcpStream, path: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn busy_scrapers_and_people_leave_a_place_for_probes() {
+async fn busy_scrapers_and_browsers_leave_a_connection_for_probes() {
     let (cluster, _) = cramped_node().await;
     let address = cluster.nodes()[0].spec().admin_address();
     let (mut busy, mut stayed) = (JoinSet::new(), Vec::new());
@@ -120,7 +120,7 @@ fn distant_node() -> Option<(Network, TempDir, Cluster)> {
 }
 
 #[tokio::test]
-async fn other_machines_need_tls_and_an_identity() {
+async fn remote_callers_need_tls_and_an_identity() {
     let Some((_network, _dir, mut cluster)) = distant_node() else {
         return;
     };

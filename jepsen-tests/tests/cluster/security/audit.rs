@@ -55,7 +55,7 @@ fn call_and_result(lines: Vec<Value>, method: &str) -> [Value; 2] {
 }
 
 #[tokio::test]
-async fn every_changing_call_is_recorded_with_its_result() {
+async fn every_mutating_call_is_recorded_with_its_result() {
     let callers = Callers::start(1, &[("olga", "roles = ['operator', 'admin', 'backup']")]).await;
     let channel = callers.channel(1, "root").await;
     let token = [("authorization", "Bearer hlt_olga")];
@@ -72,7 +72,7 @@ async fn every_changing_call_is_recorded_with_its_result() {
 }
 
 #[tokio::test]
-async fn a_forwarded_call_is_recorded_on_both_nodes_under_its_true_name() {
+async fn a_forwarded_call_is_recorded_on_both_nodes_with_the_real_caller() {
     let callers = Callers::start(2, &[("olga", "roles = ['admin']")]).await;
     let (leader, follower) = (callers.leader, callers.follower);
     let channel = callers.channel(follower, "olga").await;

@@ -34,7 +34,7 @@ async fn accepts_dns_name(cluster: &mut Cluster) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_founding_member_from_before_tls_runs_plain_until_its_first_start_with_tls() {
+async fn a_pre_tls_founding_member_is_exempt_until_its_first_tls_start() {
     for level in [1, 2] {
         let mut cluster = on_fixture(level);
         expose(&mut cluster);
@@ -102,7 +102,7 @@ async fn no_other_node_is_exempt() {
 
 /// A node that joins a new cluster by asking its peers learns the founding level only later.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_directory_that_this_release_has_made_is_never_exempt() {
+async fn a_directory_created_by_this_release_is_never_exempt() {
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     assert!(!accepts_dns_name(&mut cluster).await);
     cluster.node(1).stop().await.expect("stopped");

@@ -41,7 +41,7 @@ async fn huntctl_says(cluster: &Cluster, flags: &[String], words: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plain_client_of_a_tls_node_is_told_the_flag_to_give() {
+async fn a_plaintext_client_of_a_tls_node_gets_a_hint_to_add_a_flag() {
     let (cluster, _) = secure_cluster(1, "").await;
     let words = "requires TLS: give --tls-ca";
     library_says(&cluster, None, None, words).await;
@@ -49,7 +49,7 @@ async fn a_plain_client_of_a_tls_node_is_told_the_flag_to_give() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_tls_client_of_a_plain_node_is_told_the_flag_to_drop() {
+async fn a_tls_client_of_a_plaintext_node_gets_a_hint_to_drop_a_flag() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let secrets = Secrets::generate(&cluster.dir().join("secrets"));
     let words = "speaks no TLS: drop --tls-ca";
@@ -58,7 +58,7 @@ async fn a_tls_client_of_a_plain_node_is_told_the_flag_to_drop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_wants_certificates_takes_no_token() {
+async fn a_node_that_requires_certificates_accepts_no_token() {
     let mut cluster =
         Cluster::prepare(1, "[security]\nclients = 'certificate'\n").expect("prepared");
     let secrets = cluster.secure(&reader_with_token("board", "hlt_a"));
@@ -72,7 +72,7 @@ async fn a_node_that_wants_certificates_takes_no_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_session_is_resumed() {
+async fn tls_sessions_are_not_resumed() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let ca = Chain::read(&secrets.file("ca.pem")).expect("a CA");
     let mut roots = RootCertStore::empty();
@@ -97,7 +97,7 @@ async fn no_session_is_resumed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_caller_that_goes_away_is_no_refusal() {
+async fn an_aborted_handshake_is_not_audited_as_a_refusal() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let address = &cluster.endpoints()[0];
     for (sent, refusals) in [
@@ -117,7 +117,7 @@ async fn a_caller_that_goes_away_is_no_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_certificate_or_a_ca_that_is_in_use_and_near_its_end_is_warned_of() {
+async fn expiry_warnings_cover_only_certificates_and_cas_in_use() {
     let (now, hour) = (SystemTime::now(), Duration::from_hours(1));
     let mut cluster = Cluster::prepare(1, "").expect("prepared");
     let secrets = cluster.secure("");

@@ -85,7 +85,7 @@ fn count_handshakes(metrics: &str, port: &str, result: &str) -> f64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_silent_and_garbled_handshakes_are_given_up_on_every_port() {
+async fn slow_silent_and_garbled_handshakes_are_dropped_on_every_port() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let (spec, hello) = (cluster.nodes()[0].spec(), client_hello(&secrets));
     // A node's certificate passes the handshake of every port.
@@ -141,13 +141,13 @@ async fn flood_with_half_handshakes((cluster, secrets): (Cluster, Secrets), coun
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_half_handshakes_keep_nobody_out_of_a_small_port() {
+async fn a_thousand_half_open_handshakes_do_not_block_a_small_port() {
     flood_with_half_handshakes(cramped_node().await, 1_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs release nodes, and 10,000 file descriptors"]
-async fn ten_thousand_half_handshakes_cost_bounded_memory() {
+async fn ten_thousand_half_open_handshakes_use_bounded_memory() {
     flood_with_half_handshakes(secure_cluster(1, "").await, 10_000).await;
 }
 

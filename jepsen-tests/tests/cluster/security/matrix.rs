@@ -383,7 +383,7 @@ fn every_rpc_has_a_row() {
 }
 
 #[tokio::test]
-async fn every_caller_gets_what_the_table_says() {
+async fn every_caller_gets_the_access_that_the_matrix_specifies() {
     let callers = Callers::start(3, IDENTITIES).await;
     let (spec, status) = (
         callers.spec(1),
@@ -433,7 +433,7 @@ async fn every_caller_gets_what_the_table_says() {
 
 /// The matrix covers forged headers. Here the header is genuine, but the body names another node.
 #[tokio::test]
-async fn a_peer_speaks_only_for_itself() {
+async fn a_peer_cannot_send_messages_as_another_node() {
     let callers = Callers::start(3, &[]).await;
     let (own, to) = (callers.leader, callers.follower);
     let other = to % 3 + 1;
@@ -516,7 +516,7 @@ async fn peer_channel(callers: &Callers, from: u64, to: u64) -> Channel {
 }
 
 #[tokio::test]
-async fn a_node_that_was_never_a_member_cannot_lead_even_where_the_leader_is_dead() {
+async fn a_non_member_cannot_lead_even_if_the_leader_is_dead() {
     let mut callers = Callers::start_partitioned(2, &[]).await;
     let (leader, to) = (callers.leader, callers.follower);
     let root = callers.client(to, "root");
@@ -568,7 +568,7 @@ async fn a_node_without_a_leader_audits_the_non_member_that_it_follows() {
 }
 
 #[tokio::test]
-async fn the_streams_that_a_node_has_forwarded_end_with_its_removal() {
+async fn streams_forwarded_by_a_node_end_when_it_is_removed() {
     let mut callers = Callers::start(3, &[]).await;
     let (leader, removed) = (callers.leader, callers.follower);
     let root = callers.client(leader, "root");

@@ -89,7 +89,7 @@ async fn one_quota_holds_across_three_nodes() {
 
 #[tokio::test]
 #[ignore = "scripts/test --all security"]
-async fn an_identity_gets_its_rate_within_a_tenth() {
+async fn an_identity_gets_its_rate_within_ten_percent() {
     let took = share_quota(150).await;
     let rate = (3.0 * 150.0 * 50.0 - 1_000.0 * BURST.as_secs_f64()) / took.as_secs_f64();
     assert!((900.0..1_100.0).contains(&rate), "{rate} events/s");
@@ -123,7 +123,7 @@ async fn the_library_paces_itself_to_a_quota_of_bytes() {
 }
 
 #[tokio::test]
-async fn a_refusal_tells_when_there_is_room_and_no_header_evades_it() {
+async fn a_quota_refusal_has_a_retry_delay_and_no_header_bypasses_it() {
     let callers = Callers::start(
         2,
         &[("game", "roles = ['producer']\nquota.events_per_second = 1")],

@@ -56,7 +56,7 @@ async fn the_timer_reloads_the_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_a_file_leaves_the_old_one_in_force_and_is_warned_of() {
+async fn a_truncated_file_keeps_the_old_one_in_force_and_warns() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let spec = cluster.nodes()[0].spec();
     let before = presented_chain(spec, &secrets).await;
@@ -90,7 +90,7 @@ async fn half_a_file_leaves_the_old_one_in_force_and_is_warned_of() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bad_certificate_does_not_hold_up_a_withdrawal() {
+async fn a_bad_certificate_does_not_delay_an_access_revocation() {
     let (cluster, secrets) = secure_cluster(1, &reader_with_token("board", "hlt_a")).await;
     let spec = cluster.nodes()[0].spec();
     let board = open_subscription(spec, secrets.connector(None), Some("hlt_a")).await;
@@ -102,7 +102,7 @@ async fn a_bad_certificate_does_not_hold_up_a_withdrawal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn withdrawals_close_their_connections_and_no_others() {
+async fn revocations_close_only_the_affected_connections() {
     let [kept, removed, rekeyed, narrowed] =
         ["kept", "removed", "rekeyed", "narrowed"].map(|name| reader_with_token(name, name));
     let (cluster, secrets) =
@@ -155,7 +155,7 @@ async fn withdrawals_close_their_connections_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expiry_closes_a_connection_and_the_library_returns_with_the_renewed_certificate() {
+async fn expiry_closes_a_connection_and_the_library_reconnects_after_renewal() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let spec = cluster.nodes()[0].spec();
     let lasting = open_subscription(spec, secrets.connector(Some("root")), None).await;

@@ -40,7 +40,7 @@ fn assert_forbidden<T>(answer: Result<T, CallError>, field: &str) {
 }
 
 #[tokio::test]
-async fn one_foreign_part_refuses_the_whole_batch() {
+async fn one_out_of_scope_part_refuses_the_whole_batch() {
     let callers = two_hunts(3).await;
     let rival = callers.first_batch("rival", positions("a-1", 1)).await;
     for node in [callers.leader, callers.follower] {
@@ -110,7 +110,7 @@ async fn one_foreign_part_refuses_the_whole_batch() {
 }
 
 #[tokio::test]
-async fn a_producer_goes_on_after_a_forbidden_batch() {
+async fn a_producer_continues_after_a_forbidden_batch() {
     let callers = two_hunts(1).await;
     let game = callers.client(1, "game");
     let producer = game.session("game/1").await.expect("opened");

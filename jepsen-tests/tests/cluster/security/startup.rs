@@ -65,7 +65,7 @@ async fn is_refused(file: &str, reason: &str, damage: impl Fn(&NodeSpec, &Secret
 }
 
 #[tokio::test]
-async fn a_file_that_is_missing_cut_or_mistaken_is_named() {
+async fn a_missing_truncated_or_wrong_file_is_named() {
     for (file, instead, reason) in [
         ("node.key", "root.key", "does not fit the certificate"),
         ("node.key", "root.pem", "no whole private key"),
@@ -157,7 +157,7 @@ async fn check_compares_the_files_of_one_cluster() {
 }
 
 #[tokio::test]
-async fn a_plain_port_off_loopback_is_refused_and_both_ways_out_work() {
+async fn a_non_loopback_port_needs_tls_or_the_insecure_setting() {
     let mut cluster = Cluster::prepare(1, "").expect("prepared");
     let spec = cluster.nodes()[0].spec();
     edit_file(spec.config_file(), |text| {

@@ -28,12 +28,12 @@ fn compare_file(name: &str, wanted: &str) {
 }
 
 #[test]
-fn the_alerts_are_the_table_s() {
+fn the_alerts_match_the_condition_table() {
     compare_file("prometheus/huntlog.alerts.yml", &alerts::rule_file());
 }
 
 #[test]
-fn the_dashboards_are_the_table_s() {
+fn the_dashboards_match_the_condition_table() {
     for (name, rows) in panels::DASHBOARDS {
         let dashboard = dashboards::dashboard(name, rows);
         compare_file(
@@ -44,7 +44,7 @@ fn the_dashboards_are_the_table_s() {
 }
 
 #[test]
-fn the_runbooks_are_the_table_s() {
+fn the_runbooks_match_the_condition_table() {
     let mut page = "<!-- Generated from node/conditions; do not edit. -->\n# Runbooks\n\n\
         One entry for each condition that `huntctl doctor`, an alert or `/readyz` can name.\n\
         [Monitoring](../../docs/operating/monitoring.md) explains how to set them up. Run commands\n\
@@ -89,7 +89,7 @@ fn runbook(condition: Condition) -> String {
 }
 
 #[test]
-fn each_alert_has_a_series_that_fires_it_and_one_that_must_not() {
+fn each_alert_has_a_firing_and_a_non_firing_test_series() {
     let table = fs::read_to_string(shipped("prometheus/tests/alerts.txt")).expect("readable");
     for condition in Condition::ALL {
         let has_alert = alerts::alert(*condition).is_some();

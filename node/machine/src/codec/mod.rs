@@ -313,7 +313,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_survive(unsigned: u64, signed: i64) {
+        fn varints_round_trip(unsigned: u64, signed: i64) {
             let mut bytes = Vec::new();
             bytes.put_varint(unsigned);
             bytes.put_zigzag(signed);
@@ -324,13 +324,13 @@ mod tests {
         }
 
         #[test]
-        fn no_number_is_longer_than_ten_bytes(bytes in proptest::collection::vec(0x80_u8.., 10..20)) {
+        fn a_varint_longer_than_ten_bytes_is_rejected(bytes in proptest::collection::vec(0x80_u8.., 10..20)) {
             prop_assert!(Reader::new(&bytes).varint("n").is_err());
         }
     }
 
     #[test]
-    fn extremes_survive() {
+    fn extreme_varints_round_trip() {
         for value in [0, 127, 128, u64::from(u32::MAX), u64::MAX] {
             let mut bytes = Vec::new();
             bytes.put_varint(value);

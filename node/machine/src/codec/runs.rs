@@ -307,7 +307,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_survive(events in proptest::collection::vec((run(), 1_usize..5), 0..40)) {
+        fn runs_round_trip(events in proptest::collection::vec((run(), 1_usize..5), 0..40)) {
             let events: Vec<_> = events
                 .into_iter()
                 .flat_map(|(run, count)| std::iter::repeat_n(run, count))
@@ -341,7 +341,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_never_panics(bytes: Vec<u8>) {
+        fn decoding_damaged_runs_never_panics(bytes: Vec<u8>) {
             if let Ok(Positioned { mut runs, .. }) = Positioned::decode(&bytes) {
                 for _ in 0..100 {
                     if runs.next().is_err() {

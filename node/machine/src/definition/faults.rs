@@ -448,12 +448,12 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_chain_is_sound() {
+    fn the_longest_clue_chain_is_valid() {
         assert_eq!(chain().faults(), []);
     }
 
     #[test]
-    fn sound_parts_need_no_path() {
+    fn valid_parts_do_not_format_their_path() {
         struct Unwritten;
         impl fmt::Display for Unwritten {
             fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -470,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_circle_is_found() {
+    fn the_longest_cycle_is_detected() {
         let mut definition = chain();
         definition.clues[CLUES_MAX - 1].requires = vec!["c1".into()];
         let faults = definition.faults();
@@ -479,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_has_a_limit() {
+    fn clue_count_id_length_and_hint_count_are_limited() {
         let mut definition = chain();
         definition.clues.push(Clue::default());
         let faults = definition.faults();

@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_an_ascending_list(
+        fn the_entry_index_matches_a_sorted_list_model(
             gaps in proptest::collection::vec(prop_oneof![Just(1), 1_u64..100_000], 0..300),
             more in 1_u64..5_000,
         ) {
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn consecutive_entries_take_next_to_nothing() {
+    fn consecutive_entries_encode_compactly() {
         let mut index = EntryIndex::default();
         (0..1_000_000).for_each(|entry| index.push(entry));
         let bytes: usize = index.encoded_blocks().map(|(_, bytes)| bytes.len()).sum();

@@ -226,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_sorted_set(steps in proptest::collection::vec((any::<bool>(), 0_u8..60), 0..400)) {
+        fn the_ranking_matches_a_sorted_set_model(steps in proptest::collection::vec((any::<bool>(), 0_u8..60), 0..400)) {
             let mut ranking = Ranking::default();
             let mut model = BTreeSet::new();
             let mut before = (ranking.clone(), model.clone());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn depth_grows_slowly() {
+    fn tree_depth_is_logarithmic() {
         let mut ranking = Ranking::default();
         (0..100_000_u32).for_each(|key| ranking.insert(key));
         assert!(check(&ranking.root) <= 34);

@@ -382,7 +382,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn required_clues_are_kept_as_numbers_and_named_as_sent() {
+    fn required_clues_are_stored_as_indexes_and_returned_as_ids() {
         let named = |ids: &[&str]| ids.iter().map(ToString::to_string).collect();
         let clue = |id: &str, requires: &[&str]| Clue {
             id: id.to_owned(),
@@ -410,7 +410,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_set_is_within_another_as_sets_are(
+        fn is_within_matches_the_subset_relation(
             clues in proptest::collection::btree_set(0_usize..900, 0..12),
             more in proptest::collection::btree_set(0_usize..900, 0..6),
             left_out in 0_usize..8,

@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_list_by_use(steps in proptest::collection::vec((0_u8..3, any::<prop::sample::Index>()), 0..200)) {
+        fn recency_matches_an_lru_list_model(steps in proptest::collection::vec((0_u8..3, any::<prop::sample::Index>()), 0..200)) {
             let mut recency = Recency::default();
             let mut model: Vec<u32> = Vec::new();
             for (step, index) in steps {

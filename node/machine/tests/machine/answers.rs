@@ -50,7 +50,7 @@ fn an_attempt_is_judged_by_the_rule_of_its_hunt() {
 /// Answers are judged correctly when a clue has very many right answers, and when it has a long
 /// salt, which earlier releases allowed.
 #[test]
-fn a_right_answer_is_found_among_many_and_behind_a_long_salt() {
+fn judging_works_with_many_answers_and_a_long_salt() {
     for (salt_bytes, right_answers) in [(4, 1_u64), (4, 44_000), (1 << 20, 1)] {
         let mut cave = clue("cave", &[]);
         cave.answer_salt = vec![7_u8; salt_bytes].into();
@@ -84,7 +84,7 @@ fn a_right_answer_is_found_among_many_and_behind_a_long_salt() {
 }
 
 #[test]
-fn another_rule_needs_its_level() {
+fn the_case_folding_rule_needs_its_level() {
     let mut replica = Replica::new();
     let epoch = replica.epoch("s", "nonce");
     let plain = batch(
@@ -117,7 +117,7 @@ fn another_rule_needs_its_level() {
 /// I3: a batch that was applied before the level was raised is recognised when it is
 /// retried afterwards, although its encoding differs.
 #[test]
-fn a_batch_is_known_on_both_sides_of_a_level() {
+fn a_retry_is_recognised_after_a_level_change() {
     let mut replica = Replica::new();
     let epoch = replica.epoch("s", "nonce");
     let requested = |sequence, hunt: &str| {

@@ -5,7 +5,7 @@ use huntlog_machine::{BatchResult, EventOutcome, Limits, RejectReason};
 use crate::support::{Replica, batch, create, register, small_definition};
 
 #[test]
-fn hunts_are_bounded() {
+fn the_number_of_hunts_is_limited() {
     let limits = Limits {
         hunts_max: 2,
         ..Limits::default()
@@ -39,7 +39,7 @@ fn hunts_are_bounded() {
 }
 
 #[test]
-fn a_scoreboard_has_no_rows_after_the_highest_skip() {
+fn a_scoreboard_with_the_maximum_skip_is_empty() {
     let mut replica = Replica::new();
     let epoch = replica.epoch("s", "nonce");
     let events = vec![create("h", small_definition()), register("h", "ada")];

@@ -183,7 +183,7 @@ fn build(stamp_ms: u64, check: Option<DigestCheck>, commands: &[Command]) -> Byt
 
 proptest! {
     #[test]
-    fn entries_survive(
+    fn entries_round_trip(
         stamp_ms: u64,
         check in any_check(),
         commands in vec(any_command(), 0..6),
@@ -312,7 +312,7 @@ fn a_snapshot() -> Vec<u8> {
 
 /// A machine restored under other limits would decide differently.
 #[test]
-fn other_limits_are_refused() {
+fn restore_refuses_a_snapshot_with_different_limits() {
     let limits = Limits {
         results_per_session: 65,
         ..Limits::default()
@@ -330,7 +330,7 @@ fn other_limits_are_refused() {
 /// The bytes of version 1 of the log. A change of these bytes needs a new version,
 /// because replicas of two releases must agree (I7).
 #[test]
-fn the_encoding_is_what_it_was() {
+fn the_version_1_encoding_is_unchanged() {
     let batch = Batch {
         session: "s".into(),
         epoch: 300,

@@ -30,7 +30,7 @@ fn some_log() -> Replica {
 }
 
 #[test]
-fn a_replica_that_differs_stops_and_says_where() {
+fn a_digest_mismatch_stops_apply_and_reports_the_index() {
     let mut replica = some_log();
     let theirs = Digest([7; 16]);
     let state = replica.machine.view().state_hash();
@@ -61,7 +61,7 @@ fn a_replica_that_differs_stops_and_says_where() {
 }
 
 #[test]
-fn what_cannot_be_compared_is_counted() {
+fn checks_of_expired_or_future_digests_count_as_incomparable() {
     let limits = Limits {
         digests_kept: 4,
         ..Limits::default()
@@ -99,7 +99,7 @@ fn what_cannot_be_compared_is_counted() {
 /// Any difference between applied entries shows in the digest, and records carry the
 /// digest.
 #[test]
-fn digests_tell_logs_apart() {
+fn different_logs_have_different_digests() {
     let first = |session: &str, payload: &[u8], log_id: LogId, stamp_ms: u64| {
         let mut machine = Machine::new(PartitionId(0), Limits::default());
         let mut open = EntryBuilder::new(stamp_ms, None);
@@ -148,7 +148,7 @@ fn digests_tell_logs_apart() {
 }
 
 #[test]
-fn entries_come_in_order_and_once() {
+fn apply_accepts_only_the_next_index() {
     let mut replica = some_log();
     let entry = replica.entry(9, &[]);
     let state = replica.machine.view().state_hash();

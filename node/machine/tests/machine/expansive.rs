@@ -108,7 +108,7 @@ fn applied(result: BatchResult) -> BatchOutcome {
 
 /// Without a limit, the answer to this request of 48 KB would have a gigabyte of names.
 #[test]
-fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
+fn unlocking_thousands_of_clues_for_many_players_keeps_a_small_record() {
     const PLAYERS: usize = 2_000;
     let (mut replica, epoch) = set_up(Limits::default(), LEVEL_RESULT_LIMITS, fan(), PLAYERS);
     let outcome = applied(replica.append(2, &batch("s", epoch, 3, solve(0..PLAYERS))));
@@ -132,7 +132,7 @@ fn thousands_of_players_who_unlock_thousands_of_clues_leave_a_small_record() {
 /// longer stores the name of every unlocked clue. Two batches are tried: one whose result fits
 /// the budget for results, and one whose result is too large.
 #[test]
-fn below_the_level_everything_is_decided_as_before_and_kept_in_less() {
+fn level_2_keeps_its_digests_with_smaller_records() {
     const DECIDED: [[&str; 2]; 2] = [
         [
             "1dea34d590f885af255d0cb8dece758a",
@@ -237,7 +237,7 @@ fn frames(snapshot: &[u8]) -> Vec<usize> {
 
 /// Writing or reading a snapshot holds one frame in memory, so frames have a limit.
 #[test]
-fn a_snapshot_has_winners_in_frames_of_limited_size() {
+fn snapshots_store_winners_in_frames_of_limited_size() {
     const PLAYERS: usize = 2 * WINNERS_PER_FRAME_MAX + 1;
     let definition = HuntDefinition {
         clues: vec![clue("root", &[])],

@@ -30,7 +30,7 @@ pub(crate) fn through_a_snapshot(replica: &mut Replica) {
 }
 
 #[test]
-fn each_old_epoch_is_told_the_first_cut_after_it() {
+fn an_old_epoch_is_refused_with_the_first_cut_after_it() {
     let mut replica = Replica::new();
     replica.blank();
     let first = replica.epoch("s", "first");

@@ -495,7 +495,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn a_group_decides_as_the_model_does(
+    fn a_group_matches_the_model(
         acts in any_acts(),
         parks in any::<bool>(),
         cut in any::<prop::sample::Index>(),

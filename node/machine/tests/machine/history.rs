@@ -64,7 +64,7 @@ proptest! {
     /// A filtered read returns exactly the matching events of a full read, although it skips
     /// some commands without decoding them. Offsets and revisions have no gaps (I5).
     #[test]
-    fn filters_and_offsets_only_leave_out(
+    fn a_filtered_read_equals_the_matching_events_of_a_full_read(
         entries in model::any_entries(),
         filters in prop::collection::vec((any_filter(), 0.0..1.1), 8),
     ) {
@@ -204,7 +204,7 @@ fn records_are_compact() {
 }
 
 #[test]
-fn headers_are_readable_alone() {
+fn a_record_header_decodes_without_its_entry() {
     let (replica, _) = entry_of(2, 3, 1);
     let headers: Vec<_> = replica
         .log
@@ -221,7 +221,7 @@ fn headers_are_readable_alone() {
 
 /// Reading an entry with the record of another entry gives an error.
 #[test]
-fn a_foreign_record_is_noticed() {
+fn a_record_of_another_entry_is_rejected() {
     let mut replica = Replica::new();
     let epoch = replica.epoch("s", "nonce");
     let opened = event("h", "", EventKind::HuntOpened);

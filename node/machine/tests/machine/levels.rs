@@ -132,7 +132,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
 }
 
 #[test]
-fn logs_of_every_level_are_applied_as_they_were_at_first() {
+fn logs_of_every_level_replay_with_their_original_results() {
     for level in FIRST_LEVEL..=LATEST_LEVEL {
         let bytes = fs::read(fixture(level)).expect("the release that brought it wrote it");
         let mut rest = bytes.as_slice();
@@ -209,7 +209,7 @@ fn a_level_is_raised_once_and_never_lowered() {
 }
 
 #[test]
-fn what_a_level_brings_is_not_applied_below_it() {
+fn a_command_above_the_active_level_is_not_applied() {
     let (mut replica, epoch) = replica();
     let announced = encode_batch(&batch("s", epoch, 2, vec![announce("h", "a", "left!")]));
     assert_eq!(announced.level(), 2);
@@ -252,7 +252,7 @@ fn raise_to(level: u8, release: &str) -> EncodedCommand {
 }
 
 #[test]
-fn a_release_that_is_too_old_names_the_one_that_is_not() {
+fn an_unsupported_level_error_names_the_required_release() {
     let (mut replica, _) = replica();
     let state = replica.machine.view().state_hash();
     let entry = replica.entry(6, &[raise_to(99, "7.8.9")]);
@@ -281,7 +281,7 @@ fn a_release_that_is_too_old_names_the_one_that_is_not() {
 }
 
 #[test]
-fn snapshots_of_later_releases_are_named_as_such() {
+fn snapshots_of_later_releases_are_reported_as_newer() {
     let (mut replica, _) = replica();
     replica.apply(6, &[encode_raise_level(2)]);
     let sound = snapshot(&replica.machine);
@@ -310,7 +310,7 @@ fn snapshots_of_later_releases_are_named_as_such() {
 /// Snapshot version 1 stores all limits, and version 2 only the non-default ones. In both
 /// versions, a restore checks them against the machine's limits.
 #[test]
-fn limits_in_snapshots_are_those_of_the_machine() {
+fn snapshot_limits_match_the_machines_limits() {
     let limits = Limits {
         hunts_max: 7,
         results_per_session: 33,

@@ -23,7 +23,7 @@ fn second_of(count: u32) -> Replica {
 }
 
 #[test]
-fn the_count_needs_its_level_and_is_covered_by_the_digest() {
+fn the_partition_count_needs_its_level_and_is_covered_by_the_digest() {
     let mut replica = Replica::new();
     replica.apply(1, &[encode_raise_level(LEVEL_RESULT_LIMITS)]);
     let command = encode_partitions(2);
@@ -36,13 +36,13 @@ fn the_count_needs_its_level_and_is_covered_by_the_digest() {
 }
 
 #[test]
-fn a_count_out_of_range_is_damage() {
+fn an_out_of_range_partition_count_is_damage() {
     let decodes = |count| EncodedCommand::decode(vec![5, count].into()).is_ok();
     assert_eq!([0, 2, 64, 65].map(decodes), [false, true, true, false]);
 }
 
 #[test]
-fn a_batch_with_a_hunt_of_another_partition_is_refused_for_ever() {
+fn a_batch_with_a_hunt_of_another_partition_is_refused_permanently() {
     // Of three partitions, number 1 has hunt `h`, and number 2 has hunt `c`.
     let mut replica = second_of(3);
     let epoch = replica.epoch("s", "nonce");

@@ -60,7 +60,7 @@ pub(crate) fn use_every_command(replica: &mut Replica) {
 }
 
 #[test]
-fn a_reserved_name_keeps_its_hunts_out_and_an_existing_hunt_keeps_the_name() {
+fn pool_names_and_existing_hunt_prefixes_exclude_each_other() {
     let mut replica = partition(0);
     assert!(creates(&mut replica, "@old/pier"));
     for command in [PoolCommand::Reserve("old".to_owned()), add("old", 1, 1)] {
@@ -97,7 +97,7 @@ fn partition_0_lists_each_pool_once_and_without_gaps() {
 }
 
 #[test]
-fn a_partition_of_a_pool_takes_only_its_share_of_that_pool() {
+fn a_pool_partition_accepts_only_its_own_hunts() {
     let mut replica = partition(2);
     assert_eq!(
         change(&mut replica, add("gps", 3, 2)),

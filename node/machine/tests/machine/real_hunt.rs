@@ -112,7 +112,7 @@ fn check_what_ifs(replica: &Replica, guesses: &[Guess]) {
 }
 
 #[test]
-fn a_recorded_hunt_has_its_published_results() {
+fn a_recorded_hunt_reproduces_its_published_results() {
     let Some(path) = std::env::var_os("TEST_RECORDED_HUNT") else {
         println!("skipped: TEST_RECORDED_HUNT is not set");
         return;

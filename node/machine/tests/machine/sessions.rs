@@ -44,7 +44,7 @@ fn varied(hunt: &str) -> Vec<Event> {
 
 /// I3: a retry of any batch in flight returns the first outcome again.
 #[test]
-fn everything_under_way_can_be_retried() {
+fn a_retry_of_any_batch_in_flight_returns_its_first_outcome() {
     let (mut replica, epoch) = replica_with_hunt(Limits::default());
     let batches: Vec<_> = (2..34)
         .map(|sequence| batch("s", epoch, sequence, varied("h")))
@@ -69,7 +69,7 @@ fn everything_under_way_can_be_retried() {
 /// session's last result is small, it stays in memory as long as the session. If it is large,
 /// its outcomes are dropped, and can be read from the log.
 #[test]
-fn results_keep_to_their_budget() {
+fn stored_results_stay_within_their_budget() {
     let limits = Limits {
         result_budget_bytes: 2_000,
         ..Limits::default()
@@ -172,7 +172,7 @@ fn a_fenced_owner_does_not_reopen_the_session() {
 /// I3, I11: a full table evicts sessions that have been idle for `evictable_idle_ms`, oldest
 /// first. The old batches of an evicted session are refused for ever.
 #[test]
-fn forgotten_sessions_are_refused_never_new() {
+fn batches_of_an_evicted_session_are_always_refused() {
     let limits = Limits {
         max_sessions: 100,
         evictable_idle_ms: 5_000,
@@ -230,7 +230,7 @@ fn forgotten_sessions_are_refused_never_new() {
 /// Idle sessions are forgotten a few per entry. After each entry, a replica restored from a
 /// snapshot has the same state.
 #[test]
-fn many_idle_sessions_are_forgotten_a_few_at_a_time() {
+fn idle_sessions_are_evicted_a_few_at_a_time() {
     let limits = Limits {
         session_idle_ms: 20_000,
         forgotten_per_entry_max: 10,
@@ -276,7 +276,7 @@ proptest! {
     /// most once and in sequence order. Once all were sent in order, each has been
     /// applied exactly once.
     #[test]
-    fn any_delivery_applies_once_and_in_order(
+    fn reordered_and_repeated_batches_apply_once_and_in_order(
         deliveries in prop::collection::vec(
             prop_oneof![20 => (1_u64..33).prop_map(Delivery::Send), 1 => Just(Delivery::Reopen)],
             0..200,
@@ -342,7 +342,7 @@ proptest! {
     /// I3, I7: the log alone decides which sessions are forgotten and when, even on a replica
     /// restored from a snapshot. A forgotten session is unknown until it is opened again.
     #[test]
-    fn a_restored_table_forgets_the_same(
+    fn a_restored_machine_evicts_the_same_sessions(
         steps in prop::collection::vec((0..8_usize, 0..4_u8, 0..12_000_u64), 1..40),
     ) {
         let limits = Limits {

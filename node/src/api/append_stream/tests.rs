@@ -54,7 +54,7 @@ fn reason(response: &v1::AppendStreamResponse) -> &str {
 }
 
 #[tokio::test]
-async fn failures_are_answered_in_band_in_the_order_of_the_requests() {
+async fn failures_are_returned_in_band_in_request_order() {
     let requests = futures::stream::iter((1..=300).map(|sequence| Ok(request("s", sequence))));
     let stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let responses: Vec<_> = stream
@@ -70,7 +70,7 @@ async fn failures_are_answered_in_band_in_the_order_of_the_requests() {
 }
 
 #[tokio::test]
-async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
+async fn earlier_requests_get_responses_before_a_bad_one_ends_the_stream() {
     let requests = futures::stream::iter([
         Ok(request("s", 1)),
         Err(Status::invalid_argument("no protobuf")),
@@ -87,7 +87,7 @@ async fn what_is_taken_is_answered_before_a_broken_request_ends_the_stream() {
 /// I11: echoing a huge session name in full would make the response too large to send, and end
 /// the stream.
 #[tokio::test]
-async fn a_name_that_is_too_long_is_not_sent_back_whole() {
+async fn an_overlong_session_name_is_truncated_in_the_response() {
     let long = "ä".repeat(limits::BATCH_BYTES_MAX / 2);
     let requests = futures::stream::iter([Ok(request(&long, 1))]);
     let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
@@ -156,7 +156,7 @@ async fn a_flood_for_a_stuck_partition_is_answered_in_order_after_a_short_wait()
 
 /// I10: a batch has a deadline although its stream has none.
 #[tokio::test(start_paused = true)]
-async fn an_overdue_batch_is_unknown_and_those_behind_it_are_waited_for() {
+async fn each_overdue_batch_fails_as_unknown_at_its_own_deadline() {
     let requests = futures::stream::pending::<Result<v1::AppendRequest, Status>>();
     let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let started = Instant::now();
@@ -261,7 +261,7 @@ async fn one_stream_carries_all_batches_to_a_leader() {
 /// I10: a batch left in flight on a stream that broke may have been applied, so this node
 /// never sends it again.
 #[tokio::test]
-async fn what_a_broken_stream_owes_is_unknown_and_the_next_batch_begins_anew() {
+async fn a_broken_link_makes_pending_batches_unknown_and_is_replaced() {
     let (leader, streams) = ScriptedLeader::start(NodeId(2), 2, false).await;
     let mut sending = Sending::new();
     let first = sending.send(&leader, 1).expect("sent");
@@ -281,7 +281,7 @@ async fn what_a_broken_stream_owes_is_unknown_and_the_next_batch_begins_anew() {
 
 /// I10: without a connection, a batch was certainly not sent.
 #[tokio::test]
-async fn what_found_no_connection_was_not_sent() {
+async fn batches_without_a_connection_fail_as_not_sent() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     drop(listener);
@@ -295,7 +295,7 @@ async fn what_found_no_connection_was_not_sent() {
 
 /// I10: a node that refuses a whole stream has read none of the batches on it.
 #[tokio::test]
-async fn what_another_node_than_the_leader_refuses_was_not_applied() {
+async fn batches_on_a_refused_stream_fail_as_not_applied() {
     let other = Arc::new(Peers::new(
         LocalIdentity {
             cluster_id: "another".to_owned(),
@@ -310,7 +310,7 @@ async fn what_another_node_than_the_leader_refuses_was_not_applied() {
 }
 
 #[tokio::test]
-async fn a_new_leader_gets_a_stream_of_its_own_and_the_old_one_its_answers() {
+async fn a_new_leader_gets_a_new_stream_while_the_old_one_drains() {
     let (old, _) = ScriptedLeader::start(NodeId(2), usize::MAX, false).await;
     let (new, _) = ScriptedLeader::start(NodeId(3), usize::MAX, false).await;
     let mut sending = Sending::new();
@@ -326,7 +326,7 @@ async fn a_new_leader_gets_a_stream_of_its_own_and_the_old_one_its_answers() {
 /// I10: once a link to a silent leader is abandoned, its batches have an unknown outcome, and
 /// late responses are discarded.
 #[tokio::test]
-async fn a_stream_that_is_given_up_owes_nothing_any_more() {
+async fn an_abandoned_link_makes_pending_batches_unknown() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), 1, true).await;
     let mut sending = Sending::new();
     let link = sending.send(&leader, 1).expect("sent");
@@ -356,7 +356,7 @@ async fn a_deposed_leader_that_is_silent_breaks_the_stream() {
 /// Responses are matched to batches by their order, so a response out of order breaks the
 /// stream.
 #[tokio::test]
-async fn answers_out_of_order_break_the_stream() {
+async fn out_of_order_responses_break_the_stream() {
     let (leader, _) = ScriptedLeader::start(NodeId(2), usize::MAX, false).await;
     let mut sending = Sending::new();
     let link = sending.send(&leader, 1).expect("sent");

@@ -48,7 +48,7 @@ fn without(before: &Members, id: NodeId) -> Members {
 }
 
 #[test]
-fn removed_ids_outlive_whoever_keeps_them() {
+fn removed_ids_survive_the_removal_of_the_member_storing_them() {
     let mut now = members(&[1, 2, 3, 4, 5], &[6]);
     let mut gone = BTreeSet::new();
     // Always remove the member that stores the removed ids, until one member is left.
@@ -71,7 +71,7 @@ fn removed_ids_outlive_whoever_keeps_them() {
 }
 
 #[test]
-fn of_very_many_removed_ids_all_lower_ones_count_as_used() {
+fn after_retired_ids_overflow_all_lower_ids_count_as_used() {
     let mut now = members(&[1, 2], &[]);
     for id in 10..10 + limits::RETIRED_IDS_MAX as u64 + 3 {
         now.nodes.insert(NodeId(id), node(NodeId(id)));
@@ -87,7 +87,7 @@ fn of_very_many_removed_ids_all_lower_ones_count_as_used() {
 }
 
 #[test]
-fn ids_and_addresses_are_new() {
+fn a_new_member_needs_an_unused_id_and_addresses() {
     let mut now = members(&[1, 2, 3], &[4]);
     assert!(check_new(&now, NodeId(5), &node(NodeId(5)), None).is_ok());
     let at_client_port = MemberNode {
@@ -117,7 +117,7 @@ fn ids_and_addresses_are_new() {
 }
 
 #[test]
-fn only_a_fresh_node_of_this_cluster_is_taken() {
+fn only_a_fresh_node_of_this_cluster_is_accepted() {
     let own = LocalIdentity {
         partitions: 1,
         cluster_name: "harbour".to_owned(),

@@ -58,7 +58,7 @@ fn step(cluster: &Members, raft_group: &Members, responding: &[u64], lagging: &[
 }
 
 #[test]
-fn an_old_voter_goes_only_after_the_new_one_votes() {
+fn an_old_voter_is_removed_only_after_the_new_one_is_promoted() {
     let unplaced = members(&[2, 3, 4], &[], &[1]);
     for (cluster, exit) in [(unplaced, "retire 1"), (placed(&[2, 3, 4]), "demote 1")] {
         let step = |voters, learners, lagging| {
@@ -96,7 +96,7 @@ fn no_step_loses_the_quorum() {
 }
 
 #[test]
-fn an_outdated_roster_takes_nothing_back() {
+fn an_outdated_roster_reverts_no_member_change() {
     let (old, new) = (
         members(&[1, 2, 3], &[4], &[]),
         members(&[2, 3, 4], &[5], &[1]),

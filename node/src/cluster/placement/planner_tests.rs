@@ -182,7 +182,7 @@ fn only_the_healing_delay_moves_the_replicas_of_a_silent_node() {
 }
 
 #[test]
-fn a_move_to_a_node_that_fails_is_given_up() {
+fn a_move_is_abandoned_if_its_target_fails() {
     for (standing, is_given_up) in [
         (Standing::Silent, false),
         (Standing::Missing, true),
@@ -247,7 +247,7 @@ fn dedicated_nodes_get_their_pool_and_nothing_else() {
 }
 
 #[test]
-fn a_dedicated_node_takes_a_foreign_replica_only_to_heal_and_gives_it_back() {
+fn a_dedicated_node_hosts_a_foreign_replica_only_temporarily_to_heal() {
     let mut model = Model::new(&[""; 4], Layout::new(1));
     model.row(4).pools = vec!["gps".to_owned()];
     model.row(3).leaving = true;
@@ -261,7 +261,7 @@ fn a_dedicated_node_takes_a_foreign_replica_only_to_heal_and_gives_it_back() {
 }
 
 #[test]
-fn a_replica_goes_only_to_a_retention_as_long_by_age_and_by_bytes() {
+fn a_replica_moves_only_to_a_node_with_equal_or_longer_retention() {
     for (age, bytes, moves) in [
         (60, 100, true),
         (0, 0, true),
@@ -325,7 +325,7 @@ fn fewer_replicas_keep_the_longest_retention() {
 }
 
 #[test]
-fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
+fn a_copy_starts_only_if_it_fits_and_stops_when_space_runs_out() {
     let mut model = Model::new(&[""; 4], Layout::new(2));
     model.disk(1).replicas[1].log_bytes = 4 * GIB;
     model.disk(4).free_bytes = 6 * GIB - 1;
@@ -344,7 +344,7 @@ fn a_copy_starts_only_where_it_fits_and_stops_when_the_room_is_gone() {
 }
 
 #[test]
-fn a_finished_copy_takes_room_until_it_is_measured() {
+fn a_finished_copy_reserves_space_until_it_is_measured() {
     let mut model = Model::new(&[""; 4], Layout::new(3));
     for partition in [1, 2] {
         model.disk(1).replicas[partition].log_bytes = 4 * GIB;
@@ -474,7 +474,7 @@ fn only_a_majority_in_one_zone_is_a_warning() {
 proptest! {
     /// I28.
     #[test]
-    fn moves_cease_with_zones_spread_and_counts_even(
+    fn moves_converge_with_zones_spread_and_counts_even(
         zones in prop::collection::vec(prop::sample::select(&["", "a", "b", "c"][..]), 5..10),
         partitions in 1..20_u32,
         replicas in prop::sample::select(&[3_u32, 5][..]),

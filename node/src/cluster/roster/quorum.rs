@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_while_all_answer_are_allowed() {
+    fn changes_are_allowed_while_all_nodes_respond() {
         assert_eq!(judge([1, 2, 3], [1, 2, 3, 4], [1, 2, 3, 4]), Ok(()));
         assert_eq!(judge([1, 2, 3, 4], [1, 2, 3], [1, 2, 3, 4]), Ok(()));
         assert_eq!(judge([1, 2], [1], [1, 2]), Ok(()));
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_voter_makes_up_for_a_dead_one() {
+    fn a_responding_new_voter_compensates_for_a_dead_one() {
         assert_eq!(judge([1, 2, 3], [1, 2, 3, 4], [1, 2, 4]), Ok(()));
         assert_eq!(judge([1, 2, 3, 4], [1, 2, 4], [1, 2, 4]), Ok(()));
         // A new voter that is silent does not help: two of the four respond, and three are
@@ -109,20 +109,20 @@ mod tests {
     }
 
     #[test]
-    fn of_an_even_number_more_than_half_are_needed() {
+    fn an_even_number_of_voters_needs_more_than_half() {
         assert_eq!(judge([1, 2, 3, 4, 5], [1, 2, 3, 4], [1, 2, 3]), Ok(()));
         assert_eq!(judge([1, 2, 3, 4, 5], [1, 2, 4, 5], [1, 2, 3]), Err((2, 3)));
     }
 
     #[test]
-    fn without_a_quorum_now_nothing_can_be_changed() {
+    fn no_change_is_allowed_without_a_current_quorum() {
         assert_eq!(judge([1, 2, 3], [1], [1]), Err((1, 2)));
     }
 
     /// Compares [`keeps_quorum`] with a brute-force search for a quorum, for every case of
     /// up to six nodes.
     #[test]
-    fn it_agrees_with_looking_for_a_quorum() {
+    fn keeps_quorum_matches_a_brute_force_search() {
         let subset = |mask: u32| -> BTreeSet<NodeId> {
             (0..6)
                 .filter(|bit| mask >> bit & 1 == 1)
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_loss_is_spelled_out() {
+    fn the_quorum_loss_message_lists_voters_and_counts() {
         let loss = keeps_quorum(&set([1, 2, 3]), &set([1, 3]), &set([1, 2])).expect_err("loss");
         let words = loss.to_string();
         assert!(words.contains("of the voters 1, 3 only 1 would be reachable and 2 are needed"));

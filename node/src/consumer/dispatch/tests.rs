@@ -368,7 +368,7 @@ impl World {
 }
 
 #[test]
-fn more_failures_than_a_report_holds_are_all_written() {
+fn failures_that_overflow_one_report_are_all_written() {
     use Step::{Deliver, End, ProgressCommit, Read};
     let mut world = World::new(&Vec::from_iter(STUCK + 1..9_000), 1, usize::MAX);
     world.parks = true;
@@ -401,7 +401,7 @@ fn a_retry_comes_in_time_although_the_clock_is_an_hour_behind_the_log() {
 }
 
 #[test]
-fn keys_that_fail_ahead_of_a_new_hosts_reader_do_not_stop_it() {
+fn keys_failing_ahead_of_a_new_hosts_reader_do_not_stall_it() {
     use Step::{Deliver, End, NewHost, ProgressCommit, Read, Wait};
     for keys_max in [3, 1] {
         let mut world = World::new(&[2, 3, 4, 5], 1, usize::MAX);
@@ -431,7 +431,7 @@ fn keys_that_fail_ahead_of_a_new_hosts_reader_do_not_stop_it() {
 }
 
 #[test]
-fn a_new_host_takes_back_no_more_keys_than_the_bound() {
+fn a_new_host_recovers_keys_only_up_to_the_limit() {
     use Step::{Deliver, NewHost, ProgressCommit, Read};
     let mut world = World::new(&Vec::from_iter(STUCK + 1..5_000), 1, usize::MAX);
     for step in [ProgressCommit, Read, Deliver] {
@@ -457,7 +457,7 @@ fn a_new_host_takes_back_no_more_keys_than_the_bound() {
 }
 
 #[test]
-fn only_a_started_delivery_uses_up_an_attempt_unless_its_worker_announces_none() {
+fn an_attempt_counts_from_its_start_if_the_worker_announces_starts() {
     for (announces_starts, attempts, announced_first) in [(true, [1, 2, 1], 3), (false, [2; 3], 0)]
     {
         let mut world = World::new(&[2, 3, 4], 1, usize::MAX);
@@ -483,7 +483,7 @@ fn only_a_started_delivery_uses_up_an_attempt_unless_its_worker_announces_none()
 }
 
 #[test]
-fn a_key_that_alone_is_unavailable_waits_alone_and_three_make_the_worker_wait() {
+fn one_unavailable_key_backs_off_alone_and_three_back_off_the_worker() {
     use Step::{Deliver, End, ProgressCommit, Read, Wait};
     let unavailable = || Outcome::Unavailable {
         delay_ms: None,
@@ -538,7 +538,7 @@ fn a_key_that_alone_is_unavailable_waits_alone_and_three_make_the_worker_wait() 
 }
 
 #[test]
-fn events_that_are_handed_back_together_come_alone_if_rejected_effects_fail() {
+fn a_returned_batch_is_redelivered_singly_if_rejected_effects_retry() {
     let mut world = World::new(&[2, 2], 2, usize::MAX);
     let policy = Policy {
         on_rejected: huntlog_machine::groups::OnRejected::Retry,

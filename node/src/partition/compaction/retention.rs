@@ -436,13 +436,13 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_everything_stays() {
+    fn without_limits_no_segment_is_deleted() {
         assert!(Retention::default().is_for_ever());
         assert_eq!(last_to_go(None, None), None);
     }
 
     #[test]
-    fn the_oldest_segments_go_while_there_is_too_much() {
+    fn the_oldest_segments_are_deleted_while_over_the_size_limit() {
         assert_eq!(last_to_go(None, Some(550)), None);
         assert_eq!(last_to_go(None, Some(549)), Some(10));
         assert_eq!(last_to_go(None, Some(350)), Some(20));
@@ -454,20 +454,20 @@ mod tests {
     }
 
     #[test]
-    fn segments_go_once_their_last_entry_is_too_old() {
+    fn a_segment_is_deleted_once_its_last_entry_is_too_old() {
         assert_eq!(last_to_go(Some(50), None), None);
         assert_eq!(last_to_go(Some(49), None), Some(10));
         assert_eq!(last_to_go(Some(15), None), Some(40));
     }
 
     #[test]
-    fn either_limit_is_enough() {
+    fn either_the_age_or_the_size_limit_triggers_deletion() {
         assert_eq!(last_to_go(Some(49), Some(350)), Some(20));
         assert_eq!(last_to_go(Some(15), Some(549)), Some(40));
     }
 
     #[test]
-    fn what_stays_rests_on_a_snapshot_that_is_not_the_only_one() {
+    fn the_base_snapshot_is_never_the_only_snapshot() {
         let applied = Some(200);
         assert_eq!(next_base(&[], 100, 0, applied), Base::Missing);
         // Nothing is applied, so there is nothing to take a snapshot of.
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_known_time_stays() {
+    fn a_segment_of_unknown_age_is_kept_unless_a_later_one_expired() {
         let retention = Retention {
             max_age: Some(Duration::from_secs(1)),
             max_bytes: None,

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_that_differs_is_not_a_quorum() {
+    fn a_mismatching_minority_is_not_a_quorum() {
         let seen = mismatches(&[NodeId(2)]);
         assert_eq!(quorum_of(&seen, &[1, 2, 3]), None);
         assert_eq!(
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_half_of_the_voters_is() {
+    fn a_mismatching_majority_is_a_quorum() {
         let seen = mismatches(&[NodeId(2), NodeId(3)]);
         assert_eq!(
             quorum_of(&seen, &[1, 2, 3]),
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_compared_contradicts_nobody() {
+    fn an_incomparable_digest_is_not_a_mismatch() {
         let seen = DigestMismatches::default();
         let theirs = DigestCheck {
             index: 7,
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replaced_node_that_agrees_contradicts_no_longer() {
+    fn a_matching_digest_clears_an_earlier_mismatch() {
         let seen = mismatches(&[NodeId(2), NodeId(3)]);
         let agrees = DigestCheck {
             index: 9,
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_hears_of_the_quorum() {
+    async fn a_waiter_wakes_when_a_quorum_mismatches() {
         let seen = mismatches(&[NodeId(2)]);
         let waiting = seen.by_quorum(PartitionId(4), || [1, 2, 3].map(NodeId).into());
         let theirs = DigestCheck {

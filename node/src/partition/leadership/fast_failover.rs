@@ -159,14 +159,14 @@ mod tests {
     /// Two candidates that ask at once split the vote, and an attempt within the lease is
     /// wasted.
     #[test]
-    fn candidates_ask_one_after_the_other_once_the_lease_is_over() {
+    fn candidates_campaign_in_turn_after_the_lease_expires() {
         let timings = SuccessionTimings::from(TIMINGS);
         let due = |others| timings.due(others).as_millis();
         assert_eq!([due(0), due(1), due(2)], [310, 350, 390]);
     }
 
     #[test]
-    fn whoever_asks_again_lets_all_others_ask_first() {
+    fn a_candidate_retries_only_after_all_others_have_tried() {
         let timings = SuccessionTimings::from(TIMINGS);
         let attempts = |rank| {
             let first = timings.due(rank);

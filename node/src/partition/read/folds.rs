@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_what_if_leaves_a_turn_to_folds_and_the_queue_is_bounded() {
+    async fn what_ifs_leave_a_slot_for_folds_and_the_queue_is_bounded() {
         let folds = Folds::default();
         let what_if = folds.take_turn(Work::WhatIf).await;
         let mut second = Box::pin(folds.take_turn(Work::WhatIf));

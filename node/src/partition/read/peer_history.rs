@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_it_and_was_heard_of_last_is_asked() {
+    fn find_holder_picks_the_most_recently_seen_peer_with_the_history() {
         let start = Instant::now();
         let later = |seconds| start + std::time::Duration::from_secs(seconds);
         let mut peer_history = PeerHistory::default();
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_gone_while_a_member_has_not_said() {
+    fn history_is_unknown_until_every_member_has_reported() {
         let mut peer_history = PeerHistory::default();
         peer_history.note(NodeId(2), 100, Instant::now());
         assert_eq!(

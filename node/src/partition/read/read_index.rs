@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_raft_says_of_its_insides_stays_inside() {
+    fn errors_hide_raft_internals() {
         let inner = "no read index: not enough for a quorum, cluster: {voters:[{2:MemberNode { uuid: .. }}]}; retry";
         let words = obstacle(NodeId(2), &tonic::Status::unavailable(inner));
         assert!(words.starts_with("node 2 could not confirm"), "{words}");

@@ -494,7 +494,7 @@ mod tests {
 
     /// I11: each entry has a hundred bytes, but its record has half a megabyte.
     #[tokio::test]
-    async fn as_many_entries_are_read_at_once_as_their_records_have_room() {
+    async fn the_read_batch_size_is_limited_by_record_bytes() {
         const PLAYERS: usize = 12;
         let (disk, end, _) = solved(PLAYERS, 1);
         assert!(
@@ -506,7 +506,7 @@ mod tests {
     /// I11: releases before 0.3.0 stored the name of every unlocked clue, so their records can
     /// be too large. Such a record is derived again when it is read.
     #[tokio::test]
-    async fn a_record_that_is_too_large_is_replaced_by_what_is_derived_now() {
+    async fn an_oversized_record_is_derived_again_and_replaced() {
         const PLAYERS: u8 = 20;
         let (disk, end, applied) = solved(PLAYERS.into(), PLAYERS.into());
         let (index, record) = (applied.log_id.index, applied.record);
@@ -541,7 +541,7 @@ mod tests {
 
     /// The entry is larger than a message, and is read once for all its messages.
     #[tokio::test]
-    async fn an_entry_that_fills_a_message_is_kept_for_the_next() {
+    async fn an_entry_larger_than_a_message_is_read_only_once() {
         const PLAYERS: usize = 12;
         let (disk, end, _) = solved(PLAYERS, PLAYERS);
         let first = end.end_offset - PLAYERS as u64;

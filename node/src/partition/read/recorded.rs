@@ -175,7 +175,7 @@ pub(super) mod tests {
     /// The machine always keeps a session's last result, so the test only pretends that the
     /// result was dropped.
     #[tokio::test]
-    async fn an_outcome_that_memory_dropped_is_told_from_the_disk() {
+    async fn an_outcome_dropped_from_memory_is_read_from_disk() {
         let mut disk = OnDisk::new();
         disk.apply(&[encode_open_session("s", b"a nonce")]);
         let command = batch(0);
@@ -193,7 +193,7 @@ pub(super) mod tests {
     /// If the entry is not found, the caller learns that the batch was applied, but not its
     /// outcome.
     #[tokio::test]
-    async fn one_that_is_not_there_stays_dropped() {
+    async fn an_outcome_missing_on_disk_stays_dropped() {
         let mut disk = OnDisk::new();
         disk.apply(&[encode_open_session("s", b"a nonce")]);
         for elsewhere in [0, 7] {

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_tail_makes_room() {
+    fn the_largest_tail_is_evicted_first() {
         let tails = Tails::default();
         let [hot, cold] =
             [0, 1].map(|id| Tail::new(tails.clone(), PartitionId(id), AppliedMark::default()));

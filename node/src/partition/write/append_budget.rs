@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_reserved_is_bounded_in_bytes_and_in_number() {
+    fn reservations_are_bounded_in_bytes_and_count() {
         let budget = AppendBudget::default();
         assert!(budget.reserve(limits::IN_FLIGHT_BYTES_MAX).is_none());
         let small: Vec<_> = std::iter::from_fn(|| budget.reserve(0)).collect();

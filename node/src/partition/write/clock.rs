@@ -352,13 +352,13 @@ mod tests {
     }
 
     #[test]
-    fn one_wrong_peer_changes_nothing() {
+    fn one_skewed_peer_clock_has_no_effect() {
         let (state, now) = state(NodeId(1), &[(NodeId(2), HOUR_MS), (NodeId(3), 5)]);
         assert_eq!(state.reading(None, now, WALL_MS), 10 * HOUR_MS as u64);
     }
 
     #[test]
-    fn a_clock_that_jumps_between_two_readings_of_the_others_moves_a_stamp_by_a_second() {
+    fn a_local_clock_jump_moves_a_stamp_by_at_most_a_second() {
         let (state, now) = state(NodeId(1), &[(NodeId(2), 0), (NodeId(3), 0)]);
         let later = now + Duration::from_millis(250);
         for jump in [HOUR_MS, -HOUR_MS] {
@@ -369,14 +369,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_quorum_of_clocks_time_advances_by_what_has_passed() {
+    fn without_a_clock_quorum_time_advances_by_the_elapsed_time() {
         let (state, now) = state(NodeId(1), &[]);
         let later = now + Duration::from_millis(250);
         assert_eq!(state.reading(Some((5_000, now)), later, WALL_MS), 5_250);
     }
 
     #[test]
-    fn old_readings_do_not_count() {
+    fn stale_clock_readings_are_ignored() {
         let (state, now) = state(NodeId(1), &[(NodeId(2), -HOUR_MS), (NodeId(3), -HOUR_MS)]);
         let later = now + limits::CLOCK_FRESH + Duration::from_millis(1);
         assert_eq!(state.reading(Some((7, later)), later, WALL_MS), 7);
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_step_is_told_and_too_long_a_one_refused() {
+    fn a_large_time_step_is_reported_and_an_excessive_one_refused() {
         let stamp = |days, from_ms| Stamp {
             time_ms: (WALL_MS + days * DAY_MS) as u64,
             from_ms,
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn an_accepted_time_is_the_logs_once_its_entry_is_applied() {
+    fn an_accepted_time_takes_effect_once_its_entry_is_applied() {
         const LOG: PartitionId = PartitionId(0);
         const OTHER: PartitionId = PartitionId(1);
         let clock = LogClock::new(NodeId(1));
@@ -461,7 +461,7 @@ mod tests {
 
     /// Time that passes without writes on a running node is not a jump.
     #[test]
-    fn a_long_silence_is_no_step() {
+    fn a_long_idle_period_is_not_a_time_jump() {
         let (mut state, now) = state(NodeId(1), &[]);
         state.voters = [NodeId(1)].into();
         let last = Some((WALL_MS as u64, now));

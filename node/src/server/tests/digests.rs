@@ -36,7 +36,7 @@ fn is_mismatch(error: &NodeError) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_differs_stops_and_the_others_go_on() {
+async fn a_diverged_follower_stops_and_the_others_continue() {
     let mut follower = NodeId(0);
     let mut nodes = with_diverged(|nodes| {
         follower = nodes.followers()[0];
@@ -52,7 +52,7 @@ async fn a_follower_that_differs_stops_and_the_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_an_idle_cluster_too() {
+async fn a_diverged_follower_stops_in_an_idle_cluster() {
     let mut follower = NodeId(0);
     let mut nodes = with_diverged(|nodes| {
         follower = nodes.followers()[0];

@@ -84,7 +84,7 @@ fn default_timers(config: &mut Config) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_is_elected_and_stays() {
+async fn a_leader_is_elected_and_stays_over_high_latency_links() {
     let far = |id| (NodeId(id), Arc::new(FarHost) as Arc<dyn Platform>);
     let platforms = (1..=3).map(far).collect();
     let mut nodes = Nodes::start_all(3, default_timers, platforms).await;

@@ -98,7 +98,7 @@ impl Nodes {
 /// The other voters still hear the leader, so they grant no vote. The test cuts the connection
 /// twice, because the first round's assertions can run before the votes are counted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_alone_loses_its_leader_s_connection_changes_no_leader() {
+async fn one_follower_losing_its_leader_connection_causes_no_leader_change() {
     let cuts: BTreeMap<NodeId, _> = (1..=3)
         .map(|id| (NodeId(id), watch::Sender::new(false)))
         .collect();

@@ -139,7 +139,7 @@ async fn epoch(nodes: &Nodes) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_is_formed_at_the_highest_level_of_all_members() {
+async fn a_cluster_forms_at_the_highest_level_that_all_members_support() {
     let nodes = start(&[NEW, NEW, NEW]).await;
     nodes.level_on_all(LATEST_LEVEL).await;
     for id in 1..=3 {
@@ -154,7 +154,7 @@ async fn a_cluster_is_formed_at_the_highest_level_of_all_members() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_goes_to_a_level_when_all_members_read_it() {
+async fn the_level_rises_once_all_members_support_it() {
     let mut nodes = start(&[NEW, NEW, OLD]).await;
     let epoch = epoch(&nodes).await;
     nodes.level_on_all(FIRST_LEVEL).await;
@@ -229,7 +229,7 @@ async fn a_cluster_goes_to_a_level_when_all_members_read_it() {
 /// A request that needs a newer level is not forwarded to a leader of an old release. That
 /// leader would drop the fields that it does not know, and accept the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_level_brings_is_not_forwarded_to_a_leader_that_may_not_read_it() {
+async fn a_request_is_not_forwarded_to_a_leader_below_its_level() {
     let nodes = start(&[NEW, NEW, OLD]).await;
     nodes.have_the_third_lead().await;
     nodes.ready(NodeId(1)).await;
@@ -259,7 +259,7 @@ async fn what_a_level_brings_is_not_forwarded_to_a_leader_that_may_not_read_it()
 /// Shows the failure that finalize prevents: a node that cannot read the new level stops. It
 /// loses no data, and resumes once it is upgraded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_does_not_read_the_level_ends_and_names_the_release_that_does() {
+async fn a_node_below_the_level_exits_and_names_the_required_release() {
     let mut nodes = start(&[NEW, NEW, OLD]).await;
     nodes.have_a_new_one_lead().await;
     let raised = nodes.write(encode_raise_level(LATEST_LEVEL)).await;
@@ -359,7 +359,7 @@ fn hunt_with_an_attempt(epoch: u64, sequence: u64, hunt: &str) -> v1::Batch {
 /// I3: a leader recognises a repeated batch, even if the first copy was encoded by another
 /// release or at another feature level.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_repeated_attempt_is_known_to_every_release_and_level() {
+async fn a_repeated_attempt_is_recognised_across_releases_and_levels() {
     let before = LevelRange { min: 1, max: 2 };
     let mut nodes = start(&[NEW, NEW, before]).await;
     nodes.level_on_all(2).await;
@@ -411,7 +411,7 @@ async fn a_repeated_attempt_is_known_to_every_release_and_level() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn peers_that_do_not_read_the_level_are_refused() {
+async fn peers_that_do_not_support_the_level_are_refused() {
     let nodes = start(&[NEW]).await;
     nodes.level_on_all(LATEST_LEVEL).await;
     let own = nodes.running[&NodeId(1)].context.peers().identity();

@@ -9,7 +9,7 @@ use huntlog_raft::{MemberNode, MembersChange, NodeId, PROTOCOL_VERSION};
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_member_is_refused_and_told() {
+async fn a_removed_member_is_refused_and_notified() {
     let nodes = Nodes::start(1).await;
     let partition = nodes.partition(NodeId(1));
     let own = nodes.running[&NodeId(1)].context.peers().identity();
@@ -112,7 +112,7 @@ async fn a_removed_member_is_refused_and_told() {
 
 /// openraft replaces the stream of a member that has changed, and cancels its snapshot with it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_what_a_members_entry_carries_keeps_its_stream() {
+async fn updating_a_members_metadata_keeps_its_replication_stream() {
     let nodes = Nodes::start(3).await;
     let (leader, follower) = (nodes.partition(nodes.leader()), nodes.followers()[0]);
     let streams = async || {

@@ -77,7 +77,7 @@ async fn goes_on(answers: &Responses, more: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_of_two_partitions_goes_on_by_itself() {
+async fn two_partitions_progress_independently() {
     let mut nodes = Nodes::start_with(3, two_partitions).await;
     nodes.have_lead(0, NodeId(1)).await;
     nodes.have_lead(1, NodeId(2)).await;
@@ -157,7 +157,7 @@ async fn each_of_two_partitions_goes_on_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_one_group_is_not_leaving_the_cluster() {
+async fn a_node_removed_from_one_raft_group_keeps_running_for_the_other() {
     let mut nodes = Nodes::start_with(2, two_partitions).await;
     let (staying, leaving) = (NodeId(1), NodeId(2));
     nodes.have_lead(0, staying).await;
@@ -187,7 +187,7 @@ async fn leaving_one_group_is_not_leaving_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_ends_only_when_its_last_partition_differs() {
+async fn a_node_exits_only_when_its_last_partition_diverges() {
     let mut nodes = Nodes::start_with(3, two_partitions).await;
     let wrong = NodeId(3);
     nodes.have_lead(0, NodeId(1)).await;

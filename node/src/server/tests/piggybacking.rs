@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_patient_command_rides_with_the_next_one_or_goes_alone_in_the_end() {
+async fn a_deferred_command_joins_the_next_entry_or_is_written_on_timeout() {
     let nodes = Nodes::start(1).await;
     let partition = nodes.partition(nodes.leader());
     let write = async |name, patience| {

@@ -203,7 +203,7 @@ async fn hunts_are_located_queried_and_listed_over_partitions() {
 
 /// I15: a stuck partition is sent more batches than the whole stream has room for.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stuck_partition_holds_back_no_other_on_a_stream() {
+async fn a_stuck_partition_blocks_no_other_on_a_stream() {
     let (nodes, channel) = start_nodes(1).await;
     let (stuck, hunt) = (open_session(channel.clone(), 0).await, hunt_in(0));
     let sequences = 1..=limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX as u64 + 1;

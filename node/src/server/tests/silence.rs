@@ -11,7 +11,7 @@ use crate::telemetry::HealthState;
 /// I10: when the quorum is lost, appends in flight fail with an unknown outcome. Later appends
 /// are refused as not applied.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_without_a_quorum_keeps_nobody_waiting() {
+async fn a_leader_without_a_quorum_fails_pending_and_new_appends() {
     let mut nodes = Nodes::start(3).await;
     let leader = nodes.partition(nodes.leader());
     let caller = tokio::spawn({
@@ -97,7 +97,7 @@ async fn a_stale_read_after_a_restart_without_a_leader_has_no_age() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_only_voter_waits_for_nobody() {
+async fn a_single_voter_stays_ready_and_its_held_appends_are_not_refused() {
     let nodes = Nodes::start(1).await;
     let partition = nodes.partition(NodeId(1));
     let mut health = nodes.running[&NodeId(1)].health.watch();

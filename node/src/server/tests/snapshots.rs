@@ -262,7 +262,7 @@ async fn events_before_the_snapshot_come_from_another_node() {
 /// Each node deletes its oldest segments by itself, once a snapshot covers them. A node
 /// that was down in the meantime receives that snapshot.
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_gives_up_the_oldest_segments() {
+async fn retention_deletes_the_oldest_segments() {
     const KEPT_BYTES: u64 = 70 << 20;
     let mut nodes = Nodes::start_with(3, |config| {
         config.retention.max_bytes = KEPT_BYTES;
@@ -417,7 +417,7 @@ async fn without_snapshot_and_history_a_node_refuses_its_directory() {
 
 /// No node has the events any more.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_no_node_keeps_is_out_of_range_everywhere() {
+async fn events_deleted_on_every_node_are_out_of_range() {
     let (nodes, mut producer, away) = with_a_snapshot_sent(100).await;
     producer.reports(&nodes, 3, 100).await;
     for id in 1..=3 {
@@ -456,7 +456,7 @@ async fn what_no_node_keeps_is_out_of_range_everywhere() {
 
 /// The snapshot directory is replaced by a file, so no snapshot can be written.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_cannot_be_written_ends_nothing_and_is_taken_later() {
+async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
     let nodes = Nodes::start(1).await;
     let mut producer = Producer::open(&nodes).await;
     let partition = nodes.partition(NodeId(1));

@@ -95,7 +95,7 @@ async fn a_transfer_under_load_leaves_no_outcome_unknown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn held_appends_wait_and_go_on() {
+async fn held_appends_resume_when_released() {
     let nodes = Nodes::start(1).await;
     let opened = nodes.write(opening("s")).await.expect("committed");
     let CommandResult::SessionOpened { epoch, .. } = opened else {

@@ -116,7 +116,7 @@ async fn read_to_end(response: Response<OpenBody<CountedBody>>) {
 }
 
 #[tokio::test]
-async fn a_status_in_the_trailers_counts_at_the_end() {
+async fn a_trailer_status_is_counted_when_the_body_ends() {
     let (layer, metrics) = layer();
     let canned = Canned {
         header: None,
@@ -129,7 +129,7 @@ async fn a_status_in_the_trailers_counts_at_the_end() {
 }
 
 #[tokio::test]
-async fn a_status_without_a_body_counts() {
+async fn a_trailers_only_status_is_counted() {
     let (layer, metrics) = layer();
     let canned = Canned {
         header: Some("14"),
@@ -142,7 +142,7 @@ async fn a_status_without_a_body_counts() {
 }
 
 #[tokio::test]
-async fn an_answer_nobody_waits_for_counts_as_cancelled() {
+async fn a_dropped_response_is_counted_as_cancelled() {
     let (layer, metrics) = layer();
     let canned = Canned {
         header: None,
@@ -172,7 +172,7 @@ fn a_node_without_a_cluster_admits_no_stream_that_names_one() {
 /// A request for another cluster reaches no service, and every response names the node's own
 /// cluster.
 #[tokio::test]
-async fn what_another_cluster_is_meant_for_is_refused() {
+async fn a_request_for_another_cluster_is_refused() {
     let (layer, metrics) = layer();
     let canned = Canned {
         header: Some("0"),
@@ -203,7 +203,7 @@ async fn what_another_cluster_is_meant_for_is_refused() {
 
 /// I11: a status message is cut, because clients accept only 8 KiB of headers.
 #[test]
-fn a_message_that_repeats_what_was_sent_is_cut() {
+fn an_oversized_status_message_is_truncated() {
     let status = Status::not_found(format!("there is no {}", "ä".repeat(1 << 20)));
     let mut headers = HeaderMap::new();
     status.add_header(&mut headers).expect("a header value");
@@ -216,7 +216,7 @@ fn a_message_that_repeats_what_was_sent_is_cut() {
 }
 
 #[test]
-fn what_the_transport_cannot_take_in_is_the_callers_fault() {
+fn transport_decode_errors_are_reported_as_invalid_requests() {
     for (code, message, field) in [
         (
             Code::OutOfRange,

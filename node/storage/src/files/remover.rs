@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_leaves_its_name_at_once_and_is_cut_down_before_it_is_gone() {
+    fn a_removed_file_is_renamed_at_once_and_truncated_in_steps() {
         let world = World::new();
         let unlocked = world.open_unlocked();
         world.files.remove_gradually(NAME).unwrap();
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_it_open_goes_on_reading_it() {
+    fn an_open_file_is_not_truncated() {
         let world = World::new();
         let open = world.files.open(NAME).unwrap();
         world.files.remove_gradually(NAME).unwrap();
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_gave_it_another_name_keeps_it() {
+    fn a_hard_linked_file_is_not_truncated() {
         let world = World::new();
         let other = world.dir.path().join("other");
         fs::hard_link(world.dir.path().join(NAME), &other).unwrap();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_too_late_to_keep_it_does_not_find_it() {
+    fn opening_a_file_under_removal_fails_with_not_found() {
         let world = World::new();
         let cutting = world.open_unlocked();
         cutting.try_lock().unwrap();
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_process_goes_on_with_what_is_left() {
+    fn removal_resumes_after_a_restart() {
         let world = World::new();
         world.files.remove_gradually(NAME).unwrap();
         let dir = world.dir.path().join(DIR);
@@ -277,7 +277,7 @@ mod tests {
 
     /// The thread's queue is limited, here to two files (I11 of `docs/internals/invariants.md`).
     #[test]
-    fn what_is_too_much_for_the_thread_is_removed_at_once() {
+    fn a_file_is_removed_at_once_if_the_queue_is_full() {
         let world = World::new();
         world.files.remove_gradually(NAME).unwrap();
         for _ in 0..3 {
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_place_for_it_a_file_is_removed_at_once() {
+    fn a_file_is_removed_at_once_if_the_removal_directory_is_unusable() {
         let world = World::new();
         fs::write(world.dir.path().join(DIR), "in the way").unwrap();
         world.files.remove_gradually(NAME).unwrap();

@@ -199,7 +199,7 @@ mod tests {
 
     /// There is only one test, since the panic hook belongs to the whole process.
     #[test]
-    fn what_is_caught_is_not_printed_and_what_is_forgotten_not_closed() {
+    fn caught_panics_are_silent_and_a_forgotten_store_stays_open() {
         let dir = tempfile::tempdir().unwrap();
         let printed = std::sync::Arc::new(AtomicBool::new(false));
         let hook = printed.clone();

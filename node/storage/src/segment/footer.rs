@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_survive_the_round_trip() {
+    fn counts_round_trip() {
         let mut footer = Footer::default();
         for (partition, index) in [(0, 5), (0, 6), (3, 1), (0, 4)] {
             footer.count(PartitionId(partition), index);

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_survives_the_round_trip() {
+    fn every_frame_kind_round_trips() {
         for frame in samples() {
             let mut out = BytesMut::new();
             frame.encode(seed(), &mut out);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_is_detected() {
         for frame in samples() {
             let mut out = BytesMut::new();
             frame.encode(seed(), &mut out);
@@ -265,14 +265,14 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_of_another_segment_is_not_taken_for_one_of_this() {
+    fn a_frame_of_another_segment_is_rejected() {
         let mut out = BytesMut::new();
         samples()[0].encode(seed(), &mut out);
         assert!(decode_frame(&out.freeze(), Seed::new(&[7; 16], 4)).is_err());
     }
 
     #[test]
-    fn the_bytes_of_a_frame_do_not_change() {
+    fn the_frame_encoding_is_unchanged() {
         let mut out = BytesMut::new();
         samples()[0].encode(Seed::new(&[0; 16], 1), &mut out);
         let expected: &[u8] = &[

@@ -26,13 +26,13 @@ fn check_frame(bytes: &Bytes, seed: Seed) -> Result<(), TestCaseError> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_frame_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..512)) {
+    fn frame_decoding_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..512)) {
         check_frame(&bytes.into(), Seed::new(&[7; 16], 3))?;
     }
 
     /// The checksum is valid, so that the test reaches the code behind it.
     #[test]
-    fn any_frame_whose_checksum_holds_is_a_frame_or_an_error(
+    fn frame_decoding_never_panics_with_a_valid_checksum(
         mut bytes in prop::collection::vec(any::<u8>(), FRAME_HEADER_BYTES..256),
         length in prop_oneof![Just(None), any::<u32>().prop_map(Some)],
         kind in 0_u8..12,
@@ -47,7 +47,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_batch_header_or_an_error(
+    fn batch_header_decoding_never_panics_on_arbitrary_bytes(
         mut bytes in prop::collection::vec(any::<u8>(), 0..2 * HEADER_BYTES),
         magic in any::<bool>(),
     ) {
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_footer_or_none(bytes in prop::collection::vec(any::<u8>(), 0..512)) {
+    fn footer_decoding_never_panics_on_arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..512)) {
         let _ = Footer::decode(&bytes);
     }
 }

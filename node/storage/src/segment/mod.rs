@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_engine_s_own_names_are_segments() {
+    fn only_canonical_file_names_are_segments() {
         for number in [0, 1, 99, u64::MAX] {
             let name = file_name(number);
             let name = name.strip_prefix("segments/").expect("its directory");

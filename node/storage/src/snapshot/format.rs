@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn any_cut_into_pieces_gives_the_same_snapshot() {
+    fn decoding_is_independent_of_chunk_size() {
         let bytes = file(&[b"one", b"two and a half"]);
         for piece in 1..bytes.len() {
             let (header, state, ended) = decode(&bytes, piece).unwrap();
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn every_flipped_bit_is_noticed() {
+    fn every_flipped_bit_is_detected() {
         let bytes = file(&[b"one", b"two"]);
         for bit in 0..bytes.len() * 8 {
             let mut changed = bytes.clone();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_exchanged_block_is_noticed() {
+    fn a_missing_or_swapped_block_is_detected() {
         let bytes = file(&[b"aaa", b"bbb", b"ccc"]);
         let start = HEADER_BYTES + b"members".len();
         let block = BLOCK_HEADER_BYTES + 3;

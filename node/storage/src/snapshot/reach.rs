@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_replayed_and_what_is_not_is_named() {
+    fn to_replay_returns_the_retained_range_or_the_gap() {
         let mut state = PartitionState::default();
         for index in 0..100 {
             let payload = bytes::Bytes::new();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lost_file_is_the_newest_that_covered_what_is_missing() {
+    fn lost_file_names_the_newest_snapshot_that_covered_the_gap() {
         let name = |index, ending| {
             let name = super::super::catalogue::file_name(PartitionId(0), id(index));
             format!("{}{ending}", name.strip_prefix("snapshots/").unwrap())

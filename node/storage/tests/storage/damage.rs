@@ -60,7 +60,7 @@ fn unreadable(storage: &Storage) -> Vec<(u64, ReadError)> {
 }
 
 #[test]
-fn no_flipped_byte_anywhere_in_the_segments_goes_unnoticed() {
+fn every_flipped_byte_in_a_segment_is_detected() {
     let (files, index) = sample();
     let names = segments(&files);
     assert!(names.len() >= 3, "{names:?}");
@@ -118,7 +118,7 @@ fn no_flipped_byte_anywhere_in_the_segments_goes_unnoticed() {
 }
 
 #[test]
-fn a_damaged_first_middle_or_last_frame_below_the_floor_is_refused_and_nothing_is_changed() {
+fn a_damaged_frame_below_the_floor_is_refused_without_changes() {
     let (files, index) = sample();
     let newest = segments(&files).pop().unwrap();
     let size = used_bytes(&files, &newest);
@@ -204,7 +204,7 @@ fn damage_above_the_floor_is_a_torn_tail() {
 }
 
 #[test]
-fn without_the_mark_only_the_very_last_batch_can_be_taken_for_torn() {
+fn without_the_mark_only_the_last_batch_can_count_as_torn() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let options = || Options {
         segment_bytes: 1 << 20,
@@ -240,7 +240,7 @@ fn without_the_mark_only_the_very_last_batch_can_be_taken_for_torn() {
 }
 
 #[test]
-fn a_missing_segment_is_refused_whichever_it_is() {
+fn any_missing_segment_is_refused() {
     let (files, index) = sample();
     for name in segments(&files) {
         let (files, index) = (files.fork(1), index.fork());
@@ -285,7 +285,7 @@ fn a_segment_of_another_directory_does_not_verify() {
 }
 
 #[test]
-fn a_payload_that_looks_like_a_batch_is_never_taken_for_one() {
+fn a_payload_that_resembles_a_batch_is_never_parsed_as_one() {
     // Each payload is 0 to 7 bytes of padding followed by a copy of a whole segment, so that
     // one copy is aligned. This matters because recovery searches for batch headers only at
     // aligned offsets.
@@ -410,7 +410,7 @@ fn an_index_that_lost_keys_of_a_closed_segment_is_rebuilt_when_opening() {
 }
 
 #[test]
-fn a_failed_sync_ends_everything_and_is_not_retried() {
+fn a_failed_sync_is_fatal_and_is_not_retried() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let told = Arc::new(AtomicUsize::new(0));
     let hook = told.clone();
@@ -654,7 +654,7 @@ fn blobs_in_the_index_lead_to_a_rebuild() {
 }
 
 #[test]
-fn an_identity_is_kept_and_defended() {
+fn the_identity_persists_and_rejects_changes_and_damage() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     assert_eq!(storage.identity(), None);

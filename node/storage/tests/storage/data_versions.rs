@@ -76,7 +76,7 @@ fn write_directory() -> tempfile::TempDir {
 /// This release writes the same bytes as the first release, which proves that the first release
 /// can read them.
 #[test]
-fn version_1_is_written_as_the_first_release_wrote_it() {
+fn version_1_is_written_as_in_the_first_release() {
     let dir = write_directory();
     let mut compared = 0;
     for folder in ["", "segments", "snapshots"] {

@@ -322,7 +322,7 @@ enum IndexIs {
 
 proptest! {
     #[test]
-    fn a_changed_directory_is_opened_whole_or_refused_by_name(
+    fn a_mutated_directory_opens_intact_or_is_refused_with_the_file_name(
         deeds in prop::collection::vec((any::<Index>(), deed()), 1..4),
         index in prop::sample::select(vec![IndexIs::Intact, IndexIs::Older, IndexIs::Lost]),
         released in any::<bool>(),

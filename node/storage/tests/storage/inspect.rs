@@ -121,7 +121,7 @@ fn used_bytes(path: &Path) -> usize {
 }
 
 #[test]
-fn without_an_index_every_segment_is_read_as_by_a_start() {
+fn inspect_reads_every_segment_if_there_is_no_index() {
     let dir = tempfile::tempdir().unwrap();
     sample(dir.path());
     let first = segments(dir.path()).remove(0);
@@ -140,7 +140,7 @@ fn without_an_index_every_segment_is_read_as_by_a_start() {
 }
 
 #[test]
-fn a_sound_directory_is_described() {
+fn inspect_describes_an_intact_directory() {
     let dir = tempfile::tempdir().unwrap();
     sample(dir.path());
     let seen = Arc::new(Mutex::new(Vec::new()));
@@ -233,7 +233,7 @@ fn a_sound_directory_is_described() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_and_one_that_is_looked_at_is_not_opened() {
+fn inspect_and_open_exclude_each_other() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     let refused = inspect(dir.path(), &InspectOptions::default());
@@ -254,7 +254,7 @@ fn a_directory_in_use_is_refused_and_one_that_is_looked_at_is_not_opened() {
 }
 
 #[test]
-fn what_is_no_data_directory_is_said() {
+fn inspect_rejects_a_non_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let other = inspect(dir.path(), &InspectOptions::default());
     assert!(
@@ -592,7 +592,7 @@ fn is_served(dir: &Path) -> bool {
 }
 
 #[test]
-fn every_damage_is_found_and_nothing_is_changed() {
+fn inspect_finds_all_damage_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     sample(dir.path());
     for (damage, inflict, severity, file, what) in DAMAGES {
@@ -635,7 +635,7 @@ fn every_damage_is_found_and_nothing_is_changed() {
 /// Whichever byte is flipped, inspecting and opening agree and do not panic. Inspecting changes
 /// nothing.
 #[test]
-fn inspecting_agrees_with_opening_wherever_a_byte_is_flipped() {
+fn inspect_agrees_with_open_for_any_flipped_byte() {
     let dir = tempfile::tempdir().unwrap();
     sample(dir.path());
     let (mut refused, mut served) = (0, 0);
@@ -674,7 +674,7 @@ fn inspecting_agrees_with_opening_wherever_a_byte_is_flipped() {
 /// The traces of a crash are not damage: unacknowledged frames, a segment without a footer,
 /// an index that lags behind.
 #[test]
-fn what_a_crash_leaves_is_no_fault() {
+fn inspect_does_not_report_crash_remnants_as_damage() {
     let dir = tempfile::tempdir().unwrap();
     let copy = tempfile::tempdir().unwrap();
     for round in 0..3 {
@@ -713,7 +713,7 @@ fn what_a_crash_leaves_is_no_fault() {
 /// Segments that retention deleted are not damage, and neither is a log that another node's
 /// snapshot replaced.
 #[test]
-fn what_was_given_up_is_not_missed() {
+fn inspect_does_not_report_deleted_history_as_missing() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     let log = storage.partition(PartitionId(0));
@@ -815,7 +815,7 @@ fn a_released_log_without_its_snapshot_is_refused() {
 }
 
 #[test]
-fn the_report_reads_as_json() {
+fn the_report_serialises_as_json() {
     let dir = tempfile::tempdir().unwrap();
     sample(dir.path());
     fs::remove_dir_all(dir.path().join("index")).unwrap();

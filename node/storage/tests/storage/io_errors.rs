@@ -202,7 +202,7 @@ fn every_operation_fails_with(errno: i32) -> (u64, BTreeMap<&'static str, usize>
 }
 
 #[test]
-fn whatever_fails_with_an_io_error_nothing_acknowledged_is_lost() {
+fn an_io_error_at_any_operation_loses_nothing_acknowledged() {
     let (operations, failures) = every_operation_fails_with(EIO);
     assert!(operations > 150, "{operations}");
     assert!(
@@ -212,7 +212,7 @@ fn whatever_fails_with_an_io_error_nothing_acknowledged_is_lost() {
 }
 
 #[test]
-fn whatever_finds_the_disk_full_nothing_acknowledged_is_lost() {
+fn a_full_disk_at_any_operation_loses_nothing_acknowledged() {
     let (operations, failures) = every_operation_fails_with(ENOSPC);
     assert!(operations > 150, "{operations}");
     assert!(
@@ -224,7 +224,7 @@ fn whatever_finds_the_disk_full_nothing_acknowledged_is_lost() {
 /// Injects failures while an existing directory is reopened, so that they hit recovery's own
 /// operations: rewriting, sealing, removing.
 #[test]
-fn whatever_fails_while_opening_what_was_there_stays() {
+fn a_failure_during_open_loses_no_existing_data() {
     for (errno, refused_min, opened_min) in [(EIO, 15, 1), (ENOSPC, 4, 10)] {
         let (mut refused, mut opened) = (0, 0);
         for operation in 0.. {

@@ -15,7 +15,7 @@ fn open(dir: &std::path::Path) -> Storage {
 }
 
 #[test]
-fn what_was_written_is_found_after_reopening() {
+fn written_data_survives_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, report) = Storage::open(dir.path(), small_segments()).unwrap();
     assert!(report.fresh);
@@ -109,7 +109,7 @@ fn reads_stop_at_their_byte_limit_after_at_least_one_entry() {
 }
 
 #[test]
-fn a_truncated_end_is_replaced_for_good() {
+fn a_truncated_suffix_is_replaced_durably() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
@@ -287,7 +287,7 @@ fn a_hole_and_an_oversized_entry_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn released_history_gives_its_segments_back() {
+fn releasing_history_frees_its_segments() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
@@ -327,7 +327,7 @@ fn released_history_gives_its_segments_back() {
 }
 
 #[test]
-fn entries_that_are_copied_forward_give_their_segment_back() {
+fn copying_entries_forward_frees_their_segment() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     identify(&storage);
@@ -389,7 +389,7 @@ fn entries_that_are_copied_forward_give_their_segment_back() {
 }
 
 #[test]
-fn committed_is_the_lower_of_what_was_saved_and_what_is_durable() {
+fn committed_is_the_minimum_of_the_saved_and_durable_indexes() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
@@ -502,7 +502,7 @@ fn records_are_readable_at_once_and_after_reopening() {
 }
 
 #[test]
-fn the_tail_keeps_to_its_budget_and_loses_nothing() {
+fn the_tail_stays_within_its_budget_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options {
         tail_bytes: 20_000,
@@ -524,7 +524,7 @@ fn the_tail_keeps_to_its_budget_and_loses_nothing() {
 }
 
 #[test]
-fn what_is_not_yet_written_and_indexed_stays_in_the_tail_whatever_the_budget() {
+fn unwritten_entries_stay_in_the_tail_despite_the_budget() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let options = Options {
         tail_bytes: 1000,
@@ -552,7 +552,7 @@ fn what_is_not_yet_written_and_indexed_stays_in_the_tail_whatever_the_budget() {
 }
 
 #[test]
-fn a_second_opening_is_refused_and_a_closed_storage_says_so() {
+fn a_second_open_is_refused_and_a_closed_storage_returns_closed() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     let log = storage.partition(PartitionId(0));
@@ -574,7 +574,7 @@ fn a_second_opening_is_refused_and_a_closed_storage_says_so() {
 }
 
 #[test]
-fn dropping_every_handle_closes() {
+fn dropping_every_handle_closes_the_storage() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path());
     identify(&storage);

@@ -52,7 +52,7 @@ fn pass(storage: &Storage) -> u64 {
 }
 
 #[test]
-fn a_pass_reads_all_sealed_segments_and_finds_nothing_in_whole_ones() {
+fn a_scrub_reads_all_sealed_segments_and_passes_intact_ones() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, log) = sample(dir.path());
     let (closed, _) = log.segments();
@@ -63,7 +63,7 @@ fn a_pass_reads_all_sealed_segments_and_finds_nothing_in_whole_ones() {
 }
 
 #[test]
-fn damage_is_told_with_file_position_and_remedy_and_the_rest_is_read_on() {
+fn a_scrub_reports_damage_with_position_and_remedy_and_continues() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, log) = sample(dir.path());
     let paths = segments(dir.path());
@@ -104,7 +104,7 @@ fn damage_is_told_with_file_position_and_remedy_and_the_rest_is_read_on() {
 }
 
 #[test]
-fn a_damaged_footer_costs_no_entry_and_a_start_writes_it_anew() {
+fn a_damaged_footer_loses_no_entry_and_is_rewritten_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, log) = sample(dir.path());
     let (closed, _) = log.segments();
@@ -120,7 +120,7 @@ fn a_damaged_footer_costs_no_entry_and_a_start_writes_it_anew() {
 }
 
 #[test]
-fn a_reader_that_meets_damage_tells_it_too() {
+fn damage_found_by_a_read_is_reported_like_a_scrub_finding() {
     let dir = tempfile::tempdir().unwrap();
     let (storage, log) = sample(dir.path());
     drop(log);

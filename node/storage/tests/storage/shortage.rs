@@ -70,7 +70,7 @@ fn a_snapshot_that_cannot_be_written_leaves_the_last_one_and_the_log() {
 }
 
 #[test]
-fn a_snapshot_leaves_the_log_room_to_go_on() {
+fn a_snapshot_leaves_disk_space_for_the_log() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
     append_range(&storage, 0..10);
@@ -92,7 +92,7 @@ fn a_snapshot_leaves_the_log_room_to_go_on() {
 /// after the transfer, it is refused then. Neither refusal is fatal, since nothing relies on
 /// the snapshot yet.
 #[test]
-fn a_snapshot_of_a_peer_that_has_no_room_is_refused_and_ends_nothing() {
+fn a_received_snapshot_that_does_not_fit_is_refused_and_not_fatal() {
     let (here, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&here, &index);
     append_range(&storage, 0..10);
@@ -230,7 +230,7 @@ fn an_identity_that_cannot_be_written_is_saved_later() {
 }
 
 #[test]
-fn starts_on_a_full_disk_leave_nothing_behind_and_say_what_it_lacks() {
+fn a_start_on_a_full_disk_reports_the_shortage_and_leaves_no_files() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let options = || Options {
         reserve_bytes: 40_000,
@@ -264,7 +264,7 @@ fn starts_on_a_full_disk_leave_nothing_behind_and_say_what_it_lacks() {
 /// The disk fails before the index is marked for a rebuild, so a later lookup has to find
 /// the damage again.
 #[test]
-fn a_damaged_index_that_could_not_be_marked_is_rebuilt_all_the_same() {
+fn a_damaged_index_is_rebuilt_even_if_marking_it_failed() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
     append_range(&storage, 0..100);
@@ -293,7 +293,7 @@ fn a_damaged_index_that_could_not_be_marked_is_rebuilt_all_the_same() {
 }
 
 #[test]
-fn appends_never_wait_and_are_told_when_there_is_room() {
+fn appends_never_block_and_signal_when_the_queue_has_room() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
     identify(&storage);
@@ -327,7 +327,7 @@ fn appends_never_wait_and_are_told_when_there_is_room() {
 }
 
 #[test]
-fn who_waits_for_room_is_told_when_the_storage_fails() {
+fn queue_waiters_wake_when_the_storage_fails() {
     let (files, index) = (SimFiles::new(1), SimIndex::new());
     let storage = open(&files, &index);
     identify(&storage);

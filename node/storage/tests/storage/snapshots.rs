@@ -40,7 +40,7 @@ fn raw_bytes(raw: &RawSnapshot) -> Vec<u8> {
 }
 
 #[test]
-fn a_snapshot_is_found_after_reopening_and_travels_to_a_peer() {
+fn a_snapshot_survives_reopening_and_transfers_to_a_peer() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let storage = open(here.path());
     append_range(&storage, 0..10);
@@ -88,7 +88,7 @@ fn a_snapshot_is_found_after_reopening_and_travels_to_a_peer() {
 }
 
 #[test]
-fn a_damaged_cut_short_or_foreign_transfer_never_becomes_visible() {
+fn a_damaged_truncated_or_foreign_transfer_never_becomes_visible() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let storage = open(here.path());
     append_range(&storage, 0..10);
@@ -237,7 +237,7 @@ fn an_unfinished_snapshot_leaves_nothing() {
 /// The log's fdatasync waits for a snapshot's fdatasync, so the latter must never have much
 /// to write.
 #[test]
-fn a_snapshot_is_never_far_ahead_of_what_is_synced_of_it() {
+fn unsynced_snapshot_bytes_are_bounded() {
     let open = |seed| {
         let files = SimFiles::new(seed);
         let opened = Storage::open_simulated(&files, &SimIndex::new(), small_segments());
@@ -335,7 +335,7 @@ fn old_snapshots_thin_out_and_one_being_read_stays_readable() {
 }
 
 #[test]
-fn a_duplicate_stands_in_for_its_snapshot() {
+fn a_duplicate_can_replace_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut storage = open(dir.path());
     append_range(&storage, 0..10);

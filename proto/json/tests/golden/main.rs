@@ -29,7 +29,7 @@ fn events() -> Vec<proto::Event> {
 
 /// The protobuf encoding is pinned too, since a round trip hides a mistake made in both directions.
 #[test]
-fn every_kind_of_event() {
+fn every_event_kind_matches_the_golden_file() {
     let events = events();
     for kind in (1..256).filter_map(|number| proto::EventType::try_from(number).ok()) {
         let name = huntlog_json::event_type(kind);
@@ -47,7 +47,7 @@ fn every_kind_of_event() {
 }
 
 #[test]
-fn every_effect() {
+fn every_effect_matches_the_golden_file() {
     let (clue, rank, points) = (String::from("c"), 1, 2);
     let effects = [
         Effect::AnswerWrong(proto::AnswerWrong { clue: clue.clone() }),
@@ -119,7 +119,7 @@ fn outcome(outcome: Outcome) -> serde_json::Value {
 }
 
 #[test]
-fn every_rejection() {
+fn every_rejection_matches_the_golden_file() {
     let reasons = (0..256).filter(|number| proto::RejectReason::try_from(*number).is_ok());
     let rejections = reasons.map(|reason| (reason, None)).chain([(1, TIME)]);
     let line = |(reason, until)| outcome(Outcome::Rejected(proto::Rejected { reason, until }));
@@ -127,7 +127,7 @@ fn every_rejection() {
 }
 
 #[test]
-fn definition_with_every_field() {
+fn a_full_definition_matches_the_golden_file() {
     let source = DefinitionSource::parse("hunt.toml", include_bytes!("input/definition.toml"));
     let definition = source.expect("valid TOML").definition;
     let json = format!("{:#}", json!(Definition::from(&definition)));

@@ -42,7 +42,7 @@ const OLD: (&str, (u32, u32)) = ("0.1.0", (0, 0));
 const NEW: (&str, (u32, u32)) = ("0.2.0", (1, 2));
 
 #[test]
-fn the_leader_goes_last_and_what_is_upgraded_is_not_taken_again() {
+fn upgrade_order_skips_upgraded_nodes_and_puts_the_leader_last() {
     for (versions, order) in [
         ([OLD, OLD, OLD], &[2, 3, 1][..]),
         ([OLD, NEW, OLD], &[3, 1]),
@@ -57,7 +57,7 @@ fn the_leader_goes_last_and_what_is_upgraded_is_not_taken_again() {
 }
 
 #[test]
-fn finalize_waits_for_everybody() {
+fn finalize_requires_every_member_to_support_the_level() {
     let line = |reports: &[NodeReport]| Levels::of(reports).line();
     let told = line(&cluster([NEW, OLD, NEW]));
     assert!(
@@ -82,7 +82,7 @@ fn finalize_waits_for_everybody() {
 /// An unreachable address that belongs to no member blocks neither `finalize` nor the
 /// upgrade of the next node.
 #[test]
-fn a_silent_address_that_is_no_member_s_does_not_count() {
+fn an_unreachable_non_member_does_not_block_the_upgrade() {
     let mut reports = cluster([NEW, NEW, NEW]);
     reports.push(NodeReport {
         address: "node9:7650".to_owned(),
@@ -98,7 +98,7 @@ fn a_silent_address_that_is_no_member_s_does_not_count() {
 }
 
 #[test]
-fn what_speaks_against_taking_a_node_is_named() {
+fn the_upgrade_check_reports_each_blocking_fault() {
     let fault = |change: fn(&mut Vec<NodeReport>)| {
         let mut reports = cluster([OLD, NEW, OLD]);
         change(&mut reports);

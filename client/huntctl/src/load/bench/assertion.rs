@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_is_silent() {
+    fn satisfied_assertions_report_nothing() {
         for text in [
             "p99<50ms",
             "p99 < 0.05s, rate >= 120000",
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_hold_is_told_with_its_value() {
+    fn a_violated_assertion_is_reported_with_the_measured_value() {
         assert_eq!(violated("p99<49ms"), ["p99<49ms: it is 49.5 ms"]);
         assert_eq!(
             violated("rate>120000,errors=0,memory<=100MB"),
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_understood_says_why() {
+    fn a_malformed_assertion_is_rejected_with_the_reason() {
         let error = |text| parse_assertions(text, &kinds()).expect_err(text);
         for text in ["", "p99", "<5ms", "p99<5ms,", "p99~5ms"] {
             assert!(error(text).contains("is not a condition"), "{text}");

@@ -156,7 +156,7 @@ mod tests {
     const TWO: [(usize, u64); 2] = [(0, 1), (0, 2)];
 
     #[test]
-    fn all_of_it_once_is_right_whoever_else_writes() {
+    fn a_complete_log_passes_despite_other_writers() {
         let log = [
             ("a", 1, 7),
             ("a", 1, 7),
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_counted_at_the_front_in_the_middle_and_at_the_end() {
+    fn missing_events_are_counted_at_any_position() {
         assert_eq!(findings(&TWO, &[]), found(0, 4, 0));
         assert_eq!(findings(&TWO, &[("a", 2, 1), ("a", 2, 1)]), found(2, 2, 0));
         let half = [("a", 1, 1), ("a", 1, 1), ("a", 2, 2)];
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_twice_is_counted() {
+    fn duplicated_events_are_counted() {
         let again = [("a", 1, 1), ("a", 1, 1), ("a", 1, 2), ("a", 1, 2)];
         assert_eq!(findings(&[(0, 1)], &again), found(4, 0, 2));
         let too_many = [("a", 1, 1), ("a", 1, 1), ("a", 1, 1)];

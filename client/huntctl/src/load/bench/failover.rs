@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_was_sent_after_the_kill_ends_the_outage() {
+    fn only_a_request_sent_after_the_kill_ends_the_outage() {
         let watch = Watch::default();
         let killed = Instant::now();
         let mut next = watch.arm(killed);

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_event_of_a_batch_says_when_it_was_due() {
+    fn the_first_event_of_a_batch_carries_its_due_time() {
         let hunts = vec!["a".to_owned(), "b".to_owned()];
         let due = Duration::from_micros(1_234_567);
         let payloads = |run| Payloads::new(hunts.clone(), 0, 3, 256, run);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn every_player_of_every_hunt_has_a_turn() {
+    fn payloads_cover_every_player_of_every_hunt() {
         let hunts = vec!["a".to_owned(), "b".to_owned(), "c".to_owned()];
         let payloads = Payloads::new(hunts, 4, 1, 8, None);
         let events = (0..24).flat_map(|request| payloads.batch(request, 0, Duration::ZERO));

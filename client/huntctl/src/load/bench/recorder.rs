@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_began_before_the_window_counts_for_the_rate_and_not_for_the_times() {
+    fn requests_from_before_the_window_count_for_rate_but_not_latency() {
         let now = Instant::now();
         let second = Duration::from_secs(1);
         let window = Window::new(now - second, Duration::ZERO, 10 * second);

@@ -109,7 +109,7 @@ fn the_scarcest_resource_is_the_bottleneck() {
 }
 
 #[test]
-fn entries_give_way_so_that_the_use_reaches_all_at_the_limit() {
+fn predicted_cpu_use_rises_to_100_percent_at_the_limit() {
     let plan = plan("", 10, "");
     let cpu = |multiple| plan.model(0).at_peak(multiple)[0].share;
     // At 100 events/s, each has its own entry.
@@ -165,7 +165,7 @@ fn workers_and_retention_have_headroom() {
 }
 
 #[test]
-fn advice_that_does_not_suffice_is_marked() {
+fn insufficient_advice_is_marked() {
     assert!(plan("", 10, "").has_headroom);
     assert!(!plan("", 10_000, "").has_headroom);
     // One hunt keeps one handler busy.
@@ -224,7 +224,7 @@ fn each_missed_target_is_named() {
 }
 
 #[test]
-fn a_load_outside_the_profile_is_told() {
+fn a_load_outside_the_profile_is_reported_as_extrapolated() {
     assert_eq!(plan("", 10, "").extrapolations(), [""; 0]);
     let notes = plan(
         "failures = 2",

@@ -13,7 +13,7 @@ use toml::de::DeValue;
 use super::load::{EventKind, Group, HuntLoad, Machine};
 use super::model::{NODES_MAX, WORKERS_MAX};
 use crate::load::bench::args::most_in_a_batch;
-use crate::load::error::LoadError;
+use crate::failure::Failure;
 
 /// The most kinds of events, and the most groups.
 const SECTIONS_MAX: usize = 32;
@@ -257,9 +257,9 @@ impl HuntLoad {
     ///
     /// # Errors
     /// The first fault, with its line, its key, and what is expected there.
-    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, LoadError> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Self, Failure> {
         let text = input::text(bytes).map_err(|error| error.to_string());
-        text.and_then(read_load).map_err(LoadError::Usage)
+        text.and_then(read_load).map_err(Failure::Usage)
     }
 }
 
@@ -271,7 +271,7 @@ mod tests {
         "players = 1_200\n[[events]]\nname = 'a'\nrate = '6/min'\nsize = '1.5 KiB'\n";
 
     #[test]
-    fn quantities_are_converted_and_rates_are_of_all_players() {
+    fn units_are_converted_and_rates_cover_all_players() {
         let rest = "peak = '2 / s'\n[[groups]]\nname = 'g'\nevents = ['a', 'a']\nhandler = '1s 500ms'\n\
                     [machine]\ncores = 0.5\nnetwork = '8 Mbit/s'\ndisk_speed = '3MB/s'";
         let text = format!("\u{feff}{LEAST}{rest}").replace('\n', "\r\n");

@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn one_seed_makes_one_hunt() {
+    fn the_same_seed_generates_the_same_hunt() {
         let play = |seed| {
             let mut world = world(seed);
             let moves: Vec<_> = (0..2_000).map(|_| world.next_move().1).collect();
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hunt_has_something_of_everything() {
+    fn a_generated_hunt_covers_every_kind_of_outcome() {
         let mut world = world("1");
         let mut seen = BTreeSet::new();
         for _ in 0..5_000 {

@@ -145,7 +145,7 @@ fn every_dialect_gives_the_same_guesses() {
 }
 
 #[test]
-fn guesses_of_one_time_keep_the_direction_of_a_file_that_has_the_newest_first() {
+fn a_newest_first_file_is_reversed_including_equal_timestamps() {
     let rows = ["10:05Z,t,p,c,Y", "10:05Z,t,p,b,N", "10:00Z,t,p,a,N"]
         .map(|it| format!("2024-07-01T{it}\n"));
     let recording = parse_with(&rows.concat(), "--no-header").expect("valid");
@@ -159,7 +159,7 @@ fn guesses_of_one_time_keep_the_direction_of_a_file_that_has_the_newest_first() 
 }
 
 #[test]
-fn a_name_that_is_no_id_gets_one_with_a_note() {
+fn an_invalid_team_name_gets_a_derived_id_and_a_note() {
     let teams = [
         "a",
         &"x".repeat(200),
@@ -270,7 +270,7 @@ fn each_fault_is_named_with_its_line() {
 }
 
 #[test]
-fn a_puzzle_is_compared_exactly_if_its_verdicts_show_that() {
+fn exact_matching_is_inferred_from_a_puzzles_verdicts() {
     for (right, wrong, is_exact) in [
         ("5", "6", false),
         ("5", "5", false),
@@ -287,7 +287,7 @@ fn a_puzzle_is_compared_exactly_if_its_verdicts_show_that() {
 }
 
 #[test]
-fn files_are_taken_as_programs_write_them() {
+fn common_csv_quoting_and_line_endings_parse() {
     let rows = [
         "Time, TEAM ,puzzle,guess,verdict",
         "2018-03-16T19:18:19Z,\"a \"\"b\"\", c\",p,,N",
@@ -306,7 +306,7 @@ fn files_are_taken_as_programs_write_them() {
 }
 
 #[test]
-fn a_hunt_has_so_many_puzzles() {
+fn a_recording_with_too_many_puzzles_is_rejected() {
     let row = |n: usize| format!("2018-03-16T19:18:19Z,t,{n},g,N\n");
     let file = |rows: usize| {
         let rows: String = (0..rows).map(row).collect();
@@ -342,7 +342,7 @@ fn lines(fields: &[Vec<Vec<u8>>]) -> Vec<u8> {
 proptest! {
     /// `PROPTEST_CASES` makes the run longer.
     #[test]
-    fn any_bytes_are_a_recording_or_an_error(
+    fn parsing_arbitrary_bytes_never_panics(
         bytes in prop::collection::vec(any::<u8>(), 0..512),
         rows in prop::collection::vec(prop::collection::vec(field(), 0..7), 0..8),
     ) {
@@ -368,7 +368,7 @@ proptest! {
 }
 
 #[test]
-fn no_guess_is_lost_in_a_field_a_title_or_a_wrong_separator() {
+fn bad_quotes_titles_and_separators_lose_no_guess_silently() {
     let (header, time) = ("time,team,puzzle,guess,verdict", "2024-07-01T10:00Z");
     let merged = format!("{header}\n{time},x,p,\"5 inch,N\n{time},y,p,a,Y\n{time},x,p,6\",N");
     assert!(

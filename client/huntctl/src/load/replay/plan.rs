@@ -265,7 +265,7 @@ mod tests {
     /// The placeholder answer must be plain text: a definition with answer hashes would default
     /// to the first answer rule.
     #[test]
-    fn puzzles_that_nobody_solved_leave_the_answer_rule_to_the_cluster() {
+    fn unsolved_puzzles_leave_the_answer_rule_to_the_cluster() {
         let recording = recording("2018-03-16T19:18:19Z,t,p,g,N\n");
         let arguments = arguments();
         let definition = Plan::new(&recording, &arguments).definition();
@@ -277,7 +277,7 @@ mod tests {
     /// Answer hashes count towards the size limit of a definition, but not towards the smaller
     /// size limit of an event.
     #[test]
-    fn a_hunt_is_as_large_as_the_node_counts_it() {
+    fn the_plan_checks_definition_size_after_hashing_answers() {
         let check = |answers: usize| {
             let row = |answer: usize| format!("2018-03-16T19:18:19Z,t,p,{answer},Y\n");
             let recording = recording(&(0..answers).map(row).collect::<String>());

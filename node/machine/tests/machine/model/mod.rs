@@ -127,7 +127,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn the_machine_decides_as_the_model_does(entries in any_entries()) {
+    fn the_machine_matches_the_model(entries in any_entries()) {
         let replica = run(entries);
         let mut again = Machine::new(PartitionId(0), limits());
         replica.replay_into(&mut again);

@@ -93,7 +93,7 @@ proptest! {
     }
 
     #[test]
-    fn so_does_a_hunt_that_began_at_an_earlier_level(
+    fn every_moment_equals_straight_apply_across_a_level_change(
         entries in entries_of(any_play()),
         level in 1..LATEST_LEVEL,
         raise_at in 0..30_usize,
@@ -117,7 +117,7 @@ proptest! {
 
     /// The snapshot is also restored whole, which has to lead to the same end (I7).
     #[test]
-    fn a_snapshot_stands_in_for_the_history_that_is_given_up(before in any_latest_entries(), after in any_latest_entries()) {
+    fn a_snapshot_replaces_deleted_history_in_a_fold(before in any_latest_entries(), after in any_latest_entries()) {
         let mut game = Game::new(LATEST_LEVEL, definition()).play(&before);
         let (first_index, snapshot) = (game.replica.log.len() as u64, game.snapshot());
         game.append(1, vec![create("third", plain_definition()), custom(HUNT, b"")]);
@@ -145,7 +145,7 @@ fn long_game(entries: usize) -> Game {
 }
 
 #[test]
-fn a_fold_reads_records_and_goes_on_from_a_checkpoint() {
+fn a_fold_reads_records_and_resumes_from_a_checkpoint() {
     let game = long_game(3_500);
     let shelf = Shelf::of(&game.replica);
     let folded = |revision| {
@@ -171,7 +171,7 @@ fn a_fold_reads_records_and_goes_on_from_a_checkpoint() {
 }
 
 #[test]
-fn a_caller_that_goes_away_stops_the_fold_within_64_changes() {
+fn a_cancelled_fold_stops_within_64_changes() {
     let game = long_game(500);
     let shelf = Shelf::of(&game.replica);
     let mut past = shelf.past(HUNT);
@@ -242,7 +242,7 @@ fn moments_out_of_range_and_large_hunts_are_refused_with_figures() {
 }
 
 #[test]
-fn damage_gives_an_error_or_a_longer_fold_and_never_another_state() {
+fn damage_gives_an_error_or_a_longer_fold_but_never_a_wrong_state() {
     let mut game = long_game(10);
     let (early, early_index) = (game.snapshot(), game.replica.log.len() as u64);
     game.append(1, vec![attempt(HUNT, "p", "a", "a")]);

@@ -461,7 +461,7 @@ fn run(level: u32, entries: Entries) -> Vec<String> {
 
 proptest! {
     #[test]
-    fn the_machine_decides_as_the_model_does(level in 7..=LATEST_LEVEL, entries in any_entries()) {
+    fn the_machine_matches_the_model(level in 7..=LATEST_LEVEL, entries in any_entries()) {
         run(level, entries);
     }
 }

@@ -225,7 +225,7 @@ fn run(case: Case) -> BTreeSet<EventType> {
 
 proptest! {
     #[test]
-    fn an_amended_hunt_goes_on_as_its_twin_does(case in any_case()) {
+    fn an_amended_hunt_continues_like_its_twin(case in any_case()) {
         run(case);
     }
 }

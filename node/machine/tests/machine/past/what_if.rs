@@ -117,7 +117,7 @@ proptest! {
 
     /// The numbers of verdicts are compared with the record, so that both folds cannot err alike.
     #[test]
-    fn no_change_makes_no_difference(entries in any_entries()) {
+    fn an_empty_change_yields_no_differences(entries in any_entries()) {
         let game = Game::new(LATEST_LEVEL, definition()).play(&entries);
         let what_if = what_if(&game.replica, HUNT, &game.hunt().definition(), &[]);
         prop_assert!(is_nothing(&what_if) && what_if.amendment.caveats.is_empty(), "{what_if:?}");
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn amendments_build_on_each_other_and_can_be_taken_back(
+    fn amendments_accumulate_and_can_be_reverted(
         entries in entries_of(any_play()),
         changes in prop::collection::vec(any_change(4), 1..4),
     ) {
@@ -183,7 +183,7 @@ proptest! {
 }
 
 #[test]
-fn an_answer_that_was_added_by_hand_is_extended_to_the_past_by_naming_its_clue() {
+fn naming_a_clue_applies_its_added_answer_retroactively() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(
         5_000,
@@ -223,7 +223,7 @@ fn an_answer_that_was_added_by_hand_is_extended_to_the_past_by_naming_its_clue()
 }
 
 #[test]
-fn an_earlier_start_counts_attempts_that_were_too_early_and_says_what_stays() {
+fn an_earlier_start_counts_early_attempts_and_adds_a_caveat() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(
         2_000,
@@ -256,7 +256,7 @@ fn points_of(game: &Game, player: &str) -> i64 {
 }
 
 #[test]
-fn amending_the_points_leaves_a_replaced_answer_alone_and_a_revoke_takes_the_new_points() {
+fn amended_points_keep_a_replaced_answer_and_apply_to_a_revoke() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
     let [add, remove] = ["x", "a"].map(|answer| vec![answer_hash(b"salt", answer)]);
@@ -273,7 +273,7 @@ fn amending_the_points_leaves_a_replaced_answer_alone_and_a_revoke_takes_the_new
 }
 
 #[test]
-fn a_solve_that_an_amendment_by_older_events_made_possible_outlives_the_next_amendment() {
+fn a_solve_enabled_by_an_old_style_amendment_survives_the_next_one() {
     let mut first = definition();
     first.clues[1].max_attempts = 2;
     let mut game = Game::new(LATEST_LEVEL, first.clone());
@@ -298,7 +298,7 @@ fn a_solve_that_an_amendment_by_older_events_made_possible_outlives_the_next_ame
 }
 
 #[test]
-fn an_added_answer_takes_no_solve_away() {
+fn adding_an_answer_revokes_no_solve() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
     let [add, remove] = ["new", "a"].map(|answer| vec![answer_hash(b"salt", answer)]);
@@ -337,7 +337,7 @@ fn an_added_answer_takes_no_solve_away() {
 }
 
 #[test]
-fn an_end_that_is_still_to_come_is_moved() {
+fn only_a_future_end_time_can_be_amended() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(50_000, Vec::new());
     let ending = |at| HuntDefinition {
@@ -360,7 +360,7 @@ fn an_end_that_is_still_to_come_is_moved() {
 }
 
 #[test]
-fn points_that_an_amendment_would_take_back_are_warned_of() {
+fn an_amendment_that_would_revert_points_has_a_caveat() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(
         5_000,
@@ -376,7 +376,7 @@ fn points_that_an_amendment_would_take_back_are_warned_of() {
 }
 
 #[test]
-fn a_solve_from_before_level_6_keeps_no_position_of_a_revoked_one() {
+fn amending_pre_level_6_solves_matches_a_fresh_replay() {
     let attempts = [("a", "a"), ("c", "c"), ("b", "b"), ("e", "x"), ("d", "d")];
     let entries = attempts
         .map(|(clue, answer)| (4_000, vec![attempt(HUNT, "q", clue, answer)]))

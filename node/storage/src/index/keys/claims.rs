@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip() {
+    fn claims_round_trip() {
         let mut claims = RangeSet::default();
         claims.insert(3..9);
         claims.insert(20..21);

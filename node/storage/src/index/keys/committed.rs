@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip() {
+    fn committed_round_trips() {
         let id = LogId {
             term: 1,
             node_id: NodeId(2),

@@ -24,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip() {
+    fn cursor_round_trips() {
         let cursor = Position::new(4, 123_456);
         assert_eq!(decode(&value(cursor)), Some(cursor));
         assert_eq!(decode(&[0; 15]), None);

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip_and_sorts_by_index() {
+    fn entry_round_trips_and_sorts_by_index() {
         let position = Position::new(3, 65_536);
         let location = Location {
             position,

@@ -34,7 +34,7 @@ mod tests {
 
     /// The encoding must not change: an earlier release reads this index after a downgrade.
     #[test]
-    fn keys_and_values_are_those_of_the_first_release() {
+    fn keys_and_values_match_the_first_release() {
         let (partition, position) = (PartitionId(9), Position::new(1, 2));
         let (term, node_id, index) = (4, NodeId(5), 7);
         let location = entry::Location {

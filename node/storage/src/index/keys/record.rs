@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_of_any_length_survive_the_round_trip() {
+    fn records_of_any_length_round_trip() {
         for length in [
             0,
             1,
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_chunk_is_noticed() {
+    fn a_lost_chunk_is_detected() {
         let values = values(&[7; 40_000]);
         let mut assembly = Assembly::begin(&values[0]).unwrap();
         assembly.push(&values[1]);

@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn survives_the_round_trip() {
+    fn segment_round_trips() {
         assert_eq!(decode(&value(812)), Some(812));
         assert_ne!(key(1), key(256));
     }

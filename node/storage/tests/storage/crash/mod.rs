@@ -75,7 +75,7 @@ fn nothing_acknowledged_is_lost_part_4() {
 /// Proves that the suite can fail. On a disk that ignores syncs, the suite quickly detects data
 /// loss for most seeds.
 #[test]
-fn a_disk_that_lies_is_found_out() {
+fn data_loss_from_a_lying_disk_is_detected() {
     let mut caught = 0;
     for seed in 0..20 {
         let mut world = World::new(
@@ -110,7 +110,7 @@ fn a_process_crash_loses_nothing_that_was_written() {
 
 /// The same seed gives the same operations, the same crashes and the same bytes.
 #[test]
-fn a_seed_repeats() {
+fn the_same_seed_gives_the_same_trace() {
     let trace = |seed| {
         let mut world = World::new(seed, Faults::default());
         for _ in 0..ROUNDS {

@@ -35,6 +35,8 @@
 //! - **Finding the leader**, and continuing reads and subscriptions at another node when a
 //!   node fails.
 
+#![warn(missing_docs)]
+
 /// The closure that makes one attempt at a call of `$method`.
 macro_rules! rpc {
     ($service:ident.$method:ident) => {

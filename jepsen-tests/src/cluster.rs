@@ -29,26 +29,18 @@ const READY_LIMIT: Duration = Duration::from_secs(30);
 /// The number of lines of a node's output that an error shows.
 const LAST_LINES: usize = 15;
 
-/// A failure of a test cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
-    /// A process failed.
     #[error(transparent)]
     Process(#[from] ProcessError),
-    /// A disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Another program listens on a node's address.
     #[error("node {node} cannot listen on {address}: {source}")]
     Port {
-        /// The node.
         node: u64,
-        /// Host and port.
         address: String,
-        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A node exited although the harness had not stopped it.
     #[error("node {node} has ended by itself; its last lines:\n{log}")]
     Ended {
         /// The node.
@@ -56,12 +48,9 @@ pub enum ClusterError {
         /// The last lines of its output.
         log: String,
     },
-    /// A condition was not met in time.
     #[error("{what} did not come about within {} s; the nodes' last lines:\n{logs}", limit.as_secs())]
     Timeout {
-        /// The condition.
         what: String,
-        /// The time limit.
         limit: Duration,
         /// The last lines of each node's output.
         logs: String,
@@ -86,9 +75,6 @@ impl Cluster {
     /// Writes the configurations of `count` nodes without starting any. `extra` is
     /// appended to each configuration. Unless `extra` sets timers, the nodes get longer
     /// ones than the defaults.
-    ///
-    /// # Errors
-    /// When the files cannot be written.
     pub fn prepare(count: u64, extra: &str) -> Result<Self, ClusterError> {
         let dir = TempDir::with_prefix("huntlog-test-")
             .map_err(|source| ProcessError::io("making a temporary directory", source))?;
@@ -100,9 +86,6 @@ impl Cluster {
 
     /// Prepares the nodes that `specs` describe. Their files are under `dir` and are
     /// not removed. Timers are the defaults unless `extra` sets others.
-    ///
-    /// # Errors
-    /// When the files cannot be written.
     pub fn prepare_at(dir: &Path, specs: Vec<NodeSpec>, extra: &str) -> Result<Self, ClusterError> {
         for spec in &specs {
             write_files(spec, &specs, extra)?;
@@ -119,9 +102,6 @@ impl Cluster {
 
     /// Configures all nodes, including those added later, for this number of partitions. This has
     /// to happen once, before the first start.
-    ///
-    /// # Errors
-    /// When the files cannot be written.
     pub fn with_partitions(mut self, partitions: u32) -> Result<Self, ClusterError> {
         self.partitions = partitions;
         for node in &self.nodes {
@@ -130,7 +110,6 @@ impl Cluster {
         Ok(self)
     }
 
-    /// The number of partitions.
     pub fn partitions(&self) -> u32 {
         self.partitions
     }
@@ -182,16 +161,12 @@ impl Cluster {
         self.disks.get(&id).expect("a node with a disk of its own")
     }
 
-    /// Whether the node `id` has a disk of its own.
     pub fn has_disk(&self, id: u64) -> bool {
         self.disks.contains_key(&id)
     }
 
     /// Cuts the power of all these nodes at the same time, and restores it. Their
     /// unsynced data is lost, and their processes are dead.
-    ///
-    /// # Errors
-    /// When a disk or a process cannot be handled.
     ///
     /// # Panics
     /// When one of the nodes has no disk of its own.
@@ -209,9 +184,6 @@ impl Cluster {
     }
 
     /// Prepares `count` nodes that belong to no cluster yet.
-    ///
-    /// # Errors
-    /// As [`Self::prepare`].
     pub fn prepare_waiting(count: u64) -> Result<Self, ClusterError> {
         let mut cluster = Self::prepare(0, "")?;
         for id in 1..=count {
@@ -222,18 +194,12 @@ impl Cluster {
 
     /// Writes the configuration of one more node, which belongs to no cluster yet,
     /// without starting it. `extra` is as in [`Self::prepare`].
-    ///
-    /// # Errors
-    /// When the files cannot be written.
     pub fn prepare_node(&mut self, id: u64, extra: &str) -> Result<&NodeSpec, ClusterError> {
         self.prepare_spec(spec(&self.dir, id), &with_timers(extra))
     }
 
     /// Prepares the node that `spec` describes, which belongs to no cluster yet. Timers
     /// are the defaults unless `extra` sets others.
-    ///
-    /// # Errors
-    /// When the files cannot be written.
     pub fn prepare_spec(&mut self, spec: NodeSpec, extra: &str) -> Result<&NodeSpec, ClusterError> {
         write_files(&spec, &[], extra)?;
         write_partitions(&spec, self.partitions)?;
@@ -254,9 +220,6 @@ impl Cluster {
     }
 
     /// Does the same as [`Self::start`], with this number of partitions.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_partitioned(count: u64, partitions: u32) -> Result<Self, ClusterError> {
         let mut cluster = Self::prepare(count, "")?.with_partitions(partitions)?;
         cluster.start_all()?;
@@ -278,17 +241,14 @@ impl Cluster {
         Ok(())
     }
 
-    /// The directory with the nodes' files.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// The nodes, by id.
     pub fn nodes(&self) -> &[NodeProcess] {
         &self.nodes
     }
 
-    /// The nodes, mutable.
     pub fn nodes_mut(&mut self) -> &mut [NodeProcess] {
         &mut self.nodes
     }
@@ -311,9 +271,6 @@ impl Cluster {
 
     /// Kills the node `id`, which no longer belongs to the cluster, and returns its
     /// ended process.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub async fn remove(&mut self, id: u64) -> Result<Option<NodeProcess>, ClusterError> {
         let position = self.nodes.iter().position(|node| node.spec().id == id);
         let mut removed = position.map(|position| self.nodes.remove(position));
@@ -324,7 +281,6 @@ impl Cluster {
         Ok(removed)
     }
 
-    /// The client addresses of all nodes.
     pub fn endpoints(&self) -> Vec<String> {
         self.nodes
             .iter()
@@ -378,9 +334,6 @@ impl Cluster {
     }
 
     /// Waits until every running node is ready, for at most `limit`.
-    ///
-    /// # Errors
-    /// As [`Self::wait_ready`].
     pub async fn wait_ready_within(&self, limit: Duration) -> Result<(), ClusterError> {
         let ready = async || {
             for node in self.nodes.iter().filter(|node| node.runs()) {
@@ -410,9 +363,6 @@ impl Cluster {
     }
 
     /// Does the same as [`Self::leader`] for any partition.
-    ///
-    /// # Errors
-    /// As [`Self::leader`].
     pub async fn leader_of(&self, partition: u32) -> Result<u64, ClusterError> {
         self.wait_for(&format!("a leader of partition {partition}"), async || {
             let mut leader = None;
@@ -452,9 +402,6 @@ impl Cluster {
     }
 
     /// Does the same as [`Self::settled_digests`], for at most `limit`.
-    ///
-    /// # Errors
-    /// As [`Self::settled_digests`].
     pub async fn settled_digests_within(
         &self,
         limit: Duration,
@@ -504,9 +451,6 @@ impl Cluster {
     }
 
     /// Waits until `condition` is met, for at most `limit`.
-    ///
-    /// # Errors
-    /// As [`Self::wait_for`].
     pub async fn wait_within<T>(
         &self,
         limit: Duration,
@@ -527,7 +471,6 @@ impl Cluster {
         })
     }
 
-    /// The last lines of each node's output.
     pub fn last_lines(&self) -> String {
         let mut text = String::new();
         for node in &self.nodes {

@@ -4,11 +4,9 @@ use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Output, Stdio};
 
-/// A command that failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{command} failed: {message}")]
 pub struct CommandError {
-    /// The command.
     pub command: String,
     /// The command's standard error, or the reason why it did not start.
     pub message: String,

@@ -19,12 +19,10 @@ pub struct NodeSpec {
 }
 
 impl NodeSpec {
-    /// `host:port` for clients.
     pub fn client_address(&self) -> String {
         format!("{}:7650", self.ip)
     }
 
-    /// `host:port` for peers.
     pub fn peer_address(&self) -> String {
         format!("{}:7651", self.ip)
     }
@@ -34,17 +32,14 @@ impl NodeSpec {
         format!("{}:7652", self.ip)
     }
 
-    /// The configuration file.
     pub fn config_file(&self) -> PathBuf {
         self.dir.join("node.toml")
     }
 
-    /// The data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.dir.join("data")
     }
 
-    /// The file with the process's output.
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("node.log")
     }

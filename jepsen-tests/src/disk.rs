@@ -24,18 +24,10 @@ const NO_LOG_FLUSH: u32 = 2;
 /// The time to wait for a killed process to release the file system.
 const BUSY_LIMIT: Duration = Duration::from_secs(10);
 
-/// A failure of a disk.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// The operating system refused.
     #[error("{what}: {source}")]
-    Io {
-        /// The action that failed.
-        what: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// A command failed.
+    Io { what: String, source: io::Error },
     #[error(transparent)]
     Command(#[from] CommandError),
 }
@@ -81,9 +73,6 @@ impl LoopDisk {
 
     /// Makes a disk of `size_bytes` and mounts it at `mount_point`, which is created.
     /// Blocks take space on the host only once they are written.
-    ///
-    /// # Errors
-    /// When a step is refused.
     pub fn create(mount_point: &Path, size_bytes: u64) -> Result<Self, DiskError> {
         Self::create_in(own_directory()?, mount_point, size_bytes)
     }
@@ -111,7 +100,6 @@ impl LoopDisk {
         Ok(disk)
     }
 
-    /// The directory where the disk is mounted.
     pub fn mount_point(&self) -> &Path {
         &self.mount_point
     }
@@ -139,9 +127,6 @@ impl LoopDisk {
 
     /// Cuts the power: from now on nothing reaches the disk, and writes fail with EIO.
     /// The caller must then kill the processes that use the disk without delay.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn shut_down(&self) -> Result<(), DiskError> {
         let what = || format!("shutting {} down", self.mount_point.display());
         let root = File::open(&self.mount_point).map_err(DiskError::io(what()))?;
@@ -184,9 +169,6 @@ impl LoopDisk {
 
     /// Fills the disk with a ballast file until only `free_bytes` are free, and returns the
     /// file's path. Removing the file frees the space again. A second call resizes the file.
-    ///
-    /// # Errors
-    /// When the file cannot be made.
     pub fn fill(&self, free_bytes: u64) -> Result<PathBuf, DiskError> {
         let ballast = self.mount_point.join("ballast");
         let space = rustix::fs::statvfs(&self.mount_point)
@@ -217,9 +199,6 @@ impl LoopDisk {
     }
 
     /// Blocks all writers until [`Self::thaw`]: a disk that hangs.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn freeze(&self) -> Result<(), DiskError> {
         run(Command::new("fsfreeze").arg("-f").arg(&self.mount_point))?;
         Ok(())

@@ -14,7 +14,6 @@ use tokio::process::{Child, Command};
 
 use crate::node::{NodeProcess, ProcessError};
 
-/// The time limit for attaching.
 const ATTACH_LIMIT: Duration = Duration::from_secs(10);
 
 /// Faults in a node's system calls. They last until this is dropped or the node ends.

@@ -8,7 +8,6 @@ use tokio::runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The error of a command that a signal has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("interrupted by {0}; there is no verdict")]
 pub struct Interrupted(&'static str);
@@ -21,9 +20,6 @@ impl Interrupts {
     /// Catches the signals, so that they no longer kill the process. This includes signals that
     /// are inherited as ignored, as in a shell's background job. The exception is SIGHUP, which
     /// stays ignored under `nohup`.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn catch() -> io::Result<Self> {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
@@ -55,10 +51,6 @@ impl Interrupts {
         Ok(Self(receiver))
     }
 
-    /// Checks whether a signal has come.
-    ///
-    /// # Errors
-    /// When a signal has come.
     pub fn check(&self) -> Result<(), Interrupted> {
         match *self.0.borrow() {
             None => Ok(()),
@@ -66,7 +58,6 @@ impl Interrupts {
         }
     }
 
-    /// Waits for a signal.
     pub async fn wait(&self) -> Interrupted {
         let mut receiver = self.0.clone();
         let found = receiver.wait_for(Option::is_some).await;

@@ -49,7 +49,6 @@ impl LockFile {
         }
     }
 
-    /// The file itself.
     pub(crate) fn file(&self) -> &File {
         &self.file
     }

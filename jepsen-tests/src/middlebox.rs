@@ -312,7 +312,6 @@ async fn keep_pinging(mut pings: PingPong) -> Infallible {
     }
 }
 
-/// Returns whether the call at `path` is a stream.
 fn is_stream(path: &str) -> bool {
     [
         "/AppendStream",

@@ -35,23 +35,16 @@ const QUEUE_MS: u64 = 50;
 /// A failure to make or change a network.
 #[derive(Debug, thiserror::Error)]
 pub enum NetworkError {
-    /// A command failed.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// The lock file could not be made.
     #[error("locking {path}: {source}")]
     Lock {
-        /// The file.
         path: PathBuf,
-        /// The kernel's error.
         source: std::io::Error,
     },
-    /// The namespace could not be entered.
     #[error("entering {namespace}: {source}")]
     Enter {
-        /// The namespace's name.
         namespace: String,
-        /// The kernel's error.
         source: std::io::Error,
     },
 }
@@ -59,11 +52,9 @@ pub enum NetworkError {
 /// A rule by which the bridge drops frames from one node to another.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rule {
-    /// The sender.
     pub from: u64,
     /// The receiver, which does not get the frames.
     pub to: u64,
-    /// The percentage of frames that are lost.
     pub lost_percent: u8,
 }
 
@@ -111,9 +102,6 @@ impl Network {
     pub const HARNESS: &str = "10.77.255.254";
 
     /// Makes a bridge, and a namespace for each of the nodes 1 to `nodes`.
-    ///
-    /// # Errors
-    /// When a step is refused.
     pub fn create(nodes: u64) -> Result<Self, NetworkError> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -138,10 +126,6 @@ impl Network {
         Ok(network)
     }
 
-    /// Adds a namespace for the node `id`.
-    ///
-    /// # Errors
-    /// When a step is refused.
     pub fn add_node(&mut self, id: u64) -> Result<(), NetworkError> {
         let (bridge, node, port) = (self.bridge(), self.namespace(id), port(id));
         // Record the node first, so that its namespace is cleaned up even if a step below
@@ -159,13 +143,11 @@ impl Network {
         Ok(())
     }
 
-    /// The address of the node `id`.
     pub fn address(id: u64) -> String {
         let [.., high, low] = id.to_be_bytes();
         format!("10.77.{high}.{low}")
     }
 
-    /// The namespace of the node `id`.
     pub fn namespace(&self, id: u64) -> String {
         format!("{PREFIX}{}-n{id}", self.owner)
     }
@@ -177,9 +159,6 @@ impl Network {
     /// Moves the calling thread, and the threads that it starts from now on, into the
     /// bridge's namespace. All nodes can be reached from there, whatever the rules
     /// between them.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn enter(&self) -> Result<(), NetworkError> {
         let namespace = self.bridge();
         let network = Some(LinkNameSpaceType::Network);
@@ -188,10 +167,6 @@ impl Network {
             .map_err(|source| NetworkError::Enter { namespace, source })
     }
 
-    /// Replaces the rules between the nodes.
-    ///
-    /// # Errors
-    /// When nft refuses.
     pub fn set_rules(&self, rules: &[Rule]) -> Result<(), NetworkError> {
         // One transaction, so that the rules change all at once.
         let mut script = format!("add table {TABLE}\nflush table {TABLE}\n");
@@ -230,9 +205,6 @@ impl Network {
     }
 
     /// Counts the frames dropped since the rules were set.
-    ///
-    /// # Errors
-    /// When nft refuses.
     pub fn dropped_frames(&self) -> Result<u64, NetworkError> {
         let output = run(self
             .nft()
@@ -249,9 +221,6 @@ impl Network {
 
     /// Drops every frame of more than `bytes` from one node to another, as a path with a wrong MTU
     /// does. The next call of [`Self::set_rules`] ends that.
-    ///
-    /// # Errors
-    /// When nft refuses.
     pub fn drop_large_frames(&self, from: u64, to: u64, bytes: u32) -> Result<(), NetworkError> {
         let (from, to) = (port(from), port(to));
         let script = format!(
@@ -265,9 +234,6 @@ impl Network {
 
     /// Limits the bandwidth of everything that the node `id` receives from its peers. Clients are not
     /// affected, so they can still observe the node. It must not be limited already.
-    ///
-    /// # Errors
-    /// When tc refuses.
     pub fn limit_bandwidth(&self, id: u64, bits_per_second: u64) -> Result<(), NetworkError> {
         let (port, queue_bytes) = (port(id), bits_per_second / 8 * QUEUE_MS / 1000);
         // htb only separates the peers' frames from the rest. tbf's burst has to hold a whole frame.
@@ -284,9 +250,6 @@ impl Network {
     }
 
     /// Undoes [`Self::limit_bandwidth`]. This does no harm where there is no limit.
-    ///
-    /// # Errors
-    /// When tc refuses.
     pub fn lift_bandwidth_limit(&self, id: u64) -> Result<(), NetworkError> {
         if self.limited_bytes(id)?.is_some() {
             let delete = ["qdisc", "delete", "dev", &port(id), "root"];
@@ -297,9 +260,6 @@ impl Network {
 
     /// Counts the bytes, with their headers, that the node `id` has received from its peers since
     /// its bandwidth was limited; `None` if it is not limited.
-    ///
-    /// # Errors
-    /// When tc refuses.
     pub fn limited_bytes(&self, id: u64) -> Result<Option<u64>, NetworkError> {
         let show = ["-json", "-statistics", "qdisc", "show", "dev", &port(id)];
         let output = run(self.tc().args(show))?;
@@ -390,7 +350,6 @@ fn owner(name: &str) -> Option<String> {
     Some(format!("{pid}-{number}"))
 }
 
-/// The names of the directory's entries.
 fn entries(directory: &str) -> Vec<String> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries

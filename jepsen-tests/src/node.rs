@@ -27,18 +27,13 @@ const DROP_LIMIT: Timespec = Timespec {
 /// The time to wait until all threads of a paused process have stopped.
 const PAUSE_LIMIT: Duration = Duration::from_secs(1);
 
-/// A failure of a node's process.
 #[derive(Debug, thiserror::Error)]
 pub enum ProcessError {
-    /// The binary was not built.
     #[error("{0} is not built; run `cargo build --workspace --bins` with the same profile first")]
     NotBuilt(PathBuf),
-    /// The operating system refused.
     #[error("{what}: {source}")]
     Io {
-        /// The action that failed.
         what: String,
-        /// The cause.
         source: std::io::Error,
     },
 }
@@ -54,9 +49,6 @@ impl ProcessError {
 
 /// The path of the workspace's binary `name`, built with the current profile. Set
 /// JEPSEN_BINARIES to use another directory, such as that of a release build.
-///
-/// # Errors
-/// When the binary has not been built.
 pub fn binary(name: &str) -> Result<PathBuf, ProcessError> {
     let own = std::env::current_exe()
         .map_err(|source| ProcessError::io("looking for the own binary", source))?;
@@ -111,7 +103,6 @@ impl NodeProcess {
         self.program = Some(program.to_owned());
     }
 
-    /// The node's identity, address and files.
     pub fn spec(&self) -> &NodeSpec {
         &self.spec
     }
@@ -147,17 +138,11 @@ impl NodeProcess {
     }
 
     /// Starts the process, whose output is appended to the log file.
-    ///
-    /// # Errors
-    /// When the binary is missing or does not start.
     pub fn start(&mut self) -> Result<(), ProcessError> {
         self.start_with(&[])
     }
 
     /// Starts the process with additional environment variables, for this start only.
-    ///
-    /// # Errors
-    /// When the binary is missing or does not start.
     pub fn start_with(&mut self, environment: &[(&str, &str)]) -> Result<(), ProcessError> {
         let log_file = self.spec.log_file();
         let open = || -> std::io::Result<File> {
@@ -241,9 +226,6 @@ impl NodeProcess {
     }
 
     /// Kills the process with SIGKILL and waits for its end.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub async fn kill(&mut self) -> Result<(), ProcessError> {
         if self.has_ended() {
             return Ok(());
@@ -258,26 +240,17 @@ impl NodeProcess {
     }
 
     /// Asks the process to stop gracefully, with SIGTERM.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn terminate(&self) -> Result<(), ProcessError> {
         self.signal(Signal::TERM)
     }
 
     /// Stops the process gracefully with SIGTERM, and waits for its end.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub async fn stop(&mut self) -> Result<Option<ExitStatus>, ProcessError> {
         self.terminate()?;
         self.wait().await
     }
 
     /// Freezes the process with SIGSTOP, and waits until all its threads have stopped.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn pause(&self) -> Result<(), ProcessError> {
         self.signal(Signal::STOP)?;
         // The threads stop one by one, and a thread in disk I/O stops only when the I/O
@@ -294,17 +267,10 @@ impl NodeProcess {
     }
 
     /// Resumes the process with SIGCONT.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn resume(&self) -> Result<(), ProcessError> {
         self.signal(Signal::CONT)
     }
 
-    /// Waits for the process to end.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub async fn wait(&mut self) -> Result<Option<ExitStatus>, ProcessError> {
         let Some(child) = &mut self.child else {
             return Ok(None);
@@ -320,9 +286,6 @@ impl NodeProcess {
 
     /// Runs `huntlog-node inspect --verify` on the data directory and returns its findings as
     /// JSON. The node has to be stopped.
-    ///
-    /// # Errors
-    /// When the directory cannot be inspected.
     pub async fn inspect(&self) -> Result<serde_json::Value, ProcessError> {
         let what = format!("inspecting {}", self.spec.data_dir().display());
         let output = Command::new(binary("huntlog-node")?)
@@ -339,9 +302,6 @@ impl NodeProcess {
     }
 
     /// Truncates the file with the process's output to `position` bytes.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn forget_log_from(&self, position: usize) -> Result<(), ProcessError> {
         OpenOptions::new()
             .write(true)
@@ -350,7 +310,6 @@ impl NodeProcess {
             .map_err(|source| ProcessError::io("cutting a node's log", source))
     }
 
-    /// The process's output so far.
     pub fn log(&self) -> String {
         fs::read_to_string(self.spec.log_file()).unwrap_or_default()
     }

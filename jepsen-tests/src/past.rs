@@ -22,13 +22,10 @@ const MOMENTS_PER_ROUND: u64 = 8;
 /// The reason why a round has ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum Stop {
-    /// An answer is wrong.
     #[error("I21: {0}")]
     Violation(String),
-    /// A call has failed.
     #[error(transparent)]
     Call(CallError),
-    /// An append has failed.
     #[error(transparent)]
     Append(#[from] AppendError),
     /// The outcomes of a batch were no longer kept when it was resent.
@@ -49,7 +46,6 @@ impl From<CallError> for Stop {
     }
 }
 
-/// The number of answers that rounds have checked.
 #[derive(Debug, Default)]
 pub struct Checked {
     /// Scoreboards of past moments.

@@ -44,7 +44,6 @@ impl Secrets {
         secrets
     }
 
-    /// Returns the path of a file in the directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }

@@ -24,9 +24,6 @@ impl Throttle {
     }
 
     /// Limits `pid` to this many writes to `disk` per second.
-    ///
-    /// # Errors
-    /// When the kernel refuses.
     pub fn apply(disk: &LoopDisk, pid: u32, writes_per_second: u32) -> Result<Self, DiskError> {
         let device = disk.device()?;
         let group = Path::new(CONTROLLER).join(format!("huntlog-{pid}"));

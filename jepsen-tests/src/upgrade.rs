@@ -75,7 +75,6 @@ const NEW_COMMANDS: [(u32, &str); 3] = [
     (LEVEL_POOLS, "pool add new --partitions 1"),
 ];
 
-/// The plan of an upgrade.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// The `huntlog-node` binary of the earlier release.
@@ -88,13 +87,10 @@ pub struct Plan {
     pub kills: Option<u64>,
 }
 
-/// The reason why an upgrade failed.
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {
-    /// The cluster failed.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// A process failed.
     #[error(transparent)]
     Process(#[from] ProcessError),
     /// A step had a wrong result.
@@ -102,12 +98,10 @@ pub enum UpgradeError {
     Wrong(String),
 }
 
-/// The result of an upgrade.
 #[derive(Debug)]
 pub struct Report {
     /// The steps with their durations.
     pub steps: Vec<(String, Duration)>,
-    /// The load's own summary.
     pub load: Value,
     /// The number of events acknowledged per second between the steps.
     pub rate: u64,
@@ -115,7 +109,6 @@ pub struct Report {
     pub stall: Duration,
     /// The output of `huntctl verify`, which reads everything back and compares it.
     pub verified: String,
-    /// The number of processes killed.
     pub kills: u32,
 }
 

@@ -1,6 +1,5 @@
 //! Benchmark of converting a client's message to the log's encoding: decode the protobuf, check
 //! it, encode the command. `cargo bench -p huntlog-node --bench wire`.
-#![allow(missing_docs, reason = "criterion's macros make public functions")]
 
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};

@@ -119,7 +119,6 @@ pub struct CheckArgs {
 #[derive(Clone, Debug, Default)]
 pub struct SettingArgs(Vec<(&'static str, String)>);
 
-/// The node's exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum ExitStatus {
@@ -145,9 +144,6 @@ impl Termination for ExitStatus {
 
 impl RunArgs {
     /// Loads the configuration from the file, the environment and the flags.
-    ///
-    /// # Errors
-    /// Every fault of the configuration.
     pub fn load(&self) -> Result<Loaded, Faults> {
         Config::load(&Sources {
             file: self.config.clone(),
@@ -160,9 +156,6 @@ impl RunArgs {
 impl CheckArgs {
     /// Validates every file, writing each fault on a line of `report`, and a
     /// line for each file without faults.
-    ///
-    /// # Errors
-    /// When `report` cannot be written.
     pub fn check(&self, report: &mut impl Write) -> io::Result<ExitStatus> {
         let mut status = ExitStatus::Success;
         let mut tell = |report: &mut dyn Write, faults: &[Fault]| -> io::Result<()> {

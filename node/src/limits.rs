@@ -38,18 +38,14 @@ pub use huntlog_validation::limits::{
     TEXT_BYTES_MAX, TYPED_ANSWER_BYTES_MAX,
 };
 
-/// Maximum size of an announcement's text.
 pub const ANNOUNCEMENT_BYTES_MAX: usize = 4_096;
-/// Maximum number of events in one batch.
 pub const BATCH_EVENTS_MAX: usize = 4096;
 /// Maximum number of expected revisions in one batch: one for each hunt that its events can
 /// concern.
 pub const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
 /// Minimum size of the nonce that opens a session. Shorter nonces could repeat by chance.
 pub const SESSION_NONCE_BYTES_MIN: usize = 8;
-/// Maximum size of the nonce that opens a session.
 pub const SESSION_NONCE_BYTES_MAX: usize = 64;
-/// Maximum number of batches of one session that are in flight at once.
 pub const SESSION_IN_FLIGHT_BATCHES_MAX: usize = 32;
 /// Maximum number of hunts, players and types in one filter, together.
 pub const FILTER_VALUES_MAX: usize = 1024;
@@ -57,7 +53,6 @@ pub const FILTER_VALUES_MAX: usize = 1024;
 pub const PAGE_ITEMS_DEFAULT: usize = 100;
 /// Maximum number of items on a page. A request for more is refused.
 pub const PAGE_ITEMS_MAX: usize = 1000;
-/// Maximum number of rows on a page of a scoreboard.
 pub const SCOREBOARD_ROWS_MAX: usize = 10_000;
 /// Maximum size of all display names on a page of a scoreboard.
 pub const SCOREBOARD_NAMES_BYTES_MAX: usize = 768 * KIB;
@@ -68,7 +63,6 @@ pub const CLIENT_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + REQUEST_OVERHEAD_B
 /// Maximum size of a request to a service that takes no events: queries, and requests of
 /// operators.
 pub const QUESTION_BYTES_MAX: usize = 64 * KIB;
-/// Maximum size of the headers of one request.
 pub const CLIENT_HEADERS_BYTES_MAX: u32 = 16 * 1024;
 
 // All expected revisions fit. Each has the hunt's id, a varint of ten bytes, and three
@@ -107,7 +101,6 @@ const NUMBER_FIELD_BYTES: usize = 11;
 const TIME_FIELD_BYTES: usize = 2 * NUMBER_FIELD_BYTES + 2;
 /// Maximum size of a response without its lists: ids, numbers, and the time it refers to.
 pub const ANSWER_HEAD_BYTES_MAX: usize = KIB;
-/// Maximum size of a clue's statistics.
 pub const CLUE_STATS_BYTES_MAX: usize = 3 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
 /// Maximum size of a treasure's statistics, without its winners.
 pub const TREASURE_STATS_BYTES_MAX: usize = 4 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
@@ -190,7 +183,6 @@ pub const CONNECTION_SILENT_MIN: Duration = Duration::from_secs(30);
 /// Deadline for the start of a new connection: the HTTP/2 preface on the gRPC ports, a
 /// whole request on the admin port.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of open requests and streams on one client connection.
 pub const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
 /// Maximum number of requests on one connection that the client has cancelled before this node
 /// has handled them. Beyond it the connection is closed, as a protection against floods. The
@@ -207,7 +199,6 @@ pub const RESETS_OF_ERRORS_MAX: usize = 16_384;
 /// Minimum number of bytes that a cancelled request takes on a connection: its headers, a
 /// message, and the reset.
 const GIVEN_UP_REQUEST_BYTES_MIN: usize = 64;
-/// Flow-control window of one stream on the client port.
 pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// Flow-control window of one client connection: the bytes that a client can send before it has
 /// to wait for this node to read them. h2 also limits the number of unread frames, and closes a
@@ -259,7 +250,6 @@ pub const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(100);
 pub const RETRY_DELAY_SUBSCRIPTIONS: Duration = Duration::from_secs(1);
 /// Size at which the audit log is rotated.
 pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
-/// Number of files of the audit log, the current one included.
 pub const AUDIT_FILES_MAX: usize = 8;
 /// Maximum size of a value in a line of the audit log.
 pub const AUDIT_VALUE_BYTES_MAX: usize = 2 * KIB;
@@ -324,7 +314,6 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// The same limit while another partition of the node is active, or while entries are small and
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
-/// The size below which an entry counts as small.
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
 /// The time below which a commit counts as fast. With slow disks or long links, waiting for an
 /// entry in flight would add too much latency.
@@ -434,7 +423,6 @@ pub const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
 /// follow a node's failure.
 pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-/// Maximum number of subscribers on a node.
 pub const SUBSCRIBERS_MAX: usize = 4096;
 /// Maximum size of the messages prepared for one reader or subscriber and not yet sent.
 pub const READER_BUFFER_BYTES_MAX: usize = MIB;
@@ -524,7 +512,6 @@ pub const DORMANT_REPORT_WAIT: Duration = Duration::from_secs(3);
 pub const MEASURE_CHUNK_BYTES: usize = 4 << 20;
 /// Maximum number of such reads for one replica in one measurement.
 pub const MEASURE_CHUNKS_MAX: usize = 1024;
-/// The healing delay that placement starts with.
 pub const HEAL_AFTER_DEFAULT: Duration = Duration::from_secs(600);
 /// The healing delays that an operator can choose. A shorter one could not tell a restart from a
 /// loss.
@@ -561,9 +548,7 @@ pub const JOB_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The longest pause before a background job is tried again.
 pub const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-/// Interval at which a follower compares its digest with the leader's.
 pub const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which peers exchange their clocks.
 pub const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which a reading of a peer's clock is valid.
 pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
@@ -589,7 +574,6 @@ const _: () = assert!(TIME_STEP_TOLD.as_millis() < TIME_STEP_MAX.as_millis());
 
 // --- Refusals ---------------------------------------------------------------
 
-/// Retry delay after `RESOURCE_EXHAUSTED`.
 pub const RETRY_DELAY_OVERLOADED: Duration = Duration::from_millis(100);
 /// Retry delay while no leader is known: a fraction of an election.
 pub const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(50);
@@ -677,7 +661,6 @@ const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= ANSWER_BYTES_MAX);
 
 // --- The disk ---------------------------------------------------------------
 
-/// Interval at which the retention is applied.
 pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for which a leader's retention waits for snapshots on their way to followers.
 pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
@@ -687,7 +670,6 @@ pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
 /// leader hands over to a node whose disk works. On a busy disk shared by three nodes, the
 /// longest measured sync is under a tenth of this time.
 pub const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
-/// Interval at which the age of unfinished writes is checked.
 pub const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Free disk space below which the node warns. A busy log fills it in a few minutes.
 pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
@@ -695,9 +677,7 @@ pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
 /// Speed at which a scrub reads sealed segments. It is low, to leave the disk to the log
 /// and its readers: a terabyte takes a day and a half.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
-/// Delay of the first scrub after the node's start.
 pub const SCRUB_START_DELAY: Duration = Duration::from_secs(10);
-/// Pause between the end of a scrub and the next one.
 pub const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PER_SECOND);
@@ -727,9 +707,7 @@ pub const HISTORY_ROWS_MAX: usize = 100;
 pub const HISTORY_ROWS_DEFAULT: usize = 10;
 /// The number of a frame's marks beyond which solves are left out. Other marks have twice the room.
 pub const FRAME_SOLVES_MAX: usize = 256;
-/// Maximum number of changed ranks that a what-if lists.
 pub const WHAT_IF_RANKS_MAX: usize = 2_000;
-/// Maximum size of the events that a what-if lists.
 pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
 // A what-if's events fit into a batch, and its answer into a message. A listed outcome has two ids
@@ -746,7 +724,6 @@ const _: () = {
 
 // --- Configuration ----------------------------------------------------------
 
-/// Maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = MIB;
 
 /// The entries that two nodes compare, by their distance from the last one that both have
@@ -756,11 +733,8 @@ pub const COMPARED_ENTRIES: [u64; 6] = [0, 1, 2, 4, 16, 64];
 
 // Groups.
 
-/// The longest name of a group.
 pub const GROUP_NAME_BYTES_MAX: usize = 48;
-/// The longest name of a worker.
 pub const WORKER_NAME_BYTES_MAX: usize = 64;
-/// The most values in a group's filter.
 pub const GROUP_FILTER_VALUES_MAX: usize = 128;
 /// The longest reason that is kept of a failure, a hold or a pause.
 pub const GROUP_REASON_BYTES_MAX: usize = 200;
@@ -775,11 +749,8 @@ pub const UNAVAILABLE_WAIT_MS: (u64, u64) = (1_000, 60_000);
 /// The number of keys that are unavailable in a row, at which their worker gets nothing for a
 /// while.
 pub const UNAVAILABLE_KEYS_MAX: u32 = 3;
-/// The largest message of a worker's stream.
 pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
-/// The most acknowledgements in a batch.
 pub const BATCH_ACKS_MAX: usize = 256;
-/// The most keys in one progress commit.
 pub const PROGRESS_KEYS_MAX: usize = 8_192;
 /// The least time between two progress commits, and also the longest wait of a progress commit for
 /// an entry. So a settlement is proposed within twice this time.

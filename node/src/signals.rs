@@ -25,9 +25,6 @@ pub struct StopSignals {
 impl StopSignals {
     /// Installs the signal handlers. Also returns SIGHUP, which asks for a reload. Must be
     /// called in a tokio runtime.
-    ///
-    /// # Errors
-    /// When the operating system refuses.
     pub fn handle() -> io::Result<(Self, Signal)> {
         // The second signal ends the process inside the signal handler, even if the runtime hangs.
         // Handlers run in the order of their registration. Two threads can handle SIGTERM and SIGINT

@@ -3,6 +3,8 @@
 //! Conversions between these messages and the domain types live in the node's `wire`
 //! module and in the client library.
 
+#![warn(missing_docs)]
+
 /// The public contract, package `huntlog.v1`.
 #[allow(missing_docs, unused_qualifications, clippy::all, clippy::pedantic)]
 pub mod v1 {

@@ -32,7 +32,6 @@ use crate::security::args::{
     AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
 };
 
-/// The default time limit of a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The default time limit of a batch in `replay` and `play`: long enough to outlast
@@ -265,7 +264,6 @@ pub(crate) enum AnyBenchCommand {
     Profile(ProfileArguments),
 }
 
-/// Returns the completion script of `shell`.
 pub(crate) fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "huntctl", &mut script);

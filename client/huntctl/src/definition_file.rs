@@ -11,7 +11,6 @@ use prost::Message as _;
 use crate::failure::Failure;
 use crate::output;
 
-/// A definition, and the file that it is from.
 #[derive(Debug)]
 pub(crate) struct DefinitionFile {
     name: String,

@@ -31,7 +31,6 @@ pub(crate) struct Destination {
     /// context that was not named explicitly, and that context supplies no CA with which to
     /// authenticate other nodes.
     endpoints_only: bool,
-    /// Whether reads are stale.
     pub(crate) is_stale: bool,
 }
 

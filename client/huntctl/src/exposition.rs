@@ -57,7 +57,6 @@ impl Exposition {
             .collect()
     }
 
-    /// Returns the series in which `label` has this value.
     pub(crate) fn with_label(&self, label: &str, value: &str) -> Self {
         let all = self.values.iter();
         let chosen = all.filter(|((_, labels), _)| label_value(labels, label) == Some(value));
@@ -80,7 +79,6 @@ impl Exposition {
         self.sum(name).unwrap_or_default()
     }
 
-    /// Returns the increase since `before`.
     pub(crate) fn since(&self, before: &Self) -> Self {
         let mut added = self.clone();
         for (series, value) in &mut added.values {
@@ -96,7 +94,6 @@ impl Exposition {
         }
     }
 
-    /// Returns the mean of a histogram's observations.
     pub(crate) fn mean(&self, histogram: &str) -> Option<f64> {
         let count = self.value(&format!("{histogram}_count"));
         (count > 0.0).then(|| self.value(&format!("{histogram}_sum")) / count)

@@ -22,7 +22,6 @@ Exit codes:
   4  the cluster is unavailable, or it is unknown whether a write was applied
   5  doctor: there are findings";
 
-/// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// Wrong arguments or input; nothing was sent.
@@ -40,21 +39,13 @@ pub(crate) enum Failure {
     /// The doctor has found something.
     #[error("{0}")]
     Findings(String),
-    /// An operation on a local file or pipe failed.
     #[error("{context}: {source}")]
-    Io {
-        /// The operation that failed.
-        context: String,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// Anything else.
+    Io { context: String, source: io::Error },
     #[error("{0}")]
     Other(String),
 }
 
 impl Failure {
-    /// Returns the exit code of this failure.
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_) => 2,

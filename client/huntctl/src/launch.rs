@@ -32,13 +32,9 @@ answers = true
 /// A node on loopback, with a directory of its own.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
-    /// The node's id.
     pub id: u64,
-    /// The address for clients.
     pub client: String,
-    /// The address for other nodes.
     pub peer: String,
-    /// The address for metrics and probes.
     pub admin: String,
     /// The directory of `node.toml`, `node.log` and `data`.
     pub directory: PathBuf,
@@ -57,12 +53,10 @@ impl LocalNode {
         }
     }
 
-    /// Returns the file of the node's output.
     pub(crate) fn log(&self) -> PathBuf {
         self.directory.join("node.log")
     }
 
-    /// Returns the command that runs the node with `binary`.
     pub(crate) fn command(&self, binary: &Path) -> Result<Command, Failure> {
         let log = File::options().create(true).append(true).open(self.log());
         let log = log.map_err(Failure::io(format!("opening {}", self.log().display())))?;
@@ -81,7 +75,6 @@ impl LocalNode {
         Ok(command)
     }
 
-    /// Returns whether the node reports that it is ready.
     pub(crate) async fn is_ready(&self) -> bool {
         Scraper::default().is_ready(&self.admin).await
     }

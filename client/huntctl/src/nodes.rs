@@ -13,7 +13,6 @@ use crate::failure::Failure;
 pub(crate) struct NodeReport {
     /// The node's address as host:port.
     pub address: String,
-    /// The node's answer.
     pub status: Result<proto::GetStatusResponse, CallError>,
 }
 
@@ -34,7 +33,6 @@ impl NodeReport {
             .then(|| format!("{}: {refusal}", self.address))
     }
 
-    /// Returns the node's state in this partition.
     pub(crate) fn partition(&self, partition: u32) -> Option<&proto::PartitionStatus> {
         let status = self.status.as_ref().ok()?;
         status.partitions.iter().find(|p| p.partition == partition)

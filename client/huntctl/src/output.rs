@@ -59,7 +59,6 @@ pub(crate) fn json(value: &Value) -> Result<(), Failure> {
     write(&lines.join("\n"))
 }
 
-/// Prints one JSON document in one line.
 pub(crate) fn json_line(value: &Value) -> Result<(), Failure> {
     line(&value.to_string())
 }
@@ -129,7 +128,6 @@ pub(crate) fn bytes(count: f64) -> String {
     ByteSize(count as u64).display().si().to_string()
 }
 
-/// Formats a boolean for a column.
 pub(crate) fn yes_or_no(is: bool) -> String {
     if is { "yes" } else { "no" }.to_owned()
 }

@@ -25,7 +25,6 @@ pub(crate) fn name(endpoint: &Endpoint) -> String {
     )
 }
 
-/// Returns the name of the endpoint that a group was made for.
 fn endpoint_of(group: &str) -> Option<&str> {
     let (name, hash) = group.strip_prefix("notify-")?.rsplit_once('-')?;
     hex::decode(hash)

@@ -15,7 +15,6 @@ pub(crate) const FAILURES_TO_OPEN: u32 = 5;
 pub(crate) const PARKED_IN_A_ROW_MAX: u32 = 3;
 /// The failing events that an endpoint remembers. Forgetting one costs it an uncounted attempt.
 pub(crate) const FAILING_EVENTS_MAX: usize = 65_536;
-/// The longest time limit of a request.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 /// The part of a response that is read, and the time for it. Beyond either, the connection closes.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -48,5 +47,4 @@ pub(crate) const CLIENT_BUFFER_BYTES: usize = 32 << 10;
 pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 pub(crate) const LOG_QUEUE_LINES: usize = 4_096;
-/// The time that a stop waits for requests in flight.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(25);

@@ -24,7 +24,6 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-/// The appends of one batch.
 struct RecordedBatch<'a> {
     /// The batch size that each of the appends records.
     size: u64,

@@ -11,14 +11,12 @@ use crate::history::{History, Kind, Op, Phase, Process};
 pub struct Minimum {
     /// Answered operations.
     pub ok_ops: u64,
-    /// Injected faults.
     pub faults: u64,
 }
 
 /// The outcomes of the operations of one kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outcomes {
-    /// Operations that happened.
     pub ok: u64,
     /// Operations that did not happen.
     pub fail: u64,
@@ -27,7 +25,6 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// Adds the outcomes of another history.
     pub fn add(&mut self, other: Self) {
         self.ok += other.ok;
         self.fail += other.fail;
@@ -35,12 +32,10 @@ impl Outcomes {
     }
 }
 
-/// The operations and faults of a history.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
     /// The outcomes, keyed by operation name (the field `f` of an event).
     pub ops: BTreeMap<String, Outcomes>,
-    /// The injected faults by name.
     pub faults: BTreeMap<String, u64>,
 }
 
@@ -69,7 +64,6 @@ impl Counts {
         counts
     }
 
-    /// Sums the outcomes of all kinds.
     #[must_use]
     pub fn total(&self) -> Outcomes {
         let mut total = Outcomes::default();
@@ -79,7 +73,6 @@ impl Counts {
         total
     }
 
-    /// Counts all injected faults.
     #[must_use]
     pub fn faults_landed(&self) -> u64 {
         self.faults.values().sum()

@@ -141,7 +141,6 @@ pub(super) struct Treasure<'a> {
 pub(super) struct Index<'a> {
     pub(super) keys: BTreeMap<&'a str, Key<'a>>,
     pub(super) treasures: BTreeMap<&'a str, Treasure<'a>>,
-    /// The openings by session.
     pub(super) opens: BTreeMap<&'a str, Vec<Operation<'a, Open>>>,
 }
 
@@ -255,7 +254,6 @@ fn pairs(events: &[Event]) -> Vec<(&Event, Option<&Event>)> {
     pairs
 }
 
-/// Builds a violation with `events` as its evidence.
 pub(super) fn violation(
     invariant: Invariant,
     events: impl IntoIterator<Item = u64>,

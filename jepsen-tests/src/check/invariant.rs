@@ -6,10 +6,6 @@ use serde::Serialize;
 
 /// An invariant that can be judged from a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-#[expect(
-    missing_docs,
-    reason = "docs/internals/invariants.md says what they hold"
-)]
 pub enum Invariant {
     I2,
     I3,
@@ -38,12 +34,9 @@ impl Invariant {
     }
 }
 
-/// A broken invariant.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The invariant.
     pub invariant: Invariant,
-    /// A description, for people.
     pub what: String,
     /// The indexes of the events that show the violation.
     pub events: Vec<u64>,

@@ -32,7 +32,6 @@ pub use invariant::{Invariant, Violation};
 use crate::history::History;
 use index::Index;
 
-/// The result of judging a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -54,10 +53,8 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// A history's verdict with the reasons for it.
 #[derive(Debug, Clone, Serialize)]
 pub struct Judgement {
-    /// The numbers of operations and faults.
     pub counts: Counts,
     /// The violations, by invariant and then in order of time.
     pub violations: Vec<Violation>,

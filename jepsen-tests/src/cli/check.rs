@@ -37,7 +37,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     Ok(ending(judgement.verdict()))
 }
 
-/// Reads a history from a file.
 pub(super) fn read(path: &Path) -> Result<History, Failure> {
     let shown = path.display();
     let file = File::open(path).map_err(|error| Failure::usage(format!("{shown}: {error}")))?;
@@ -54,7 +53,6 @@ pub(super) fn ending(verdict: Verdict) -> Ending {
     }
 }
 
-/// Prints a judgement, for people.
 pub(super) fn print(judgement: &Judgement, to: &mut impl Write) -> io::Result<()> {
     for (f, outcomes) in &judgement.counts.ops {
         writeln!(

@@ -10,7 +10,6 @@ use crate::interrupt::Interrupts;
 pub enum Ending {
     /// Everything is as it should be.
     Valid,
-    /// A violation was found.
     Invalid,
     /// The arguments or the input are wrong.
     Usage,
@@ -21,7 +20,6 @@ pub enum Ending {
 }
 
 impl Ending {
-    /// The exit status.
     pub(super) fn code(self) -> u8 {
         match self {
             Self::Valid => 0,
@@ -54,11 +52,9 @@ impl From<Ending> for ExitCode {
     }
 }
 
-/// The reason why a command could not do its work.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The exit status for this failure.
     pub ending: Ending,
     message: String,
 }

@@ -239,7 +239,6 @@ fn kinds(outcome: &Outcome) -> Vec<String> {
     kinds
 }
 
-/// Plants `bug` in this process.
 #[cfg(feature = "planted-bugs")]
 pub(super) fn plant(bug: Bug) -> Result<(), Failure> {
     huntlog_planted::plant(bug).map_err(Failure::usage)

@@ -52,24 +52,18 @@ impl FromStr for Seeds {
     }
 }
 
-/// The reason why a seed has no outcome.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoOutcome {
-    /// The process could not be run.
     #[error("its process cannot be run: {0}")]
     Io(#[from] io::Error),
-    /// The process does not end.
     #[error("it hangs: no end after {} s", .0.as_secs())]
     Hangs(Duration),
-    /// The process ended without an outcome.
     #[error("its process ended with {status}: {said}")]
     Died {
-        /// The exit status.
         status: ExitStatus,
         /// The last lines of standard error.
         said: String,
     },
-    /// A signal stopped the command.
     #[error(transparent)]
     Interrupted(#[from] Interrupted),
 }
@@ -94,7 +88,6 @@ pub(super) fn end_with(parent: i32) -> Result<(), Failure> {
     }
 }
 
-/// One run of one seed.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SeedRun {
     pub(super) seed: u64,
@@ -103,12 +96,10 @@ pub(super) struct SeedRun {
     pub(super) partitions: Option<u32>,
     pub(super) world: Option<WorldKind>,
     pub(super) favoured: Option<Fault>,
-    /// The planted bug.
     pub(super) bug: Option<Bug>,
 }
 
 impl SeedRun {
-    /// The arguments of the command that runs the seed.
     pub(super) fn arguments(self) -> Vec<String> {
         let mut arguments = vec![
             "sim".to_owned(),

@@ -9,7 +9,6 @@ use super::seeds::{NoOutcome, SeedRun, ending};
 use crate::check::Outcomes;
 use crate::sim::Outcome;
 
-/// The results of all seeds.
 #[derive(Default)]
 pub(super) struct Tally {
     seeds: u64,
@@ -66,13 +65,11 @@ impl Tally {
         let _ = writeln!(stdout, "  repeat it: {}", run.repetition());
     }
 
-    /// The worst ending of all seeds.
     pub(super) fn ending(&self) -> Ending {
         let endings = self.not_valid.iter().map(|(ending, _)| *ending);
         endings.fold(Ending::Valid, Ending::or_worse)
     }
 
-    /// Prints the summary.
     pub(super) fn print(&self, took: Duration, to: &mut impl Write) -> io::Result<()> {
         if self.seeds == 0 {
             // The command was interrupted before the first seed had ended.

@@ -41,7 +41,6 @@ pub(super) enum Note {
         life: Life,
         partition: u32,
     },
-    /// A handler begins.
     Begin {
         life: Life,
         partition: u32,

@@ -97,7 +97,6 @@ pub(crate) struct Scenario {
     layout: Layout,
     /// The hunts, by partition.
     hunts: Vec<String>,
-    /// The number of `hunts` that have been created.
     hunts_created: AtomicUsize,
     policy: proto::GroupPolicy,
     journal: Mutex<Vec<Noted>>,

@@ -20,9 +20,6 @@ impl History {
     /// Writes the events of the operations that the checker of `form` can judge, and
     /// returns their number. Faults are left out, and the remaining events are
     /// renumbered.
-    ///
-    /// # Errors
-    /// When `to` cannot be written.
     pub fn write_edn(&self, form: EdnForm, mut to: impl Write) -> io::Result<u64> {
         let mut written = 0;
         for event in self.events() {

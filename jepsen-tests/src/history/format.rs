@@ -14,75 +14,41 @@ use super::{Event, History, Kind, Process};
 /// The reason why a file is not a valid history.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
-    /// A line breaks the format.
     #[error("line {line} is no event of a history: {fault}")]
     Line {
         /// The line's number, from 1.
         line: u64,
-        /// The problem with the line.
         fault: LineFault,
     },
-    /// The file is empty.
     #[error("it is empty; a history has one JSON object a line")]
     Empty,
-    /// The file cannot be read or written.
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-/// The reason why a line is invalid.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LineFault {
     /// The JSON does not follow the format.
     #[error("{0}")]
     Json(String),
-    /// The operation is unknown.
     #[error("unknown f {0:?}; known are append, resend, read, stale, poll, open, claim and who")]
     UnknownOperation(String),
-    /// The answer lacks a field.
     #[error("an ok of {f} needs {field:?} in its value")]
-    MissingAnswer {
-        /// The operation's name.
-        f: String,
-        /// The missing field.
-        field: &'static str,
-    },
-    /// The index is not the next one: lines are missing or out of order.
+    MissingAnswer { f: String, field: &'static str },
     #[error("index {found} where {expected} is next")]
-    Index {
-        /// The next index.
-        expected: u64,
-        /// The line's index.
-        found: u64,
-    },
-    /// The time is earlier than that of the previous line.
+    Index { expected: u64, found: u64 },
     #[error("time {found} is before the last line's {last}")]
-    Time {
-        /// The time of the previous line.
-        last: u64,
-        /// The time of this line.
-        found: u64,
-    },
-    /// A process invokes an operation while another one is open.
+    Time { last: u64, found: u64 },
     #[error("process {0} invokes while an operation of it is open")]
     StillOpen(u64),
-    /// A process ends an operation without having invoked one.
     #[error("process {0} has no operation open that could end")]
     NotOpen(u64),
-    /// A completion does not match the operation that its process invoked.
     #[error("process {0} ends another operation than it began")]
     OtherOperation(u64),
-    /// A process continues after an operation with an unknown outcome.
     #[error("process {0} goes on after an info; a client goes on under a new number")]
     Retired(u64),
-    /// A value is appended to a key twice. Readers could not tell the two appends apart.
     #[error("value {v} is appended to {key} twice; each value of a key is its own")]
-    ValueTwice {
-        /// The key.
-        key: String,
-        /// The value.
-        v: u64,
-    },
+    ValueTwice { key: String, v: u64 },
     /// The nemesis does a client's operation, or a client injects a fault.
     #[error("only the nemesis has faults, and its events are of type info")]
     NotOfNemesis,
@@ -151,9 +117,6 @@ impl History {
     }
 
     /// Writes the history in the format that [`Self::read`] takes.
-    ///
-    /// # Errors
-    /// When `to` cannot be written.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         for event in &self.events {
             serde_json::to_writer(&mut to, &line_of(event))?;

@@ -14,7 +14,6 @@ pub use format::{HistoryError, LineFault};
 pub use op::{Append, Claim, Fault, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name};
 pub use recorder::{Client, OpenOp, Recorder};
 
-/// The process that does an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Process {
     /// A client, which has at most one operation in flight. Its number is retired after an
@@ -24,10 +23,8 @@ pub enum Process {
     Nemesis,
 }
 
-/// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// The operation begins.
     Invoke,
     /// The operation has happened, and the event carries the answer.
     Ok,
@@ -45,11 +42,9 @@ pub struct Event {
     pub index: u64,
     /// The nanoseconds since the start of the run. All events use the harness's clock.
     pub time_ns: u64,
-    /// The process that the event belongs to.
     pub process: Process,
     /// The type: invoke, ok, fail or info.
     pub kind: Kind,
-    /// The operation.
     pub op: Op,
     /// The reason for a failure or an unknown outcome, for people.
     pub error: Option<String>,
@@ -78,7 +73,6 @@ impl History {
         Ok(Self { events })
     }
 
-    /// The events, in order.
     #[must_use]
     pub fn events(&self) -> &[Event] {
         &self.events

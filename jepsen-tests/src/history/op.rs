@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// An operation, with its answer if there is one.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Op {
-    /// An append of one value to a key by a producer.
     Append(Append),
     /// A repeated append: the producer resends a batch that was already applied.
     Resend(Append),
@@ -18,11 +17,9 @@ pub enum Op {
     Poll(Poll),
     /// A call that opens a session. It fences the session's previous producer.
     Open(Open),
-    /// A player claims a treasure.
     Claim(Claim),
     /// A linearizable read of a treasure's winners.
     Who(Who),
-    /// A fault that was injected or healed.
     Fault(Fault),
 }
 
@@ -61,7 +58,6 @@ pub struct Append {
     pub offset: Option<u64>,
 }
 
-/// A linearizable read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Read {
@@ -94,7 +90,6 @@ pub struct StaleRead {
     pub from: u64,
     /// The node answers only once it has all entries below this offset.
     pub min_offset: u64,
-    /// The node that was asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
     /// Answer: the (offset, value) pairs, starting at the offset `from`.
@@ -119,7 +114,6 @@ pub struct Poll {
     pub entries: Option<Vec<(u64, u64)>>,
 }
 
-/// An opening of a session.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Open {
@@ -142,7 +136,6 @@ pub struct Open {
 pub struct Claim {
     /// The treasure.
     pub key: String,
-    /// The claimant.
     pub player: String,
     /// The number of players that can win the treasure; 1 when left out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -168,7 +161,6 @@ pub struct Who {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// The fault was injected and persists.
     Start,
     /// The fault was healed.
     Stop,
@@ -178,14 +170,10 @@ pub enum Phase {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Fault {
-    /// The kind of fault.
     #[serde(skip)]
     pub name: String,
-    /// The beginning or end.
     pub phase: Phase,
-    /// The affected nodes.
     pub nodes: Vec<u64>,
-    /// Details, for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
 }

@@ -64,7 +64,6 @@ impl Recorder {
         self.push(Process::Nemesis, Kind::Info, Op::Fault(fault), None);
     }
 
-    /// The events recorded so far.
     pub fn history(&self) -> History {
         History {
             events: self.state().events.clone(),
@@ -116,13 +115,11 @@ impl Client {
         }
     }
 
-    /// The client's current number.
     pub fn number(&self) -> u64 {
         self.number
     }
 }
 
-/// An open operation.
 #[derive(Debug)]
 #[must_use = "an operation that is dropped is recorded as of unknown fate"]
 pub struct OpenOp<'a> {

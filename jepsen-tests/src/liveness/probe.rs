@@ -20,7 +20,6 @@ const QUORUM_LIMIT: Duration = Duration::from_secs(5);
 const CURRENT_LIMIT: Duration = Duration::from_secs(10);
 /// The library's time-out. It exceeds every limit, so that the library never gives up first.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time limit for a node's status.
 const STATUS_LIMIT: Duration = Duration::from_secs(1);
 /// The pause between two rounds, and between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +27,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A large batch, and the slow links on its way.
 #[derive(Debug, Clone, Copy)]
 pub struct Transfer {
-    /// The size of the batch's payloads.
     pub bytes: usize,
     /// The bandwidth of each slow link.
     pub bits_per_second: u64,

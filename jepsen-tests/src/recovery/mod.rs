@@ -26,10 +26,8 @@ use crate::values::{definition, hunts_in};
 
 const SESSION: &str = "recovery";
 
-/// A failure of a step that has to succeed.
 pub type StepError = Box<dyn std::error::Error + Send + Sync>;
 
-/// The state of one run.
 #[derive(Debug)]
 pub struct Recovery {
     partitions: u32,
@@ -59,7 +57,6 @@ struct BackupRun {
 }
 
 impl Recovery {
-    /// Creates the state for a cluster with this number of partitions.
     #[must_use]
     pub fn new(partitions: u32) -> Self {
         let journal = Journal {
@@ -72,7 +69,6 @@ impl Recovery {
         }
     }
 
-    /// Returns the violations found so far.
     pub fn violations(&self) -> Vec<String> {
         self.journal.lock().violations.clone()
     }
@@ -101,10 +97,6 @@ impl Recovery {
         }]
     }
 
-    /// Opens the session in `partition`.
-    ///
-    /// # Errors
-    /// The client's.
     pub async fn open(&self, client: &Client, partition: u32) -> Result<Producer, CallError> {
         client.at(partition).session(SESSION).await
     }
@@ -136,9 +128,6 @@ impl Recovery {
     }
 
     /// Extends the backup of this kind, or starts another if retention has overtaken it.
-    ///
-    /// # Errors
-    /// The backup's.
     pub async fn back_up(
         &self,
         client: &Client,
@@ -166,9 +155,6 @@ impl Recovery {
     }
 
     /// Judges all backups against the log of the healed cluster (I22). Blocks.
-    ///
-    /// # Errors
-    /// When the log cannot be copied.
     pub async fn judge_backups(
         &self,
         client: &Client,
@@ -213,9 +199,6 @@ impl Recovery {
     }
 
     /// Reads the events that the cluster retains, by partition.
-    ///
-    /// # Errors
-    /// The client's.
     pub async fn read(&self, client: &Client) -> Result<Vec<Vec<CommittedEvent>>, CallError> {
         let mut all = Vec::new();
         for partition in 0..self.partitions {

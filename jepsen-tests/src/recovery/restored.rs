@@ -46,7 +46,6 @@ impl RestoredPartition {
 /// The clients that keep running while their cluster is replaced.
 #[derive(Debug)]
 pub struct OldClients {
-    /// The producer of each partition.
     pub producers: Vec<Producer>,
     cluster_id: String,
     /// `None` once these clients have been told of a restore.

@@ -13,10 +13,8 @@ use crate::network::NetworkError;
 /// The reason why a run has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The machine lacks a requirement.
     #[error("this machine lacks something: {0}")]
     Requirement(String),
-    /// The nemesis needs network namespaces, but the nodes run on loopback addresses.
     #[error("the nemesis {0} comes between nodes, which needs each in a network namespace")]
     Loopback(String),
     /// The nemesis drops one partition's messages, which needs several partitions and no TLS.
@@ -25,36 +23,22 @@ pub enum RunError {
     /// The nemesis keeps every disk too full for the copies that the workload needs.
     #[error("the nemesis disk-full leaves no room for the moves of the workload placement")]
     NoRoom,
-    /// The directory for the results is not empty.
     #[error("{0} is not empty; name a directory that is, or that does not exist")]
     NotEmpty(PathBuf),
-    /// The network could not be made.
     #[error(transparent)]
     Network(#[from] NetworkError),
-    /// The nodes could not be run.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
-    /// The connections between nodes could not be relayed.
     #[error("making the links between the nodes: {0}")]
     Links(String),
-    /// The clients could not be made.
     #[error(transparent)]
     Client(#[from] ConfigError),
-    /// The hunts could not be set up.
     #[error(transparent)]
     Setup(#[from] SetupError),
-    /// A file could not be written.
     #[error("{what}: {source}")]
-    Io {
-        /// The action that failed.
-        what: String,
-        /// The cause.
-        source: io::Error,
-    },
-    /// The plot could not be drawn.
+    Io { what: String, source: io::Error },
     #[error("drawing the plot: {0}")]
     Plot(String),
-    /// A signal stopped the run.
     #[error(transparent)]
     Interrupted(#[from] Interrupted),
 }
@@ -75,10 +59,8 @@ impl From<LinkError> for RunError {
 /// The reason why the hunts could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    /// A session could not be opened.
     #[error("opening a session to set the hunts up: {0}")]
     Session(#[from] CallError),
-    /// The hunts were not created.
     #[error("setting the hunts up: {0}")]
     Append(#[from] AppendError),
 }

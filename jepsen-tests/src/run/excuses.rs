@@ -125,7 +125,6 @@ impl Excuses {
         });
     }
 
-    /// Notes that the clock of `node` is right again.
     pub(crate) fn clock_is_right(&self, node: u64) {
         let mut clocks = self.clocks();
         let off = clocks
@@ -176,7 +175,6 @@ impl Excuses {
     }
 }
 
-/// The excuses for the lines of a node's log.
 #[derive(Debug)]
 pub(crate) struct LogExcuses<'a> {
     excuses: &'a Excuses,

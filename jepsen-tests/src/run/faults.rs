@@ -13,7 +13,6 @@ use super::requirements::Requirement;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum Nemesis {
-    /// The same fault each time.
     One(Fault),
     /// A fault drawn from several.
     Mix(Mix),
@@ -104,7 +103,6 @@ pub enum Fault {
 }
 
 impl Nemesis {
-    /// The faults that the nemesis draws from.
     pub(crate) fn faults(self) -> Vec<Fault> {
         use Fault::{KillAll, KillLeader, KillMajority, KillMinority, PauseLeader, PauseMinority};
         match self {
@@ -158,7 +156,6 @@ impl Fault {
         Self::PartitionBridge,
     ];
 
-    /// The faults that a cluster survives.
     pub(super) fn survivable() -> impl Iterator<Item = Self> {
         let all = Self::value_variants().iter().copied();
         all.filter(|fault| *fault != Self::DiskLying)

@@ -34,7 +34,6 @@ pub(super) struct Deadlines {
     /// The deadline for the cluster to recover fully and for every client to finish its
     /// operations.
     pub(super) live: Instant,
-    /// The deadline for reading everything.
     pub(super) read: Instant,
 }
 

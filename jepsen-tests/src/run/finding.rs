@@ -29,7 +29,6 @@ pub enum Finding {
     StaleRead(String),
     /// A durable group has broken one of I16 to I20, which the text names.
     Group(String),
-    /// The harness failed.
     Harness(String),
 }
 

@@ -34,10 +34,8 @@ const PIECE_BYTES: usize = 16 << 10;
 /// The reason why connections cannot be made slow.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The connections could not be redirected.
     #[error(transparent)]
     Command(#[from] CommandError),
-    /// The harness could not listen.
     #[error("listening for a link: {0}")]
     Listen(#[from] io::Error),
 }
@@ -82,9 +80,6 @@ struct Made {
 
 impl Links {
     /// Relays the connections between `nodes`. None of the connections may be open yet.
-    ///
-    /// # Errors
-    /// When the connections cannot be redirected.
     pub fn start(network: &mut Network, nodes: &[u64]) -> Result<Self, LinkError> {
         Self::start_with(network, nodes, None)
     }
@@ -161,7 +156,6 @@ impl Links {
         self.shared.held.send_if_modified(|held| held.remove(&flow));
     }
 
-    /// Releases every flow.
     pub fn release_all(&self) {
         self.shared.held.send_replace(BTreeSet::new());
     }

@@ -34,7 +34,6 @@ const ATTEMPTS: u32 = 6;
 /// The period in which AUDIT_UNAVAILABLE refusals do not count as attempts. A node with a full disk
 /// refuses every attempt immediately, so this period is longer than a fault.
 const AUDIT_PATIENCE: Duration = Duration::from_secs(30);
-/// The healing delay of a placed cluster.
 const HEAL_AFTER: Duration = Duration::from_secs(5);
 /// The time limit for one step in a placed cluster, once the faults are healed.
 const MOVES_LIMIT: Duration = Duration::from_secs(60);

@@ -54,30 +54,23 @@ impl Workload {
     }
 }
 
-/// The plan of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The workload of the clients.
     pub workload: Workload,
-    /// The faults to inject.
     pub nemesis: Nemesis,
     /// The length of the run.
     pub time: Duration,
     /// Operations a second, all clients together.
     pub rate: u32,
-    /// The number of nodes.
     pub nodes: u64,
-    /// The number of partitions.
     pub partitions: u32,
     /// The seed of the faults and their times. With real processes, a seed reproduces a run
     /// only approximately.
     pub seed: u64,
-    /// The directory for the results.
     pub out: PathBuf,
     /// Whether each node has a network namespace of its own. Otherwise all nodes are on
     /// the loopback interface, and there can be no network faults.
     pub namespaces: bool,
-    /// Whether all connections use mutual TLS.
     pub tls: bool,
 }
 

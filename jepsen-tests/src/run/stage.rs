@@ -95,7 +95,6 @@ impl NodeClient {
 #[derive(Debug)]
 pub(crate) struct Stage {
     pub(crate) recorder: Arc<Recorder>,
-    /// The client that follows the leader.
     pub(crate) client: Client,
     pub(crate) plan: Plan,
     /// The cluster's CA, in a run over TLS.
@@ -150,13 +149,11 @@ impl Stage {
         ops + ops / 2
     }
 
-    /// Draws one of the nodes.
     pub(crate) fn node(&self, random: &mut SmallRng) -> Arc<NodeClient> {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(&nodes[random.random_range(0..nodes.len())])
     }
 
-    /// Returns all nodes.
     pub(crate) fn nodes(&self) -> Vec<Arc<NodeClient>> {
         let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
         nodes.clone()
@@ -200,7 +197,6 @@ impl Stage {
         faults.iter().cloned().map(Finding::Answer).collect()
     }
 
-    /// Replaces the node `old` with `new` for all clients.
     pub(crate) fn replace_node(&self, old: u64, new: NodeClient) {
         let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
         nodes.retain(|node| node.id != old);

@@ -164,12 +164,10 @@ impl Coverage {
         }
     }
 
-    /// Returns the number of faults of all kinds.
     pub(super) fn faults(&self) -> u64 {
         self.faults.values().sum()
     }
 
-    /// Returns every count with its name.
     pub(super) fn rows(&self) -> Vec<(String, u64)> {
         let mut rows: Vec<(String, u64)> = [
             ("appends", self.appends),

@@ -237,7 +237,6 @@ impl Disk {
         self.state.lock().slow.insert(fault, sync);
     }
 
-    /// Ends the slowdown by `fault`.
     pub(super) fn speed_up(&self, fault: u64) {
         self.state.lock().slow.remove(&fault);
     }
@@ -248,7 +247,6 @@ impl Disk {
         self.files.set_capacity(bytes);
     }
 
-    /// Returns the free space of a small disk.
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.state.lock().free_bytes
     }
@@ -282,7 +280,6 @@ impl Disk {
         self.files.fail_sync_after(after);
     }
 
-    /// Returns the number of injected sync failures so far.
     pub(super) fn syncs_failed(&self) -> u64 {
         self.files.syncs_failed()
     }
@@ -308,9 +305,6 @@ impl Disk {
     }
 
     /// Returns what would survive if the power were cut now.
-    ///
-    /// # Errors
-    /// When the surviving data cannot be opened.
     pub(super) fn remains(&self) -> Result<Remains, huntlog_storage::OpenError> {
         let files = self.files.fork_durable(0);
         let (storage, _) = Storage::open_simulated(&files, &SimIndex::new(), offline_options())?;

@@ -18,7 +18,6 @@ pub(super) enum Activity {
     },
 }
 
-/// A running process.
 pub(super) struct Process {
     runtime: Runtime,
     activity: Activity,

@@ -11,11 +11,6 @@
 //! store ([`invariants`]), and by its recovery: once every fault is healed, the cluster has
 //! to answer all pending requests, and all nodes have to reach the same state.
 
-#![expect(
-    missing_docs,
-    reason = "what is public here is for the command line alone"
-)]
-
 mod clients;
 mod coverage;
 mod disk;

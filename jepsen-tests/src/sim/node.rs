@@ -30,7 +30,6 @@ use super::meddler::Meddler;
 use super::net::{Net, Pair, Port, Socket};
 use crate::liveness::Graph;
 
-/// The port for clients.
 pub(super) const CLIENT_PORT: u16 = 7650;
 const PEER_PORT: u16 = 7651;
 const ADMIN_PORT: u16 = 7652;
@@ -46,7 +45,6 @@ pub(super) struct Profile {
     pub(super) pool: Option<String>,
 }
 
-/// The configuration of a world's nodes.
 #[derive(Debug, Clone)]
 pub(super) struct Setup {
     pub(super) kind: WorldKind,
@@ -58,7 +56,6 @@ pub(super) struct Setup {
     pub(super) retention_bytes: Option<u64>,
     /// The nodes that differ from the others, including those that are yet to be added.
     pub(super) profiles: BTreeMap<u64, Profile>,
-    /// The limits of the state machine.
     pub(super) limits: Limits,
     pub(super) raft: RaftConfig,
     /// The feature levels that the release before the upgrade reads; `None` in a world
@@ -112,23 +109,19 @@ impl Setup {
     }
 }
 
-/// Returns the address of the node `id`.
 pub(super) fn node_ip(id: u64) -> IpAddr {
     IpAddr::from([10, 0, 0, u8::try_from(id).expect("few nodes")])
 }
 
-/// Returns the links that a graph cuts.
 pub(super) fn cuts_of(graph: &Graph) -> Vec<Pair> {
     let ips = |(from, to): &(u64, u64)| (node_ip(*from), node_ip(*to));
     graph.cuts.iter().map(ips).collect()
 }
 
-/// Returns the address at which clients reach the node `id`.
 pub(super) fn client_address(id: u64) -> String {
     format!("{}:{CLIENT_PORT}", node_ip(id))
 }
 
-/// Returns the address at which peers reach the node `id`.
 pub(super) fn peer_address(id: u64) -> String {
     format!("{}:{PEER_PORT}", node_ip(id))
 }
@@ -311,7 +304,6 @@ impl Route {
     }
 }
 
-/// Parses the address in a URI.
 fn target(uri: &http::Uri) -> io::Result<SocketAddr> {
     uri.authority()
         .and_then(|authority| authority.as_str().parse().ok())
@@ -362,13 +354,10 @@ impl Counted {
 /// The reason why a node's process ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Ending {
-    /// It shut down on request.
     Stopped,
-    /// It ended by itself, for this reason.
     Failed(String),
 }
 
-/// The world's handle to a started node.
 #[derive(Clone)]
 pub(super) struct NodeHandle {
     stop: Arc<Notify>,
@@ -388,7 +377,6 @@ impl NodeHandle {
     }
 }
 
-/// Creates the process of a node, and the handle to it.
 pub(super) fn node_process(
     config: Config,
     setup: &Setup,

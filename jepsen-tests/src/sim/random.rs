@@ -18,7 +18,6 @@ pub(super) fn mix(state: u64) -> u64 {
 }
 
 impl Random {
-    /// Returns the generator for `purpose` under `seed`.
     pub(super) fn new(seed: u64, purpose: u64) -> Self {
         Self(mix(seed ^ mix(purpose.wrapping_add(0x9e37_79b9_7f4a_7c15))))
     }

@@ -93,7 +93,6 @@ impl Trace {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a line.
     pub(super) fn line(&self, text: &str) {
         let mut state = self.state();
         let now = NOW.get();
@@ -134,7 +133,6 @@ impl Trace {
             .sum()
     }
 
-    /// Returns all panics so far.
     pub(super) fn panics(&self) -> Vec<Panic> {
         self.state().panics.clone()
     }

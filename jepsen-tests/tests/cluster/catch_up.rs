@@ -28,7 +28,6 @@ const SENDING_BYTES_MAX: u64 = 64 * MIB;
 /// The memory that the receiver may use beyond the leader's: 32 MiB for entries not yet synced,
 /// and another 32 MiB for entries that a busy machine has not yet indexed.
 const RECEIVING_BYTES_MAX: u64 = 64 * MIB;
-/// The memory limit of `inspect --verify`.
 const INSPECT_BYTES_MAX: u64 = 300_000_000;
 /// The time limit from a node's start until it is ready, for a release build.
 const RESTART_MAX: Duration = Duration::from_secs(5);
@@ -69,7 +68,6 @@ fn megabytes(bytes: u64) -> String {
     format!("{} MB", bytes / 1_000_000)
 }
 
-/// The size of the log in a data directory.
 fn log_bytes(data_dir: &Path) -> u64 {
     fs::read_dir(data_dir.join("segments"))
         .expect("readable")

@@ -275,7 +275,7 @@ async fn the_commands_for_access_work() {
 /// Skipped without Python, like the tests of the Python client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_python_producer_works() {
-    if let Some(python) = crate::python_client::interpreter() {
+    if let Some(python) = crate::support::interpreter() {
         let page = CLIENTS_PAGE;
         let mut all = blocks(page);
         all.push(Block {

@@ -26,7 +26,6 @@ mod past;
 mod paused_nodes;
 mod placement;
 mod power_loss;
-mod python_client;
 mod recorded_hunt;
 mod recovery;
 mod references;

@@ -507,7 +507,6 @@ async fn a_drained_node_does_not_lead_until_it_is_undrained() {
     load.check(&cluster).await;
 }
 
-/// The ids of the drained members in `list`.
 fn drained_of(list: &Value) -> Vec<u64> {
     let members = list["members"].as_array().expect("members").iter();
     members

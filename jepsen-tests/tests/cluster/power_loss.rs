@@ -19,7 +19,6 @@ const DISK_BYTES: u64 = 1 << 30;
 /// reading all data of every node, so rounds get slower as the data grows.
 const ROUNDS_PER_CLUSTER: u64 = 10;
 
-/// The environment variable for the number of rounds.
 const ROUNDS: &str = "HUNTLOG_POWER_ROUNDS";
 
 /// Makes a cluster whose nodes have disks of their own. Prints the reason and returns `None` if

@@ -177,7 +177,6 @@ fn flags_and_configuration_keys_are_kept() {
     assert_kept("keys", keys.map(|key| key.path.to_owned()).collect());
 }
 
-/// Adds the path of every field in `value`.
 fn add_fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {

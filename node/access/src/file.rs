@@ -20,13 +20,11 @@ use crate::identity::{Identity, Quota, Scope};
 use crate::methods::Role;
 use crate::tokens::{TOKEN_PREFIX, TokenHash, intended_holder};
 
-/// Maximum number of identities in a file.
 pub const IDENTITIES_MAX: usize = 10_000;
 const FILE_BYTES_MAX: u64 = 8 << 20;
 const NAME_BYTES_MAX: usize = 128;
 /// Maximum number of patterns in a scope. Each event is matched against them.
 const PATTERNS_MAX: usize = 256;
-/// Maximum number of faults that an error lists.
 const FAULTS_MAX: usize = 16;
 /// Maximum length of a fault's text, which can quote the file.
 const FAULT_BYTES_MAX: usize = 512;
@@ -109,10 +107,6 @@ type Strings = Spanned<Vec<Spanned<String>>>;
 type Faults = Vec<(Range<usize>, String)>;
 
 impl Access {
-    /// Reads the file at `path`.
-    ///
-    /// # Errors
-    /// When it cannot be read, or has faults.
     pub fn read(path: &Path) -> Result<Self, AccessError> {
         Self::parse(path, &Self::read_text(path)?)
     }
@@ -220,7 +214,6 @@ impl Access {
         &self.identities
     }
 
-    /// Returns the identity that has the token with this hash.
     #[must_use]
     pub fn holder_of(&self, token: &TokenHash) -> Option<&Arc<Identity>> {
         self.tokens.get(token)

@@ -29,9 +29,7 @@ pub struct Identity {
     pub lifecycle: bool,
     /// Whether it sees the answers that players typed, and the hashes of the right ones.
     pub answers: bool,
-    /// The limits of its load.
     pub quota: Quota,
-    /// The time from which the identity is refused.
     pub expires: Option<SystemTime>,
 }
 
@@ -94,7 +92,6 @@ impl Scope {
         })
     }
 
-    /// Returns the pattern that matches `id`.
     #[must_use]
     pub fn pattern_for(&self, id: &str) -> Option<&str> {
         let Some(patterns) = &self.0 else {
@@ -128,7 +125,6 @@ pub enum Subject<'a> {
     Hunt(&'a str),
     /// A session that the request names.
     Session(&'a str),
-    /// An event that only organisers send.
     OrganiserEvent,
     /// A past moment, at which players may not have been hidden yet.
     Past,
@@ -140,7 +136,6 @@ pub const ALL_HUNTS: &str = "*";
 /// The reason why a [`Subject`] is allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Allowed {
-    /// The identity has this role.
     Role(Role),
     /// The identity's scope or key covers it.
     Covered,
@@ -154,16 +149,12 @@ pub enum Forbidden {
     /// None of its roles grants the method.
     #[error("{}", lacking_roles(*.0))]
     Method(Permission),
-    /// The hunt is outside its scope.
     #[error("has nothing in `hunts` that matches `{0}`")]
     Hunt(String),
-    /// The session is outside its scope.
     #[error("has nothing in `sessions` that matches `{0}`")]
     Session(String),
-    /// The method or the group is about all hunts or all sessions, and this key limits them.
     #[error("is limited by `{0}`, and this concerns all {0}")]
     Limited(&'static str),
-    /// The event is one that only organisers send.
     #[error("needs `lifecycle = true` for this kind of event")]
     Lifecycle,
     /// The request would reveal answers.
@@ -218,9 +209,6 @@ impl Identity {
 
     /// Decides on one part of a request to a method with this `rule`. Nodes enforce the decision,
     /// and `huntctl access check` prints it.
-    ///
-    /// # Errors
-    /// The right that the identity lacks.
     pub fn decide(&self, rule: Rule, subject: Subject<'_>) -> Result<Allowed, Forbidden> {
         let Rule(permission, scopes) = rule;
         let covered = |is_covered: bool, lack: &dyn Fn() -> Forbidden| {

@@ -82,7 +82,6 @@ pub const METHODS: &[(&str, Rule)] = &[
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Rule(pub Permission, pub Scopes);
 
-/// The scopes of an identity that limit a method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Scopes {
     /// The method concerns nodes, and no hunt or session.
@@ -91,7 +90,6 @@ pub enum Scopes {
     Hunts,
     /// `sessions`.
     Sessions,
-    /// `hunts` and `sessions`.
     Both,
     /// The response can name any hunt or session, so an identity with a scope is refused.
     OnlyUnlimited,
@@ -116,7 +114,6 @@ pub enum Role {
 }
 
 impl Role {
-    /// Every role.
     pub const ALL: [Self; 6] = [
         Self::Producer,
         Self::Reader,
@@ -126,7 +123,6 @@ impl Role {
         Self::Backup,
     ];
 
-    /// Returns the name in the access file.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -140,12 +136,10 @@ impl Role {
     }
 }
 
-/// The permission that a method needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Permission {
     /// Finding the cluster's nodes, partitions and services. Every identity has it.
     Connect,
-    /// Writing events.
     Produce,
     /// Following a hunt, at least in its public view.
     Watch,
@@ -159,7 +153,6 @@ pub enum Permission {
     Operate,
     /// Changing the cluster for good.
     Administer,
-    /// Making backups.
     Backup,
     /// Speaking the peer protocol. No identity has it: it takes a node's certificate.
     Peer,

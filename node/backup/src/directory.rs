@@ -19,7 +19,6 @@ const PASSED: &str = "passed";
 /// The bytes between two syncs. A long sync would stall the log of a node on the same disk (D7).
 const SYNC_BYTES: usize = 1 << 20;
 
-/// The directory of a backup.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -41,7 +40,6 @@ impl Directory {
         (has(MANIFEST) || has(SPARE)).then(|| Self::at(path))
     }
 
-    /// Returns the directory's path.
     #[must_use]
     pub fn location(&self) -> &Path {
         &self.path
@@ -99,9 +97,6 @@ impl Directory {
     }
 
     /// Records the result of a full verification. A backup may be running meanwhile.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn record_verification(&self, fault: Option<&str>) -> Result<(), FileError> {
         let text = format!("{}\n", fault.unwrap_or(PASSED));
         let written = self.replace("verification.tmp", VERIFICATION, text.as_bytes());

@@ -13,10 +13,8 @@ use crate::{Directory, Manifest};
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 
-/// One generation.
 #[derive(Debug)]
 pub struct Generation {
-    /// Its files.
     pub directory: Directory,
     number: u64,
     started: Timestamp,
@@ -52,9 +50,6 @@ pub(crate) fn parse_name(name: &std::ffi::OsStr) -> Option<(u64, Timestamp)> {
 }
 
 /// Returns the generations in `path`, oldest first.
-///
-/// # Errors
-/// When the directory cannot be read.
 pub fn list(path: &Path) -> io::Result<Vec<Generation>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(path)? {

@@ -32,53 +32,33 @@ pub use manifest::{Checkpoint, FileKind, Head, MANIFEST, Manifest, PartitionBack
 pub trait Medium: Send + Sync {
     /// Returns a file's full name, for messages.
     fn path(&self, name: &str) -> String;
-    /// Returns a file's size.
     fn size(&self, name: &str) -> io::Result<u64>;
-    /// Reads a whole file.
     fn read(&self, name: &str) -> io::Result<Bytes>;
     /// Creates or replaces a file, atomically and durably.
     fn write(&self, name: &str, bytes: &[u8]) -> io::Result<()>;
-    /// Removes a file.
     fn remove(&self, name: &str) -> io::Result<()>;
 }
 
-/// A fault of a backup's files.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// A file is missing, or is not as it was written.
     #[error("{file} is damaged: {what}; replace it from a copy, or use another backup")]
-    Damaged {
-        /// The file.
-        file: String,
-        /// The fault.
-        what: String,
-    },
-    /// A later release wrote the backup.
+    Damaged { file: String, what: String },
     #[error("{file} has backup format {format}, which release {release} wrote; use that release")]
     Format {
-        /// The manifest.
         file: String,
-        /// Its format.
         format: u32,
-        /// The release that wrote it.
         release: String,
     },
-    /// The directory cannot take a backup.
     #[error("{dir} {why}")]
     Unusable {
-        /// The directory.
         dir: String,
         /// The cause, and what to do.
         why: String,
     },
-    /// The operating system has refused.
     #[error("{operation} {file} failed: {source}")]
     Io {
-        /// The operation.
         operation: &'static str,
-        /// The file.
         file: String,
-        /// The cause.
         source: io::Error,
     },
 }

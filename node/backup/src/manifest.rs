@@ -11,7 +11,6 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{FileError, Medium};
 
-/// The name of the manifest.
 pub const MANIFEST: &str = "backup.json";
 pub(crate) const SPARE: &str = "backup.spare.json";
 
@@ -19,7 +18,6 @@ const FORMAT: u32 = 1;
 /// The format of a backup with pools, whose partitions an earlier release would take for original ones.
 const FORMAT_WITH_POOLS: u32 = 2;
 
-/// The contents of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
     format: u32,
@@ -36,7 +34,6 @@ pub struct Manifest {
     pub partitions: Vec<PartitionBackup>,
 }
 
-/// The copy of one partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionBackup {
     /// The end of the last run that finished this partition. An interrupted run can have added
@@ -47,9 +44,7 @@ pub struct PartitionBackup {
     /// The newest digest that an interrupted run has received.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Checkpoint>,
-    /// The pieces of the snapshot.
     pub snapshot: Vec<StoredFile>,
-    /// The segments.
     pub segments: Vec<StoredFile>,
 }
 
@@ -101,7 +96,6 @@ pub struct Head {
 /// The size and the checksum of a file. Its name follows from its place in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    /// The size.
     pub bytes: u64,
     xxh3_128: String,
     /// The time up to which the partition is complete without any later file, if a run has ended
@@ -110,10 +104,8 @@ pub struct StoredFile {
     pub complete_until_ms: Option<u64>,
 }
 
-/// The kinds of a partition's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileKind {
-    /// A piece of the snapshot.
     Snapshot,
     /// Entries.
     Segment,
@@ -129,9 +121,6 @@ impl FileKind {
     }
 
     /// Writes the file that follows `files`, and adds it to them.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn append(
         self,
         medium: &dyn Medium,
@@ -234,7 +223,6 @@ impl Manifest {
         self.partitions.iter().all(|it| it.head.is_some())
     }
 
-    /// Returns the number of all partitions.
     #[must_use]
     pub fn total_partitions(&self) -> u32 {
         u32::try_from(self.partitions.len()).unwrap_or(u32::MAX)
@@ -302,18 +290,11 @@ impl Manifest {
         }
     }
 
-    /// Replaces the manifest.
-    ///
-    /// # Errors
-    /// When it cannot be written.
     pub fn save(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
         self.save_as(medium, MANIFEST)
     }
 
     /// Replaces the manifest and its spare.
-    ///
-    /// # Errors
-    /// When one cannot be written.
     pub fn save_both(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
         self.save(medium)?;
         self.save_as(medium, SPARE)
@@ -341,9 +322,6 @@ impl Manifest {
     }
 
     /// Replaces this manifest by an `earlier` one, and removes the files that only this one names.
-    ///
-    /// # Errors
-    /// When the manifest cannot be written.
     pub fn roll_back(&self, mut earlier: Self, medium: &dyn Medium) -> Result<(), FileError> {
         earlier.save(medium)?;
         for partition in 0..self.total_partitions() {
@@ -363,7 +341,6 @@ impl Manifest {
         Ok(())
     }
 
-    /// Returns the size of all files.
     #[must_use]
     pub fn total_bytes(&self) -> u64 {
         let all = self.partitions.iter();

@@ -7,7 +7,6 @@ pub struct Row {
     pub id: &'static str,
     /// The name of the Prometheus alert.
     pub alert: &'static str,
-    /// The urgency.
     pub severity: Severity,
     /// The role in `/readyz`; `None` unless nodes report the condition themselves.
     pub readiness: Option<Readiness>,
@@ -15,7 +14,6 @@ pub struct Row {
     pub meaning: &'static str,
     /// The reason why it matters.
     pub impact: &'static str,
-    /// The remedy.
     pub next_step: &'static str,
     /// The first command for the operator to run. `{node}`, `{address}` and `{data_dir}` stand
     /// for the id, the client address and the data directory of the affected node.
@@ -29,7 +27,6 @@ impl Row {
         format!("cluster-configs/operating/runbooks.md#{}", self.id)
     }
 
-    /// Returns the command for one node.
     #[must_use]
     pub fn command_for(&self, node: &str, address: &str, data_dir: &str) -> String {
         let command = self.command.replace("{node}", node);

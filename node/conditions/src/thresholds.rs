@@ -22,7 +22,6 @@ pub const SYNC_SECONDS: f64 = 0.1024;
 pub const SYNC_COMPARED_SECONDS: f64 = 0.0256;
 /// A node's sync latency, as a multiple of the median of all nodes.
 pub const SYNC_FACTOR: f64 = 4.0;
-/// The share of appends that is refused.
 pub const OVERLOADED_RATIO: f64 = 0.01;
 /// The share of a limit that is used.
 pub const LIMIT_RATIO: f64 = 0.8;

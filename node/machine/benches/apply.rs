@@ -1,6 +1,5 @@
 //! Benchmarks of applying entries and of reading them back, on one core: `cargo bench -p
 //! huntlog-machine --bench apply`.
-#![allow(missing_docs, reason = "criterion's macros make public functions")]
 
 mod fed;
 

@@ -35,7 +35,6 @@ pub enum AnswerRule {
 }
 
 impl AnswerRule {
-    /// Returns the rule's number in definitions.
     #[must_use]
     pub fn number(self) -> u32 {
         match self {
@@ -45,7 +44,6 @@ impl AnswerRule {
         }
     }
 
-    /// Returns the hunt's rule with this number.
     #[must_use]
     pub fn from_number(number: u32) -> Option<Self> {
         match number {

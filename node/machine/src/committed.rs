@@ -12,18 +12,14 @@ use crate::{DecodeError, EffectType, EventType};
 /// The origin of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin<'a> {
-    /// A client's batch.
     Client {
-        /// The session that sent the batch.
         session: &'a str,
-        /// The batch's number in the session.
         sequence: u64,
     },
     /// The clock: a start, a release of clues, a freeze or an end was due.
     Clock,
 }
 
-/// An accepted event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedEvent<'a> {
     /// Position in the partition, from 0.
@@ -32,22 +28,16 @@ pub struct CommittedEvent<'a> {
     pub revision: u64,
     /// The log's time when the event was applied, milliseconds since 1970.
     pub time_ms: u64,
-    /// The event's origin.
     pub origin: Origin<'a>,
-    /// The event itself.
     pub event: EventRef<'a>,
-    /// The event's effects.
     pub effects: Effects<'a>,
 }
 
 /// A filter for events. An empty list matches everything.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Filter {
-    /// Hunts by id.
     pub hunts: Vec<String>,
-    /// Players by id.
     pub players: Vec<String>,
-    /// Kinds of events.
     pub types: Vec<EventType>,
     /// Kinds of effects. Together with `types`, an event has to match only one of the two.
     pub effects: Vec<EffectType>,
@@ -60,7 +50,6 @@ impl Filter {
         self.hunts.is_empty() || self.hunts.iter().any(|wanted| wanted == hunt)
     }
 
-    /// Returns whether an event matches.
     #[must_use]
     pub fn matches(&self, committed: &CommittedEvent<'_>) -> bool {
         let (event, mut effects) = (&committed.event, committed.effects);
@@ -92,9 +81,6 @@ static MATCH_ALL: Filter = Filter {
 /// Returns the accepted events of an entry that match a filter, from an offset on and in
 /// order. Commands that do not concern the wanted hunts, or lie before the offset, are
 /// skipped undecoded where that is possible.
-///
-/// # Errors
-/// As [`events`].
 pub fn events_from<'a>(
     entry: &'a [u8],
     record: &'a [u8],
@@ -138,7 +124,6 @@ pub struct CommittedEvents<'a> {
     /// Whether each of the entry's hunts is wanted.
     wanted: Vec<bool>,
     commands: Commands<'a>,
-    /// The offset of the next accepted event.
     offset: u64,
     /// The offset after the entry's last event.
     end_offset: u64,

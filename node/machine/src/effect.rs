@@ -7,43 +7,34 @@ use crate::codec::event::KindRef;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::{EncodedRuling, HuntState};
 
-/// An effect of an accepted event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect<'a> {
     /// The answer is not among the right ones.
     AnswerWrong {
-        /// The clue attempted.
         clue: &'a str,
     },
     /// The answer is right.
     ClueSolved {
-        /// The clue attempted.
         clue: &'a str,
         /// The number of the solve, from 1; 0 for a player who holds no places.
         rank: u32,
-        /// Points given to the player.
         points: u32,
     },
     /// The player may attempt a further clue.
     ClueUnlocked {
-        /// The clue unlocked.
         clue: &'a str,
     },
     /// More clues were unlocked than this entry can list by name. They appear among the
     /// player's open clues.
     FurtherUnlocked {
-        /// The number of clues.
         count: u32,
         /// A hash over the set of clues, so that records and digests cover them all.
         hash: u64,
     },
-    /// The player has won the treasure.
     TreasureWon {
-        /// The treasure claimed.
         treasure: &'a str,
         /// The number of the win, from 1; 0 for a player who holds no places.
         rank: u32,
-        /// Points given to the player.
         points: u32,
     },
     /// The player has solved every clue.
@@ -51,18 +42,12 @@ pub enum Effect<'a> {
         /// The number of the finish, from 1; 0 for a player who holds no places.
         rank: u32,
     },
-    /// The hunt's state has changed.
     HuntStateChanged {
-        /// The old state.
         from: HuntState,
-        /// The new state.
         to: HuntState,
     },
-    /// The hint is revealed to the player.
     HintRevealed {
-        /// The hint's clue.
         clue: &'a str,
-        /// The hint taken.
         hint: &'a str,
         /// Points taken from the player: the hint's cost, or all points if the player had
         /// fewer.
@@ -70,9 +55,7 @@ pub enum Effect<'a> {
     },
     /// The player had fewer points than the event was to take, and the hunt allows no negative points.
     DeductionCut {
-        /// The points that were to be taken.
         requested: u64,
-        /// The points that were taken.
         applied: u64,
     },
 }
@@ -81,7 +64,6 @@ pub enum Effect<'a> {
 /// `huntlog.v1.EffectType` and never change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-#[expect(missing_docs, reason = "the same as Effect's")]
 pub enum EffectType {
     AnswerWrong = ANSWER_WRONG,
     ClueSolved = CLUE_SOLVED,
@@ -112,7 +94,6 @@ impl EffectType {
         self as u8
     }
 
-    /// Returns the kind with this number.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.number() == number)
@@ -301,7 +282,6 @@ impl<'a> Effects<'a> {
         self.encoded.len()
     }
 
-    /// Returns whether there are no effects.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.encoded.is_empty()

@@ -10,7 +10,6 @@ use crate::{HuntDefinition, Ruling, Timestamp};
 /// for ever.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Batch {
-    /// The producer's session.
     pub session: String,
     /// The session's epoch, as returned by its opening.
     pub epoch: u64,
@@ -65,39 +64,29 @@ impl ExpectedRevision {
 /// One fact that a client submits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
-    /// The id of the hunt concerned.
     pub hunt: String,
     /// The player's id; empty where the kind needs no player.
     pub player: String,
     /// The time at which the event happened, by the client's clock.
     pub occurred_at: Option<Timestamp>,
-    /// The kind of event, with its content.
     pub kind: EventKind,
 }
 
-/// A kind of event, with its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventKind {
     /// Creates the hunt, in state DRAFT.
     HuntCreated(Box<HuntDefinition>),
-    /// Opens registration.
     HuntOpened,
-    /// Starts the hunt.
     HuntStarted,
-    /// Suspends a running hunt.
     HuntPaused,
     /// Resumes a paused hunt.
     HuntResumed,
-    /// Ends the hunt as planned.
     HuntFinished,
     /// Ends the hunt without results.
     HuntCancelled {
-        /// The reason, for people to read.
         reason: String,
     },
-    /// Registers the player for the hunt.
     PlayerRegistered {
-        /// The display name.
         display_name: String,
         /// Whether the player is left out of the scoreboard and of all statistics.
         hidden: bool,
@@ -108,40 +97,29 @@ pub enum EventKind {
     PlayerWithdrawn,
     /// Excludes the player from the hunt.
     PlayerDisqualified {
-        /// The reason, for people to read.
         reason: String,
     },
-    /// The player answers a clue.
     ClueAttempted {
-        /// The clue's id.
         clue: String,
         /// The answer as typed.
         answer: String,
     },
-    /// The player claims a treasure.
     TreasureClaimed {
-        /// The treasure's id.
         treasure: String,
     },
-    /// The player takes a hint.
     HintTaken {
-        /// The clue's id.
         clue: String,
-        /// The hint's id.
         hint: String,
     },
     /// Reports an opaque, high-volume event: a position, a chat line.
     Custom {
-        /// The application's name for the type.
         type_name: String,
-        /// The application's bytes.
         payload: Bytes,
     },
     /// Announces something to all players, such as an erratum.
     Announced {
         /// The id of the clue concerned; empty when the announcement is about the hunt.
         clue: String,
-        /// The organisers' text, for people to read.
         text: String,
     },
     /// A decision of the organisers.
@@ -191,35 +169,20 @@ impl EventKind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum EventType {
-    /// [`EventKind::HuntCreated`]
     HuntCreated = 1,
-    /// [`EventKind::HuntOpened`]
     HuntOpened = 2,
-    /// [`EventKind::HuntStarted`]
     HuntStarted = 3,
-    /// [`EventKind::HuntPaused`]
     HuntPaused = 4,
-    /// [`EventKind::HuntResumed`]
     HuntResumed = 5,
-    /// [`EventKind::HuntFinished`]
     HuntFinished = 6,
-    /// [`EventKind::HuntCancelled`]
     HuntCancelled = 7,
-    /// [`EventKind::PlayerRegistered`]
     PlayerRegistered = 8,
-    /// [`EventKind::PlayerWithdrawn`]
     PlayerWithdrawn = 9,
-    /// [`EventKind::PlayerDisqualified`]
     PlayerDisqualified = 10,
-    /// [`EventKind::ClueAttempted`]
     ClueAttempted = 11,
-    /// [`EventKind::TreasureClaimed`]
     TreasureClaimed = 12,
-    /// [`EventKind::HintTaken`]
     HintTaken = 13,
-    /// [`EventKind::Custom`]
     Custom = 14,
-    /// [`EventKind::Announced`]
     Announced = 15,
     /// [`RulingKind::AnswersChanged`](crate::RulingKind::AnswersChanged)
     AnswersChanged = 16,
@@ -305,7 +268,6 @@ impl EventType {
         self as u8
     }
 
-    /// Returns the kind with this number.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()

@@ -21,10 +21,8 @@ pub struct Cut {
     pub offset: u64,
 }
 
-/// One restore of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Fork {
-    /// The cluster whose log was restored.
     pub parent_cluster_id: Arc<str>,
     /// The end of the restored log. It is explicit because the entry that raises the level comes
     /// before the fork, and can fire scheduled events.
@@ -54,13 +52,11 @@ impl Fork {
     }
 }
 
-/// The refusal of an epoch from before a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "the epoch is from before the cluster was restored, and batches after log index {} of partition {partition} are lost; nothing was applied; open the session without an epoch, and resubmit the batches after its last sequence", .cut.log_index
 )]
 pub struct Forked {
-    /// The session's partition.
     pub partition: PartitionId,
     /// The cut of the first restore after the epoch began.
     pub cut: Cut,

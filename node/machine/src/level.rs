@@ -20,7 +20,6 @@ const RELEASES: [&str; 11] = [
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
-/// The highest level that this release reads.
 pub const LATEST_LEVEL: u32 = 11;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
@@ -79,9 +78,7 @@ pub fn release_of(level: u32) -> Option<&'static str> {
 /// A range of levels that a release reads, both ends included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LevelRange {
-    /// The lowest level.
     pub min: u32,
-    /// The highest level.
     pub max: u32,
 }
 

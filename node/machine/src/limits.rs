@@ -60,7 +60,6 @@ pub struct Limits {
     /// if its names take at most [`UNLOCKED_BYTES_PER_EVENT_MIN`]. An event that exceeds the
     /// budget gives only the number of clues. In force from feature level 3 on.
     pub unlocked_bytes_per_entry: u64,
-    /// The most consumer groups of a partition.
     pub groups_max: u32,
     /// The most keys that a group lists. At the limit, the leader reads no further events.
     pub group_keys_max: u32,
@@ -129,11 +128,8 @@ pub const SHARDS: usize = 256;
 /// handlers do not fit keeps its shards until they do.
 pub const RETAINED_KEYS_MAX: usize = 1_024;
 
-/// The most clues of a hunt.
 pub const CLUES_MAX: usize = 4_096;
-/// The most treasures of a hunt.
 pub const TREASURES_MAX: usize = 4_096;
-/// The most hints of a clue.
 pub const HINTS_PER_CLUE_MAX: usize = 256;
 /// The longest answer that is compared by case folding, in bytes. Folding takes place
 /// while the log is applied, so longer answers are compared by `AnswerRule::UpperCase`.

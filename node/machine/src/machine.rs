@@ -14,7 +14,6 @@ use crate::{
     View,
 };
 
-/// The state machine of one partition.
 #[derive(Debug)]
 pub struct Machine {
     view: View,
@@ -33,34 +32,20 @@ pub struct Machine {
 /// be given further entries: the node stops.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ApplyError {
-    /// The entry is damaged, or was written by a later release.
     #[error("log entry {log_id} cannot be read, nothing of it was applied: {source}")]
-    Decode {
-        /// The entry.
-        log_id: LogId,
-        /// The cause.
-        source: DecodeError,
-    },
+    Decode { log_id: LogId, source: DecodeError },
     /// The log has a gap, or an entry came twice.
     #[error("log entry {log_id} was not applied: the next one must have index {expected_index}")]
-    NotNext {
-        /// The entry received.
-        log_id: LogId,
-        /// The index of the next entry.
-        expected_index: u64,
-    },
-    /// The entry raises the feature level above those that this release reads.
+    NotNext { log_id: LogId, expected_index: u64 },
     #[error(
         "the log is at feature level {level} from entry {log_id} on, and this release reads level {supported}; nothing of that was applied, and nothing is lost; run release {release} or a newer one on this node"
     )]
     LevelUnknown {
-        /// The entry.
         log_id: LogId,
         /// The feature level that the entry sets.
         level: u32,
         /// The first release that reads that level.
         release: String,
-        /// The levels that this release reads.
         supported: LevelRange,
     },
     /// The entry needs a higher feature level than the one in force, so replicas that run
@@ -68,22 +53,13 @@ pub enum ApplyError {
     #[error(
         "log entry {log_id} needs feature level {need}, and level {have} is active; it was not applied; a leader has proposed what it should have refused: report this"
     )]
-    AboveLevel {
-        /// The entry.
-        log_id: LogId,
-        /// The level that the entry needs.
-        need: u32,
-        /// The level in force.
-        have: u32,
-    },
-    /// This replica's state differs from the leader's (I7).
+    AboveLevel { log_id: LogId, need: u32, have: u32 },
     #[error(
         "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
     )]
     DigestMismatch {
         /// The entry that carried the leader's digest.
         log_id: LogId,
-        /// The log index the digests belong to.
         index: u64,
         /// This machine's digest.
         ours: Digest,
@@ -104,12 +80,9 @@ impl ApplyError {
     }
 }
 
-/// Numbers for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counters {
-    /// The number of sessions.
     pub sessions: u64,
-    /// The number of hunts.
     pub hunts: u64,
     /// The number of digest checks skipped since this process started, because this machine had
     /// no digest for the log index that the leader named.
@@ -201,7 +174,6 @@ impl Machine {
         &self.view
     }
 
-    /// Returns the numbers for metrics.
     #[must_use]
     pub fn counters(&self) -> Counters {
         Counters {

@@ -16,7 +16,6 @@ use hashbrown::HashTable;
 /// names at once would stall the log.
 const PARTS: usize = 64;
 
-/// An index of names.
 #[derive(Debug)]
 pub(crate) struct Names {
     parts: Vec<HashTable<u32>>,

@@ -12,10 +12,8 @@ use crate::groups::{GroupRefusal, Stale};
 use crate::reject::Rejection;
 use crate::{ExpectedRevision, Forked, LogId, PartitionId, PoolRefusal, RejectReason};
 
-/// The result of applying one entry.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// The entry.
     pub log_id: LogId,
     /// The offset of the entry's first accepted event. If the entry has none, the offset
     /// that the next accepted event in the log gets.
@@ -35,12 +33,9 @@ pub struct Applied {
     pub record_is_cut: bool,
 }
 
-/// The result of a command.
 #[derive(Debug, Clone)]
 pub enum CommandResult {
-    /// The result of an append.
     Batch(BatchResult),
-    /// The session is open.
     SessionOpened {
         /// The epoch to send with every batch; lower ones are refused from now on.
         epoch: u64,
@@ -65,10 +60,8 @@ pub enum CommandResult {
     Recorded,
 }
 
-/// The result of a batch.
 #[derive(Debug, Clone)]
 pub enum BatchResult {
-    /// The batch was applied now.
     Applied(BatchOutcome),
     /// The batch had been applied before, with this outcome; nothing was applied now.
     Duplicate(BatchOutcome),
@@ -90,14 +83,10 @@ pub enum BatchResult {
 /// The reason why a session could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SessionRefusal {
-    /// The table is full of sessions in use.
     #[error(
         "all {max_sessions} sessions are in use; nothing was changed; open it again later, when one has become idle"
     )]
-    TableFull {
-        /// The maximum number of sessions.
-        max_sessions: u32,
-    },
+    TableFull { max_sessions: u32 },
     /// Another opening of the same session was applied at the same log index. The epoch is
     /// the log index of the opening, so both would have the same epoch.
     #[error(
@@ -109,13 +98,7 @@ pub enum SessionRefusal {
     #[error(
         "epoch {epoch} of the session was fenced by epoch {current}; nothing was changed; another program owns the session now: stop, or open it as a new owner, without an epoch"
     )]
-    Fenced {
-        /// The epoch in the request.
-        epoch: u64,
-        /// The session's current epoch.
-        current: u64,
-    },
-    /// The request tries to resume an epoch from before a restore.
+    Fenced { epoch: u64, current: u64 },
     #[error(transparent)]
     Forked(Forked),
 }
@@ -127,31 +110,15 @@ pub enum Refusal {
     #[error(
         "sequence {actual} was not applied: the session's next is {expected}; resend from that sequence"
     )]
-    SequenceGap {
-        /// The next sequence that can be applied.
-        expected: u64,
-        /// The sequence sent.
-        actual: u64,
-    },
-    /// The sequence was applied before, with other content.
+    SequenceGap { expected: u64, actual: u64 },
     #[error(
         "sequence {sequence} was applied before with different content; this content was not applied; use a new sequence for a new batch"
     )]
-    PayloadMismatch {
-        /// The sequence sent.
-        sequence: u64,
-    },
-    /// The batch's epoch is fenced: the session has been reopened with a newer epoch.
+    PayloadMismatch { sequence: u64 },
     #[error(
         "epoch {actual} was not applied: the session has been opened again with epoch {epoch}; this producer must stop"
     )]
-    Fenced {
-        /// The session's epoch.
-        epoch: u64,
-        /// The epoch sent.
-        actual: u64,
-    },
-    /// The batch's epoch is from before a restore.
+    Fenced { epoch: u64, actual: u64 },
     #[error(transparent)]
     Forked(Forked),
     /// The session, or this epoch of it, is not known: it was never opened here, or has
@@ -164,9 +131,7 @@ pub enum Refusal {
         "hunt {hunt} is at {} {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence", .expected.counter(), .expected.revision()
     )]
     RevisionMismatch {
-        /// The hunt.
         hunt: String,
-        /// The expected revision.
         expected: ExpectedRevision,
         /// The hunt's actual revision, 0 when it has no event.
         actual: u64,
@@ -180,7 +145,6 @@ pub enum Refusal {
     NotHere {
         /// The first such hunt of the batch.
         hunt: String,
-        /// The hunt's partition.
         partition: PartitionId,
         /// The number of partitions that the cluster was formed with.
         partitions: u32,
@@ -192,7 +156,6 @@ pub enum Refusal {
     AckStale {
         /// The position of the first such acknowledgement in the batch, from 0.
         position: u32,
-        /// The reason.
         why: Stale,
     },
 }
@@ -260,7 +223,6 @@ impl StoredOutcome {
     }
 }
 
-/// The machine's decision about one event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EventOutcome<'a> {
     /// The event is part of the hunt.
@@ -269,7 +231,6 @@ pub enum EventOutcome<'a> {
         offset: u64,
         /// Position in the hunt, from 1.
         revision: u64,
-        /// The event's effects, in order.
         effects: Effects<'a>,
     },
     /// A rule of the hunt refuses the event.
@@ -291,7 +252,6 @@ impl BatchOutcome {
         Outcomes::new(&self.kept, &self.body)
     }
 
-    /// Returns the number of accepted events.
     #[must_use]
     pub fn accepted(&self) -> u64 {
         match &self.kept {

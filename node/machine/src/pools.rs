@@ -28,9 +28,7 @@ pub enum PoolCommand {
 /// The reason why a [`PoolCommand`] has changed nothing. The numbers are those of the record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PoolRefusal {
-    /// The id of a hunt starts with the pool's prefix.
     HasHunts = 1,
-    /// Too many names are reserved.
     Full = 2,
     /// The name is another pool's, or the partitions do not follow the last ones.
     Conflict = 3,
@@ -69,7 +67,6 @@ impl Pools {
         self.layout.partition_of(hunt) == partition && self.reservation_of(hunt).is_none()
     }
 
-    /// Returns the pools of `view` after `command`.
     pub(crate) fn after(view: &View, command: &PoolCommand) -> Result<Self, PoolRefusal> {
         let mut pools = Self::clone(&view.pools);
         let check_hunts = |name| match view.has_hunt_starting(&format!("@{name}/")) {

@@ -85,7 +85,6 @@ impl RejectReason {
         self as u8
     }
 
-    /// Returns the reason with this number.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()

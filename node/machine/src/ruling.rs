@@ -16,28 +16,22 @@ use crate::{EventType, HuntDefinition, Timestamp};
 pub struct Ruling {
     /// The clue concerned, or the treasure; empty where the kind needs neither.
     pub clue: String,
-    /// The reason, for people to read.
     pub reason: String,
     /// Whether a what-if has computed the ruling. A later what-if leaves it out, and judges the
     /// whole history by the amended clue instead.
     pub of_amendment: bool,
-    /// The decision itself.
     pub kind: RulingKind,
 }
 
-/// A kind of ruling, with its content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RulingKind {
     /// Changes the right answers for later attempts. Both lists hold hashes.
     AnswersChanged {
-        /// The answers that become right.
         add: Vec<[u8; 32]>,
-        /// The answers that become wrong.
         remove: Vec<[u8; 32]>,
     },
     /// Changes the clue for later attempts. `None` keeps a value.
     ClueChanged {
-        /// The points for a solve.
         points: Option<u32>,
         /// The most attempts of a player; 0 means no limit.
         max_attempts: Option<u32>,
@@ -52,24 +46,19 @@ pub enum RulingKind {
         rejected_position: u32,
         /// The log's time of the attempt, milliseconds since 1970; `None` for the ruling's own.
         solved_ms: Option<u64>,
-        /// Whether the player gets no points.
         without_points: bool,
     },
     /// Takes a solve, and its points, from the player.
     ClueRevoked,
-    /// Changes the player's points.
     PointsAdjusted {
-        /// The points to add.
         delta: i64,
     },
     /// Gives the player more attempts at the clue, and ends a lockout.
     AttemptsGranted {
-        /// The number of further attempts.
         extra: u32,
     },
     /// Hides the player from the scoreboard and from all statistics, or ends that.
     PlayerVisibilityChanged {
-        /// Whether the player is hidden from now on.
         hidden: bool,
     },
     /// Keeps the public's view of the hunt as it is now.
@@ -86,7 +75,6 @@ pub enum RulingKind {
     /// Gives the player the treasure and its points, or moves the player's claim. `None` takes the
     /// treasure and its points away.
     TreasureCorrected(Option<Claim>),
-    /// Moves the end of the hunt.
     HuntRescheduled {
         /// The new end, which has to be in the future.
         ends_at: Timestamp,
@@ -98,11 +86,9 @@ pub enum RulingKind {
 /// The record of a player's progress at one clue, besides the solve itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Progress {
-    /// The number of accepted attempts.
     pub attempts: u32,
     /// The log time at which a lockout ends; 0 if there is none.
     pub locked_until_ms: u64,
-    /// The ids of the hints taken.
     pub hints: Vec<String>,
     /// The points that the solve is worth; ignored unless the clue is solved.
     pub solve_points: u32,
@@ -237,10 +223,6 @@ impl<'a> EncodedRuling<'a> {
         self.clue
     }
 
-    /// Decodes the ruling.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn decode(&self) -> Result<Ruling, DecodeError> {
         let what = "ruling";
         let mut reader = Reader::new(self.content);

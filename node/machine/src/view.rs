@@ -24,7 +24,6 @@ use crate::{
 pub struct View {
     pub(crate) partition: PartitionId,
     pub(crate) pools: Arc<Pools>,
-    /// The feature level in force.
     pub(crate) level: u32,
     pub(crate) last_applied: Option<LogId>,
     pub(crate) time_ms: u64,
@@ -67,13 +66,11 @@ impl View {
         }
     }
 
-    /// Returns the limits of the state.
     #[must_use]
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// Returns the partition of the state.
     #[must_use]
     pub fn partition(&self) -> PartitionId {
         self.partition
@@ -97,7 +94,6 @@ impl View {
         self.pools.reservation_of(hunt)
     }
 
-    /// Returns whether the id of any hunt starts with `prefix`.
     #[must_use]
     pub fn has_hunt_starting(&self, prefix: &str) -> bool {
         let mut next = self.hunts(Some(prefix), 1);
@@ -111,7 +107,6 @@ impl View {
         self.level
     }
 
-    /// Returns the log id of the last entry applied.
     #[must_use]
     pub fn last_applied(&self) -> Option<LogId> {
         self.last_applied
@@ -178,19 +173,16 @@ impl View {
             .map(|(_, hunt)| &**hunt)
     }
 
-    /// Returns the number of sessions.
     #[must_use]
     pub fn session_count(&self) -> u64 {
         self.sessions.len() as u64
     }
 
-    /// Returns the number of hunts.
     #[must_use]
     pub fn hunt_count(&self) -> u64 {
         self.hunts.slots.len() as u64
     }
 
-    /// Returns the hunt with this id.
     #[must_use]
     pub fn hunt(&self, id: &str) -> Option<&Hunt> {
         self.hunts.get(id)
@@ -206,7 +198,6 @@ impl View {
             .map(|(_, slot)| self.hunts.at(*slot))
     }
 
-    /// Returns a player of a hunt.
     #[must_use]
     pub fn player(&self, hunt: &str, player: &str) -> Option<PlayerRef<'_>> {
         self.hunt(hunt)?.player(player)
@@ -224,7 +215,6 @@ impl View {
         self.player(hunt, player)?.row()
     }
 
-    /// Returns the session with this name.
     #[must_use]
     pub fn session(&self, name: &str) -> Option<SessionInfo<'_>> {
         self.sessions.get(name)
@@ -239,7 +229,6 @@ impl View {
         self.sessions.after(after).take(limit)
     }
 
-    /// Returns the group with this name.
     #[must_use]
     pub fn group(&self, name: &str) -> Option<&Arc<ConsumerGroup>> {
         self.groups.by_name.get(name)

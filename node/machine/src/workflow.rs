@@ -16,9 +16,7 @@ pub enum HuntState {
     Open = 2,
     /// Clues can be attempted; players may still register.
     Running = 3,
-    /// Suspended.
     Paused = 4,
-    /// Ended as planned.
     Finished = 5,
     /// Ended for another reason.
     Cancelled = 6,
@@ -41,7 +39,6 @@ impl HuntState {
         self as u8
     }
 
-    /// Returns the state with this number.
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
@@ -72,7 +69,6 @@ impl HuntState {
 /// The effect of an event on the state of a hunt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
-    /// The hunt changes to this state.
     To(HuntState),
     /// The event is allowed in this state and does not change it. Other rules may still reject
     /// the event.
@@ -156,7 +152,6 @@ impl Clock {
     }
 }
 
-/// Returns the effect of an event of this kind on a hunt in this state.
 #[must_use]
 pub fn step(state: HuntState, kind: EventType) -> Step {
     let (_, row) = TABLE[usize::from(kind.number()) - 1];

@@ -15,12 +15,10 @@ use tokio::task::JoinHandle;
 /// background thread holds (priority inversion).
 const BACKGROUND_NICE: i32 = 10;
 
-/// Returns whether the runtime has only one thread.
 pub fn is_single_threaded() -> bool {
     Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread
 }
 
-/// Runs blocking `work` on the blocking thread pool.
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {

@@ -75,7 +75,6 @@ impl Contacts {
             .or_insert(sent);
     }
 
-    /// Records that `peer` has the log through `matched`.
     pub(crate) fn note_matched(&self, peer: NodeId, matched: Option<LogId>) {
         let mut intakes = self.intakes.lock();
         let intake = intakes.entry(peer).or_default();

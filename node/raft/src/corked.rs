@@ -22,7 +22,6 @@ pub struct Corked<S> {
 }
 
 impl<S> Corked<S> {
-    /// Wraps `inner`.
     pub fn new(inner: S) -> Self {
         Self {
             inner,

@@ -33,7 +33,6 @@ pub trait Dial: Send + Sync + 'static {
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
 }
 
-/// Plain TCP.
 #[derive(Debug)]
 pub struct Tcp;
 

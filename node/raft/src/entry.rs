@@ -19,25 +19,20 @@ use super::types::{EntryData, Membership, Payload};
 const MEMBERSHIP_TAG: u8 = 0xF1;
 const HIGHEST_ENTRY_VERSION: u8 = 0x7F;
 
-/// An error in decoding a stored payload.
 #[derive(Debug, thiserror::Error)]
 pub enum EntryFormatError {
-    /// The first byte is not the tag of a known payload.
     #[error(
         "a log entry has the unknown payload tag {0:#04x}; it was written by a newer release: run that release, or one that reads its data version"
     )]
     UnknownTag(u8),
-    /// A membership does not decode.
     #[error(
         "a membership entry does not decode: {0}; the log is damaged although its checksum holds"
     )]
     Membership(#[from] prost::DecodeError),
-    /// A membership decodes to something impossible.
     #[error("a membership entry is not valid: {0}")]
     Invalid(#[from] InvalidMembership),
 }
 
-/// Encodes `payload` for the log.
 pub(super) fn encode_payload(payload: &Payload) -> Bytes {
     match payload {
         Payload::Blank => Bytes::new(),
@@ -56,7 +51,6 @@ fn encode_membership(membership: &Membership) -> Bytes {
     bytes.freeze()
 }
 
-/// Decodes the payload stored as `bytes`.
 pub(super) fn decode_payload(bytes: Bytes) -> Result<Payload, EntryFormatError> {
     match bytes.first() {
         None => Ok(Payload::Blank),
@@ -85,9 +79,6 @@ pub fn entry_data(payload: &Bytes) -> Result<Option<&Bytes>, EntryFormatError> {
 }
 
 /// Returns the membership in a stored payload; `None` if it holds something else.
-///
-/// # Errors
-/// When the payload does not decode.
 pub(super) fn membership_in(payload: &Bytes) -> Result<Option<Membership>, EntryFormatError> {
     match payload.first() {
         Some(&MEMBERSHIP_TAG) => match decode_payload(payload.clone())? {

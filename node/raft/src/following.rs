@@ -12,7 +12,6 @@ use crate::options::RaftTimings;
 use crate::slow_transfers::SlowTransfers;
 use crate::types::TypeConfig;
 
-/// A heartbeat, as it has arrived.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Heartbeat {
     leader: NodeId,

@@ -33,7 +33,6 @@ struct Waiting {
     /// The newest heartbeat of each partition, with its sequence. A Raft group sends one heartbeat
     /// at a time, so any older one has been abandoned.
     newest: BTreeMap<u32, (u64, oneshot::Sender<HeartbeatResult>)>,
-    /// The error that has ended the stream.
     ended: Option<Status>,
 }
 

@@ -21,7 +21,6 @@ pub const FORWARDED_WORK_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 pub const REPLICATION_BYTES_MAX: usize = LOG_READ_BYTES_MAX;
 /// Entry bytes that are sent to a follower before it is known to have the entry before them.
 pub const PROBE_BYTES_MAX: usize = 16 * KIB;
-/// Entries of one AppendEntries message.
 pub const REPLICATION_ENTRIES_MAX: u64 = 4096;
 /// Entry bytes that a follower has received from its leader and not yet synced; the rest
 /// waits at the leader.
@@ -32,7 +31,6 @@ pub const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
 pub const APPLY_QUEUED_ENTRY_BYTES_MAX: usize = 4 * KIB;
 /// Entry bytes after which a state machine lets other tasks run.
 pub const APPLY_STEP_BYTES: usize = MIB;
-/// The largest message accepted on the peer port.
 pub const PEER_MESSAGE_BYTES_MAX: usize = REPLICATION_BYTES_MAX + ENTRY_BYTES_MAX + MIB;
 /// Per-stream flow-control window for a peer's responses.
 pub const PEER_STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -47,7 +45,6 @@ pub fn peer_port_window_bytes(partitions: u32) -> (u32, u32) {
     let stream = (PEER_CONNECTION_WINDOW_BYTES / streams).max(PEER_STREAM_WINDOW_BYTES_MIN);
     (stream, stream * streams)
 }
-/// Timeout of a new connection to a peer.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after which a second connection attempt starts alongside a slow first one.
 pub const PEER_CONNECT_AGAIN: Duration = Duration::from_millis(200);
@@ -81,7 +78,6 @@ pub const CORKED_YIELDS_MAX: u32 = 4;
 pub const BEATS_PER_MESSAGE_MAX: usize = huntlog_ids::PARTITIONS_MAX as usize;
 /// The most in-flight heartbeats from one peer. Each waits for at most [`PEER_RESPONSE_TIMEOUT`].
 pub const BEATS_IN_FLIGHT_MAX: usize = 16 * BEATS_PER_MESSAGE_MAX;
-/// The most log ids in a conflict's hint.
 pub const CONFLICT_HINT_IDS_MAX: usize = 64;
 /// The highest term or log index that is accepted from a peer. No cluster lives long enough
 /// to reach it, and it leaves room for arithmetic without overflow.
@@ -90,13 +86,11 @@ pub const PEER_NUMBER_MAX: u64 = 1 << 62;
 /// would take a month to open such a gap. Terms never decrease, so a bogus term, once accepted,
 /// would be permanent.
 pub const TERM_AHEAD_MAX: u64 = 1 << 32;
-/// Size of one message of a snapshot stream.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * KIB;
 /// Snapshots received at once, across all partitions.
 pub const SNAPSHOT_INSTALLS_MAX: usize = 1;
 /// The silence after which a snapshot stream is aborted.
 pub const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout of one attempt to get the leader's read index.
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a stopping node to apply the entries that Raft has given to its state machine.
 /// The rest is applied at the next start.

@@ -68,9 +68,6 @@ impl Loader {
     }
 
     /// Unloads the machine. Returns false if no snapshot has its present state.
-    ///
-    /// # Errors
-    /// When that snapshot cannot be read.
     pub async fn unload(&self) -> io::Result<bool> {
         let _turn = self.turn.lock().await;
         let Some(info) = self.current_snapshot() else {

@@ -24,7 +24,6 @@ pub(crate) struct LogStore {
 }
 
 impl LogStore {
-    /// Wraps a partition's log.
     pub(crate) fn new(log: PartitionLog) -> Self {
         Self { log }
     }

@@ -21,7 +21,6 @@ pub struct MachineRules {
 }
 
 impl MachineRules {
-    /// Creates a machine that has applied nothing.
     pub fn empty(&self, partition: PartitionId) -> Machine {
         self.prepare(Machine::new(partition, self.limits.clone()))
     }

@@ -18,7 +18,6 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// The voters once the current change is done.
     pub voters_to_be: BTreeSet<NodeId>,
-    /// Ids of removed members.
     pub retired: BTreeSet<NodeId>,
     /// Whether a change is between its two steps (joint consensus): the old and the new
     /// voters both have to agree.
@@ -61,20 +60,14 @@ impl Members {
     }
 }
 
-/// A change of the members.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MembersChange {
-    /// Adds a member as a learner.
     Add(NodeId, MemberNode),
-    /// Makes a learner a voter.
     Promote(NodeId),
-    /// Makes a voter a learner.
     Demote(NodeId),
     /// Replaces what the entries of these members carry.
     Update(BTreeMap<NodeId, MemberNode>),
-    /// Removes a member.
     Remove {
-        /// The member to remove.
         id: NodeId,
         /// The member whose [`MemberNode`] carries the list of retired ids from now on. The
         /// list includes `id`. `None` if the member may be added again.

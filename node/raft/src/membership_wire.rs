@@ -14,7 +14,6 @@ use huntlog_ids::{NodeId, PartitionId};
 #[error("the peer's membership is not valid: {0}")]
 pub struct InvalidMembership(String);
 
-/// Converts a member to its wire form.
 pub fn member_to_proto(node_id: NodeId, node: &MemberNode) -> peer::MemberNode {
     peer::MemberNode {
         node_id: node_id.0,
@@ -36,7 +35,6 @@ pub fn member_to_proto(node_id: NodeId, node: &MemberNode) -> peer::MemberNode {
     }
 }
 
-/// Converts a member from its wire form.
 pub fn member_from_proto(member: peer::MemberNode) -> (NodeId, MemberNode) {
     (
         NodeId(member.node_id),

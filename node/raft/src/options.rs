@@ -10,7 +10,6 @@ use crate::limits;
 /// The timers of the consensus protocol, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RaftTimings {
-    /// The interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
     /// The shortest time from the end of the leader's lease until a follower asks for
     /// votes.

@@ -45,10 +45,8 @@ pub struct PeerRaft {
     leader: watch::Sender<Option<LeaderConnection>>,
 }
 
-/// The connection on which a leader was last heard.
 #[derive(Debug, Clone)]
 pub struct LeaderConnection {
-    /// The vote that elected that leader.
     pub vote: Ballot,
     /// A channel whose sender is dropped when the connection ends.
     pub end: watch::Receiver<()>,
@@ -100,7 +98,6 @@ impl PeerRaft {
             || self.peers.slow_transfers.is_arriving(leader)
     }
 
-    /// Watches the connection on which the leader was last heard.
     pub fn leader_connection(&self) -> watch::Receiver<Option<LeaderConnection>> {
         self.leader.subscribe()
     }
@@ -330,9 +327,6 @@ impl PeerRaft {
     }
 
     /// Accepts or refuses leadership that the leader hands over.
-    ///
-    /// # Errors
-    /// As [`Self::take_beat`].
     pub async fn transfer_leader(
         &self,
         request: peer::TransferLeaderRequest,

@@ -20,27 +20,21 @@ use crate::limits;
 /// The error of a peer's message that lacks something or says something impossible.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PeerWireError {
-    /// A field that the protocol requires is not set.
     #[error("the peer's message has no `{0}`; is the peer of another release?")]
     Missing(&'static str),
-    /// The membership is impossible.
     #[error(transparent)]
     Membership(#[from] InvalidMembership),
     /// The message breaks the rules of Raft, so no correct node sends it.
     #[error("the peer's message is not valid: {0}")]
     Impossible(String),
-    /// An entry's payload is not known to this release.
     #[error("entry {index}: {source}")]
     Entry {
-        /// The entry's log index.
         index: u64,
-        /// The error of the payload.
         #[source]
         source: Box<EntryFormatError>,
     },
 }
 
-/// Converts a log id to its wire form.
 pub(super) fn log_id_to_proto(id: &LogId) -> peer::LogId {
     peer::LogId {
         leader_id: Some(peer::LeaderId {
@@ -80,7 +74,6 @@ fn possible(what: &str, number: u64) -> Result<u64, PeerWireError> {
     Ok(number)
 }
 
-/// Converts a vote to its wire form.
 pub(super) fn vote_to_proto(vote: &Vote) -> peer::BallotVote {
     peer::BallotVote {
         leader_id: Some(peer::LeaderId {

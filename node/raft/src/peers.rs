@@ -26,17 +26,13 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// This node's identity, as its peers check it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LocalIdentity {
-    /// The cluster's name, from the configuration.
     pub cluster_name: String,
     /// The cluster's id, minted when the cluster is formed; empty before.
     pub cluster_id: String,
-    /// This node's id.
     pub node_id: NodeId,
-    /// This data directory's uuid.
     pub node_uuid: String,
     /// The feature levels that this node's release reads.
     pub levels: LevelRange,
-    /// The cluster's number of partitions.
     pub partitions: u32,
 }
 
@@ -67,7 +63,6 @@ pub struct Peers {
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
     /// Whether every peer's release is known to have the shared stream of heartbeats.
     all_take_beats: AtomicBool,
-    /// Whether the node has several partitions.
     has_several: AtomicBool,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
@@ -105,7 +100,6 @@ impl Peers {
         }
     }
 
-    /// Returns this node's identity.
     pub fn identity(&self) -> LocalIdentity {
         self.identity.read().clone()
     }

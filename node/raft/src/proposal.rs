@@ -27,7 +27,6 @@ impl Proposal for oneshot::Sender<Result<EntryResults, ProposalError>> {
 /// An applied entry's response.
 #[derive(Debug, Clone)]
 pub struct EntryResults {
-    /// The entry's log index.
     pub log_index: u64,
     /// The machine's response.
     pub applied: Applied,

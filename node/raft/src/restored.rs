@@ -71,9 +71,6 @@ pub fn members_after(
 }
 
 /// Appends the first membership, if the log awaits it.
-///
-/// # Errors
-/// When the storage fails.
 pub async fn append_members(
     log: &PartitionLog,
     own_id: NodeId,

@@ -62,7 +62,6 @@ impl SlowTransfers {
         last.filter(|at| at.elapsed() < limits::PEER_RESPONSE_TIMEOUT)
     }
 
-    /// Whether a slow message is arriving from `sender`.
     pub(crate) fn is_arriving(&self, sender: NodeId) -> bool {
         self.last_from(sender).is_some()
     }

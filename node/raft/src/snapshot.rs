@@ -23,7 +23,6 @@ use crate::limits;
 /// A snapshot: its description, and the file that holds it.
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// The file of a snapshot.
 pub(crate) struct SnapshotFile {
     store: SnapshotStore,
     state: State,
@@ -53,7 +52,6 @@ impl SnapshotFile {
         }
     }
 
-    /// Returns the size of the file.
     pub(crate) fn size_bytes(&self) -> u64 {
         match &self.state {
             State::Kept(info) => info.size_bytes,
@@ -114,10 +112,6 @@ impl SnapshotDescription {
         crate::Members::new(&self.0.last_membership)
     }
 
-    /// Decodes the description that a snapshot was stored with.
-    ///
-    /// # Errors
-    /// When the description does not decode.
     pub fn decode(stored: &Bytes) -> io::Result<Self> {
         decode_meta(stored).map(Self)
     }
@@ -131,9 +125,6 @@ impl SnapshotDescription {
     }
 
     /// Advances the description to the state after `entry`.
-    ///
-    /// # Errors
-    /// When the entry's payload does not decode.
     pub fn advance(&mut self, entry: &LogEntry) -> Result<(), EntryFormatError> {
         let log_id = raft_log_id(entry.id);
         if let Some(membership) = membership_in(&entry.payload)? {
@@ -163,7 +154,6 @@ fn invalid_meta(error: &dyn std::fmt::Display) -> io::Error {
 /// The feature level of a snapshot. It decides which releases can read the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SnapshotLevel {
-    /// The feature level of the state.
     pub(crate) level: u32,
     /// The first release that reads the level; empty for the first level.
     pub(crate) release: String,
@@ -229,7 +219,6 @@ pub(super) fn chunks(file: SnapshotFile) -> impl Stream<Item = Bytes> + Send + '
     })
 }
 
-/// A snapshot being received.
 pub(super) struct SnapshotReception {
     store: SnapshotStore,
     receiver: DropAside<SnapshotReceiver>,

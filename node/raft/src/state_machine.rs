@@ -33,10 +33,8 @@ use super::types::{
 /// openraft's handle of a running Raft group.
 pub(super) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// An entry that has just been applied.
 #[derive(Debug)]
 pub struct AppliedEntry {
-    /// The entry's log id.
     pub log_id: LogId,
     /// The entry in the machine's encoding; empty for Raft's own entries.
     pub data: Bytes,
@@ -51,7 +49,6 @@ pub struct AppliedEntry {
 }
 
 impl AppliedEntry {
-    /// Returns the entry's log index.
     pub fn index(&self) -> u64 {
         self.log_id.index
     }

@@ -13,9 +13,7 @@ use openraft::vote::RaftLeaderId;
 pub struct MemberNode {
     /// The node's uuid, minted with its data directory: 32 hex digits.
     pub uuid: String,
-    /// The `host:port` of the node's peer service.
     pub peer_address: String,
-    /// The `host:port` of the node's client service.
     pub client_address: String,
     /// Ids of removed members; see [`retired_ids`].
     pub retired_ids: BTreeSet<NodeId>,
@@ -51,7 +49,6 @@ impl PartialEq for RaftNode {
     }
 }
 
-/// Converts members to openraft's.
 pub(super) fn raft_nodes(
     members: impl IntoIterator<Item = (NodeId, MemberNode)>,
 ) -> BTreeMap<NodeId, RaftNode> {
@@ -63,7 +60,6 @@ pub(super) fn raft_nodes(
 /// member can be removed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Assignment {
-    /// The number of replicas of each partition.
     pub replicas: u32,
     /// The silence after which a node's replicas are rebuilt elsewhere; zero for never.
     pub heal_after: Duration,
@@ -106,7 +102,6 @@ impl fmt::Display for EntryData {
 #[derive(Debug, Clone)]
 pub(crate) struct Response(pub Option<huntlog_machine::Applied>);
 
-/// The types huntlog runs openraft with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TypeConfig;
 
@@ -176,9 +171,7 @@ pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>
 pub(super) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 /// A vote; see [`Ballot`].
 pub(super) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
-/// A log entry.
 pub(super) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-/// The payload of a log entry.
 pub(super) type Payload = openraft::type_config::alias::PayloadOf<TypeConfig>;
 /// A membership, joint while it has two voter sets.
 pub(super) type Membership = openraft::Membership<NodeId, RaftNode>;
@@ -196,7 +189,6 @@ pub(super) fn data_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(bytes).sum()
 }
 
-/// Converts a log id to openraft's.
 pub(super) fn raft_log_id(id: huntlog_ids::LogId) -> LogId {
     LogId {
         leader_id: LeaderId {
@@ -207,7 +199,6 @@ pub(super) fn raft_log_id(id: huntlog_ids::LogId) -> LogId {
     }
 }
 
-/// Converts openraft's log id to the plain one.
 pub(super) fn plain_log_id(id: &LogId) -> huntlog_ids::LogId {
     huntlog_ids::LogId {
         term: id.leader_id.term,
@@ -220,9 +211,7 @@ pub(super) fn plain_log_id(id: &LogId) -> huntlog_ids::LogId {
 /// of that term. Later votes compare greater.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ballot {
-    /// The term.
     pub term: u64,
-    /// The candidate.
     pub node_id: NodeId,
     /// Whether a quorum has voted for the candidate.
     pub committed: bool,

@@ -8,7 +8,6 @@ use super::Sources;
 use super::guard::Trusted;
 use crate::telemetry::HealthState;
 
-/// The body of `/livez`.
 #[derive(Serialize)]
 struct Liveness {
     live: bool,
@@ -17,7 +16,6 @@ struct Liveness {
     failure: Option<String>,
 }
 
-/// The body of `/readyz`.
 #[derive(Serialize)]
 struct Readiness {
     ready: bool,
@@ -34,7 +32,6 @@ struct Reason {
     /// The partition concerned; left out if the reason concerns the whole node.
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<PartitionId>,
-    /// The description, for people.
     message: String,
 }
 

@@ -21,7 +21,6 @@ struct Served {
     task: JoinHandle<()>,
 }
 
-/// Maximum number of connections on the port.
 const PLACES: usize = 4;
 
 async fn serve() -> Served {

@@ -73,12 +73,10 @@ impl RequestBudgets {
         &self.unsent
     }
 
-    /// Returns the budget for messages prepared for all readers together.
     pub(crate) fn read_budget(&self) -> &MessageBudget {
         &self.read_budget
     }
 
-    /// Returns the budget for messages prepared for all subscribers together.
     pub(crate) fn subscriber_budget(&self) -> &MessageBudget {
         &self.subscriber_budget
     }

@@ -11,7 +11,6 @@ pub(crate) struct Capacity {
     pub(crate) admin: usize,
 }
 
-/// The error when the process can open too few file descriptors.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "this process may open only {found} files and connections, but a node needs {}: raise the limit (`ulimit -Hn`, systemd's LimitNOFILE, a container's ulimit nofile) and start it again",

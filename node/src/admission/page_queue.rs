@@ -55,7 +55,6 @@ struct Shared {
     abandoned: Notify,
 }
 
-/// Creates a queue and the stream that empties it.
 pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
     let shared = Arc::new(Shared {
         state: Mutex::new(State {
@@ -80,7 +79,6 @@ pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
     (PageQueue { shared }, stream)
 }
 
-/// The sending end of the queue.
 pub(crate) struct PageQueue {
     shared: Arc<Shared>,
 }

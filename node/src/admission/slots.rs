@@ -47,7 +47,6 @@ pub(crate) struct Usage {
 #[derive(Debug)]
 struct Used {
     open_requests: usize,
-    /// Whether the connection has ever been used.
     ever: bool,
     /// The last time a request began, was answered in part, or ended.
     last: Instant,

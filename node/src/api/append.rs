@@ -23,7 +23,6 @@ use crate::wire::{
     settled_batch_command,
 };
 
-/// Begins the trace of a request that has just arrived.
 pub(super) fn begin_trace(
     context: &NodeContext,
     method: Method,

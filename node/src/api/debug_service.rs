@@ -17,7 +17,6 @@ use crate::routing::{Call, NodeContext};
 use crate::status::{ApiError, Operation};
 use crate::wire::page_size_within;
 
-/// The `DebugService` of a node.
 pub(crate) struct DebugApi {
     context: Arc<NodeContext>,
     started: Instant,

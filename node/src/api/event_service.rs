@@ -23,13 +23,11 @@ use crate::telemetry::{AppendTrace, Method, OldConsumer};
 use crate::transport::ConnectionInfo;
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
-/// The `EventService` of a node.
 pub(crate) struct EventApi {
     context: Arc<NodeContext>,
 }
 
 impl EventApi {
-    /// Creates the service for `context`.
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self { context }
     }

@@ -74,7 +74,6 @@ pub(super) fn holder(
     }
 }
 
-/// Starts a `Read` from the node of `hop`.
 pub(super) async fn relay_read(
     slot: OpenStream,
     hop: Hop,
@@ -95,7 +94,6 @@ pub(super) async fn relay_read(
     Ok(stream)
 }
 
-/// Starts a `Subscribe` from the node of `hop`.
 pub(super) async fn relay_subscription(
     slot: OpenStream,
     hop: Hop,

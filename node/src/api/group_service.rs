@@ -26,7 +26,6 @@ use crate::routing::{Call, Hop, NodeContext, Rights, Route};
 use crate::status::{ApiError, Operation, partly_done};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
-/// The `GroupService` of a node.
 pub(crate) struct GroupApi {
     context: Arc<NodeContext>,
     coordinators: Arc<Coordinators>,

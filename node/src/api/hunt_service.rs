@@ -20,13 +20,11 @@ use crate::wire::{
     page_size_within, player_id, player_to_proto, rows_to_proto,
 };
 
-/// The `HuntService` of a node.
 pub(crate) struct HuntApi {
     context: Arc<NodeContext>,
 }
 
 impl HuntApi {
-    /// Creates the service for `context`.
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self { context }
     }

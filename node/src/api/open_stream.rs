@@ -40,7 +40,6 @@ impl OpenStream {
         })
     }
 
-    /// Returns the budget for the stream's pages.
     pub(super) fn budget(&self) -> MessageBudget {
         match self.is_subscription {
             true => self.context.budgets().subscriber_budget().clone(),

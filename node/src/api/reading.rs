@@ -112,7 +112,6 @@ pub(super) fn duration_to_proto(duration: Duration) -> Option<prost_types::Durat
     prost_types::Duration::try_from(duration).ok()
 }
 
-/// Starts a `Read`.
 pub(super) async fn start_read(
     context: &Arc<NodeContext>,
     request: v1::ReadRequest,
@@ -169,7 +168,6 @@ pub(super) async fn start_read(
     Ok(stream)
 }
 
-/// Starts a `Subscribe`.
 pub(super) async fn start_subscribe(
     context: &Arc<NodeContext>,
     request: v1::SubscribeRequest,

@@ -41,7 +41,6 @@ pub(crate) struct AuditLine {
     pub(crate) arguments: Option<String>,
     /// `OK`, or the stable name of the failure.
     pub(crate) outcome: Option<String>,
-    /// The details, for people.
     pub(crate) reason: Option<String>,
 }
 
@@ -49,13 +48,11 @@ pub(crate) struct AuditLine {
 type Source = (&'static str, Option<String>);
 type Reply<T> = oneshot::Sender<Result<T, String>>;
 
-/// Work for the writer.
 pub(crate) enum AuditJob {
     Write(Value, Option<Reply<()>>),
     Tail(usize, Reply<Vec<String>>),
 }
 
-/// A node's audit log.
 pub(crate) struct Audit {
     node: NodeId,
     /// `None` on a host that keeps no audit log.

@@ -60,7 +60,6 @@ impl Caller {
         }
     }
 
-    /// Records a refusal, and returns it.
     pub(crate) fn refuse(&self, error: ApiError) -> ApiError {
         self.security.record_refusal(&error, || self.audit_line());
         error

@@ -16,10 +16,8 @@ use crate::status::Unauthenticated;
 /// A fault of a certificate or of the access file.
 #[derive(Debug, thiserror::Error)]
 pub enum PolicyError {
-    /// A certificate, a key or a CA cannot be used.
     #[error(transparent)]
     Certificates(#[from] FileError),
-    /// The access file cannot be used.
     #[error(transparent)]
     Access(#[from] AccessError),
 }
@@ -43,7 +41,6 @@ pub(super) enum Proof {
 }
 
 impl Policy {
-    /// Reads the files of `config`. Blocks.
     pub(crate) fn read(config: &Config) -> Result<Self, PolicyError> {
         Ok(Self {
             certificates: read_certificates(config, None)?,
@@ -66,7 +63,6 @@ impl Policy {
             .min()
     }
 
-    /// Returns the identity that `proof` stands for now.
     pub(super) fn identify(&self, proof: &Proof) -> Result<Arc<Identity>, Unauthenticated> {
         static UNRESTRICTED: LazyLock<Arc<Identity>> =
             LazyLock::new(|| Identity::unrestricted(LOCAL).into());

@@ -41,28 +41,19 @@ pub enum ConfigCommand {
     Show(RunArgs),
 }
 
-/// The reason why a `config` command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigFailure {
-    /// The configuration is invalid.
     #[error(transparent)]
     Faults(#[from] Faults),
-    /// The file to write is there already.
     #[error("{} exists and is left as it is; edit it, or choose another file", .0.display())]
     Exists(PathBuf),
-    /// The file cannot be written.
     #[error("writing {}: {}", .0.display(), .1)]
     File(PathBuf, io::Error),
-    /// The output cannot be written.
     #[error(transparent)]
     Write(#[from] io::Error),
 }
 
 impl ConfigCommand {
-    /// Runs the command, and returns the configuration's warnings.
-    ///
-    /// # Errors
-    /// When the configuration is invalid, or cannot be written.
     pub fn run(&self, out: &mut impl Write) -> Result<Vec<Fault>, ConfigFailure> {
         match self {
             Self::Init { file, settings } => {

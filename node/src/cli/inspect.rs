@@ -44,16 +44,12 @@ pub enum Output {
     Json,
 }
 
-/// Error of an inspection.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectFailure {
-    /// The directory cannot be inspected.
     #[error(transparent)]
     Inspect(#[from] InspectError),
-    /// The directory is a backup.
     #[error("{0} is a backup; verify it with `huntlog-node restore --dry-run --from DIR`")]
     Backup(String),
-    /// The report cannot be written.
     #[error("writing the report failed: {0}")]
     Write(#[from] io::Error),
 }

@@ -13,7 +13,6 @@ use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use crate::limits;
 use huntlog_raft::{NodeId, Peers, Purpose};
 
-/// Result of probing a client address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ClientPort {
     /// The expected node.

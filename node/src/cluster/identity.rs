@@ -16,32 +16,20 @@ use crate::config::may_be_exempt;
 /// Error of a data directory that the configured node cannot use.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityFault {
-    /// The directory belongs to another node or cluster.
     #[error(
         "the data directory belongs to {field} {found}, the configuration says {configured}; point node.data_dir at this node's own directory, or correct the configuration"
     )]
     Foreign {
-        /// The field that differs.
         field: &'static str,
-        /// The value in the directory.
         found: String,
-        /// The value in the configuration.
         configured: String,
     },
-    /// The directory's cluster has another number of partitions.
     #[error(
         "this node's cluster was formed with cluster.partitions = {found}, the configuration says {configured}; the number cannot be changed: set it to {found}, and add partitions for new hunts with `huntctl pool add`"
     )]
-    Partitions {
-        /// The number in the directory.
-        found: u32,
-        /// The number in the configuration.
-        configured: u32,
-    },
-    /// The members in the directory do not decode.
+    Partitions { found: u32, configured: u32 },
     #[error("the members in the data directory do not decode: {0}; restore the identity file")]
     Members(#[from] prost::DecodeError),
-    /// The identity could not be written.
     #[error(transparent)]
     Save(#[from] IdentityError),
 }
@@ -49,7 +37,6 @@ pub enum IdentityFault {
 /// This node's identity, kept on disk.
 pub struct NodeIdentity {
     storage: Storage,
-    /// The feature levels that this release reads.
     levels: LevelRange,
     partitions: u32,
     /// The current identity. This lock is never held during a disk write, because some tasks
@@ -190,7 +177,6 @@ impl NodeIdentity {
         }
     }
 
-    /// Returns whether the node belongs to a cluster.
     pub fn formed(&self) -> bool {
         !self.current.lock().cluster_id.is_empty()
     }
@@ -203,9 +189,6 @@ impl NodeIdentity {
 
     /// Returns the members last written to the directory: those that formed the cluster, or
     /// those that the log named later.
-    ///
-    /// # Errors
-    /// When the members do not decode.
     pub fn members(&self) -> Result<BTreeMap<NodeId, MemberNode>, IdentityFault> {
         let message = self.adoption()?;
         Ok(message.members.into_iter().map(member_from_proto).collect())
@@ -213,18 +196,12 @@ impl NodeIdentity {
 
     /// Returns whether this node was added to a cluster that already existed. Such a node
     /// never forms the cluster.
-    ///
-    /// # Errors
-    /// When the stored members do not decode.
     pub fn was_added(&self) -> Result<bool, IdentityFault> {
         Ok(self.adoption()?.exists)
     }
 
     /// Returns the feature level at which the cluster was formed, or the first level if
     /// this node does not know it. The cluster's first leader puts that level in force.
-    ///
-    /// # Errors
-    /// When the stored members do not decode.
     pub fn founding_level(&self) -> Result<u32, IdentityFault> {
         Ok(self.adoption()?.feature_level.max(FIRST_LEVEL))
     }
@@ -293,9 +270,6 @@ impl NodeIdentity {
 
     /// Records on disk that the node has started with TLS, which ends its exemption for plain
     /// ports. Blocks.
-    ///
-    /// # Errors
-    /// When the identity cannot be written.
     pub fn end_exemption(&self) -> Result<(), IdentityFault> {
         let _writing = self.writing.lock();
         let mut adoption = self.adoption()?;
@@ -311,9 +285,6 @@ impl NodeIdentity {
 
     /// Stores the log's current members on disk. At its next start, this node asks them what
     /// they remember of it. Blocks.
-    ///
-    /// # Errors
-    /// When the members cannot be written.
     pub fn keep_members(
         &self,
         members: &BTreeMap<NodeId, MemberNode>,
@@ -331,21 +302,16 @@ impl NodeIdentity {
 /// A cluster that has a different data directory on record for this node's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UuidMismatch {
-    /// The cluster.
     pub cluster_id: String,
-    /// The uuid of the data directory that the cluster knows.
     pub known_uuid: String,
 }
 
-/// Error of a node that was removed from its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "node {node_id} was removed from cluster {cluster_id}; its id and its data directory cannot be reused: to bring this machine back, give it an empty data directory and a node id never used before, and add it"
 )]
 pub struct RemovedFromCluster {
-    /// This node.
     pub node_id: NodeId,
-    /// The cluster.
     pub cluster_id: String,
 }
 

@@ -41,7 +41,6 @@ pub struct PeerMemory {
 }
 
 impl PeerMemory {
-    /// Returns what this node remembers of `node`.
     pub(crate) fn of_node(&self, node: NodeId) -> Vec<peer::Remembered> {
         self.known
             .lock()

@@ -26,14 +26,10 @@ use super::state::ClusterState;
 use crate::limits;
 use crate::partition::{Partition, election_priority};
 
-/// Outcome of adding a pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddedPool {
-    /// The pool.
     pub pool: Pool,
-    /// Whether it is new.
     pub change: Change,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 

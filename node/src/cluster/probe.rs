@@ -15,7 +15,6 @@ use crate::limits;
 pub(super) enum Recipient<'a> {
     /// A node whose uuid is not known yet.
     Node(NodeId),
-    /// A member, by id and uuid.
     Member(NodeId, &'a str),
 }
 

@@ -19,19 +19,12 @@ use crate::telemetry::{Health, Metrics};
 
 /// The facts about this node that placement needs, besides its identity.
 pub struct OwnNode {
-    /// Its `node.zone`.
     pub zone: String,
-    /// Its `node.pools`.
     pub pools: Vec<String>,
-    /// Its `retention`.
     pub retention: peer::Retention,
-    /// Its storage.
     pub storage: Storage,
-    /// The last measurement of its disk.
     pub disk: Mutex<Option<peer::DiskReport>>,
-    /// Its health.
     pub health: Health,
-    /// Its metrics.
     pub metrics: Arc<Metrics>,
     /// Writes a decision and its reason to the audit log.
     pub audit: Box<dyn Fn(String, String) + Send + Sync>,
@@ -103,17 +96,14 @@ impl ClusterState {
         &self.forming
     }
 
-    /// Returns this node's own settings and state.
     pub fn own(&self) -> &OwnNode {
         &self.own
     }
 
-    /// Returns the node's identity.
     pub fn identity(&self) -> &Arc<NodeIdentity> {
         &self.identity
     }
 
-    /// Returns the node's connections.
     pub fn peers(&self) -> &Arc<Peers> {
         &self.peers
     }
@@ -135,7 +125,6 @@ impl ClusterState {
         }
     }
 
-    /// Returns the partitions of this node.
     pub fn partitions(&self) -> &Arc<Partitions> {
         &self.partitions
     }

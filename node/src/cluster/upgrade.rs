@@ -22,10 +22,8 @@ use super::probe::reported_levels;
 use crate::limits;
 use crate::partition::Partition;
 
-/// Outcome of raising the feature level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Raised {
-    /// The level in force.
     pub level: u32,
     /// Whether the level was raised now or before.
     pub change: Change,

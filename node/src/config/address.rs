@@ -17,16 +17,12 @@ pub struct Address {
 /// The reason why a text is not an [`Address`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressError {
-    /// There is no colon before a port.
     #[error("the port is missing")]
     NoPort,
-    /// The port is not a number from 1 to 65535.
     #[error("the port is not a number from 1 to 65535")]
     Port,
-    /// The host is neither a host name nor an IP address.
     #[error("the host is neither a name nor an IP address; IPv6 goes in brackets")]
     Host,
-    /// The host is 0.0.0.0 or [::].
     #[error("a wildcard address is only valid for listening")]
     Wildcard,
 }
@@ -37,12 +33,10 @@ impl Address {
         &self.host
     }
 
-    /// Returns the port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Returns the host as an IP address, if it is one.
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }

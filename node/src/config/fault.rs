@@ -4,7 +4,6 @@ use std::fmt;
 
 use huntlog_json::diagnostics::most_similar;
 
-/// The severity of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
     /// The node runs, but the operator should know.
@@ -21,7 +20,6 @@ pub struct Fault {
     pub origin: String,
     /// Whether the node can start despite the fault.
     pub severity: Severity,
-    /// The fault, and how to correct it.
     pub text: String,
 }
 

@@ -21,7 +21,6 @@ use crate::limits::{RAFT_TIMER_MIN_MS, RETENTION_BYTES_MIN};
 pub struct Key {
     /// The key's path, `section.name`.
     pub path: &'static str,
-    /// The description for `--help` and the references.
     pub help: &'static str,
     /// The default value, as TOML spells it; `None` when the key must be set.
     pub default: fn() -> Option<String>,
@@ -36,10 +35,8 @@ pub fn flag(path: &str) -> String {
     path.replace(['.', '_'], "-")
 }
 
-/// The prefix of every environment variable of the configuration.
 pub(super) const VARIABLE_PREFIX: &str = "HUNTLOG_";
 
-/// Returns the environment variable that sets the key `path`.
 pub fn variable(path: &str) -> String {
     VARIABLE_PREFIX.to_owned() + &path.replace('.', "__").to_uppercase()
 }
@@ -278,7 +275,6 @@ keys! {
 }
 
 impl Config {
-    /// Returns the file of the audit log.
     pub fn audit_path(&self) -> PathBuf {
         match is_set(&self.audit.path) {
             true => self.audit.path.clone(),

@@ -5,13 +5,11 @@ use std::str::FromStr;
 use serde::Serialize;
 use tracing_subscriber::filter::{EnvFilter, ParseError};
 
-/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
     /// `Human` when standard error is a terminal, otherwise `Json`.
     Auto,
-    /// Human-readable text.
     Human,
     /// One JSON object per line.
     Json,
@@ -28,7 +26,6 @@ pub enum InvalidLogLevel {
     /// and silence all other modules.
     #[error("{0} is not a log level")]
     NotALevel(String),
-    /// The error of the filter's parser.
     #[error(transparent)]
     Filter(#[from] ParseError),
 }
@@ -47,7 +44,6 @@ const ECHOES: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_appe
                       openraft::core::heartbeat=off,openraft::raft::api::management=off";
 
 impl LogLevel {
-    /// Returns the filter for the subscriber.
     pub fn filter(&self) -> EnvFilter {
         self.parsed().expect("it was parsed when the level was")
     }

@@ -47,7 +47,6 @@ pub use sources::Sources;
 /// A configuration that a node can start with.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The configuration.
     pub config: Config,
     /// The faults that do not keep the node from starting; each is a warning.
     pub warnings: Vec<Fault>,

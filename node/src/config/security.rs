@@ -15,11 +15,9 @@ use super::raw::RawValue;
 pub enum TlsMode {
     /// `Required` if any file for TLS is configured, otherwise `Off`.
     Auto,
-    /// Plain connections only.
     Off,
     /// Both kinds, while a cluster changes from one to the other.
     Permissive,
-    /// TLS only.
     Required,
 }
 
@@ -47,9 +45,7 @@ impl TlsMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientProof {
-    /// Either proof.
     CertificateOrToken,
-    /// Certificates only.
     Certificate,
 }
 
@@ -63,7 +59,6 @@ impl ClientProof {
     }
 }
 
-/// Whether the path of an optional file is configured.
 pub(crate) fn is_set(path: &Path) -> bool {
     !path.as_os_str().is_empty()
 }
@@ -80,7 +75,6 @@ pub(super) fn names(raw: &RawValue<'_>, check: fn(&str) -> Option<String>) -> Op
     }
 }
 
-/// Reads a list of host names.
 pub(super) fn host_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>> {
     let hosts = names(raw, |name| {
         is_host_name(name).then(|| name.to_ascii_lowercase())

@@ -23,10 +23,8 @@ const OTHER_VARIABLES: [&str; 4] = [
     "HUNTLOG_LOG",
 ];
 
-/// The sources of the configuration's values.
 #[derive(Clone, Debug)]
 pub struct Sources {
-    /// The configuration file.
     pub file: PathBuf,
     /// Environment variables. Variables that do not concern the configuration are ignored.
     pub environment: Vec<(OsString, OsString)>,

@@ -328,7 +328,6 @@ impl Coordinator {
         }
     }
 
-    /// Attaches a worker's stream.
     pub(crate) fn attach(
         &self,
         attach: Attach,
@@ -339,7 +338,6 @@ impl Coordinator {
         handle
     }
 
-    /// Takes in a worker's later message.
     pub(crate) fn receive(
         &self,
         handle: &StreamHandle,

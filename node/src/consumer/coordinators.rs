@@ -19,7 +19,6 @@ use crate::telemetry::Condition;
 
 type CoordinatorId = (PartitionId, Arc<str>);
 
-/// The coordinators that run on a node.
 pub(crate) struct Coordinators {
     running: watch::Sender<BTreeMap<CoordinatorId, Arc<Coordinator>>>,
     /// The number of coordinators that have events in memory. They share the node's budget equally.

@@ -8,7 +8,6 @@ use super::replica::Replica;
 use crate::telemetry::PartitionMetrics;
 use huntlog_raft::{NodeId, Progress, RaftGroup, RaftStatus};
 
-/// Interval at which the gauges are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the replica's gauges up to date.
@@ -54,7 +53,6 @@ pub(super) async fn follow_raft(raft: RaftGroup, replica: Arc<Replica>, metrics:
     }
 }
 
-/// Records the state of the replica.
 fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &PartitionMetrics) {
     let gauges = &metrics.replica;
     gauges.term.set(progress.term);

@@ -49,7 +49,6 @@ impl PartitionTotal {
 }
 
 impl Partition {
-    /// Returns whether this replica is dormant.
     pub fn is_dormant(&self) -> bool {
         self.replica.is_dormant()
     }
@@ -93,12 +92,10 @@ impl Partition {
         unloaded.unwrap_or(false)
     }
 
-    /// Returns a watch that changes with [`Self::elsewhere`].
     pub fn watch_hosting(&self) -> watch::Receiver<Option<Elsewhere>> {
         self.replica.elsewhere.subscribe()
     }
 
-    /// Waits until this replica is dormant.
     pub async fn until_dormant(&self) {
         // The sender is part of this partition, so the wait cannot fail.
         let _ = self.watch_hosting().wait_for(Option::is_some).await;
@@ -109,7 +106,6 @@ impl Partition {
         self.watch_leader().leader()
     }
 
-    /// Returns a watch of [`Self::leader_id`].
     pub fn watch_leader(&self) -> LeaderWatch {
         LeaderWatch {
             raft: self.raft.watch(),
@@ -141,7 +137,6 @@ pub struct LeaderWatch {
 }
 
 impl LeaderWatch {
-    /// Returns the leader.
     pub fn leader(&self) -> Option<NodeId> {
         match &*self.hosting.borrow() {
             Some(elsewhere) => elsewhere.leader.as_ref().map(|(id, _)| *id),

@@ -59,7 +59,6 @@ use leadership::DigestMismatches;
 use read::{PeerHistory, ReadIndex};
 use write::Proposer;
 
-/// A running partition.
 pub struct Partition {
     id: PartitionId,
     count: u32,
@@ -79,7 +78,6 @@ pub struct Partition {
 }
 
 impl Partition {
-    /// Returns the partition's number.
     pub fn id(&self) -> PartitionId {
         self.id
     }
@@ -137,7 +135,6 @@ impl Partition {
         }
     }
 
-    /// Returns the partition's Raft group.
     pub fn raft(&self) -> &RaftGroup {
         &self.raft
     }
@@ -147,12 +144,10 @@ impl Partition {
         &self.lead
     }
 
-    /// Returns the partition's state on this node.
     pub fn replica(&self) -> &Arc<Replica> {
         &self.replica
     }
 
-    /// Returns the partition's metrics.
     pub fn metrics(&self) -> &PartitionMetrics {
         &self.metrics
     }
@@ -245,9 +240,6 @@ impl Partition {
     }
 
     /// Returns the first offset whose event can be read on this node.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
     pub async fn earliest_offset(&self) -> Result<u64, ReadEventsError> {
         read::earliest_offset(&self.replica).await
     }

@@ -42,7 +42,6 @@ pub enum Absent {
     Starting,
     /// The partition is in a pool that the node is about to start.
     Joining,
-    /// The node has no partition of that number.
     Unknown,
     /// The node has stopped the partition, because its state differs from other nodes'.
     Quarantined,
@@ -97,7 +96,6 @@ impl Partitions {
         self.layout.borrow().clone()
     }
 
-    /// Returns a watch of [`Self::layout`].
     pub fn watch_layout(&self) -> watch::Receiver<Arc<Layout>> {
         self.layout.subscribe()
     }
@@ -199,12 +197,10 @@ impl Partitions {
         })
     }
 
-    /// Returns the quarantined partitions, each with the reason.
     pub fn quarantined(&self) -> BTreeMap<PartitionId, String> {
         self.list.borrow().quarantined.clone()
     }
 
-    /// Waits until the partition `id` is quarantined.
     pub async fn until_quarantined(&self, id: PartitionId) {
         let mut lists = self.list.subscribe();
         let list = lists
@@ -213,10 +209,6 @@ impl Partitions {
         list.expect("the sender is part of this");
     }
 
-    /// Returns the partition of that number.
-    ///
-    /// # Errors
-    /// When this node does not run it.
     pub fn get(&self, id: PartitionId) -> Result<Arc<Partition>, Absent> {
         let list = self.list.borrow();
         match list.running.get(&id) {
@@ -228,7 +220,6 @@ impl Partitions {
         }
     }
 
-    /// Returns the partitions that run now.
     pub fn all(&self) -> Arc<Running> {
         self.list.borrow().running.clone()
     }
@@ -263,7 +254,6 @@ impl Partitions {
         (!partitions.is_empty()).then_some(cuts)
     }
 
-    /// Waits until all partitions are started.
     pub async fn started(&self) -> Arc<Running> {
         let mut lists = self.list.subscribe();
         let list = lists.wait_for(|list| !list.running.is_empty()).await;

@@ -26,13 +26,10 @@ pub struct Replica {
     log: PartitionLog,
     clock: Arc<LogClock>,
     metrics: PartitionMetrics,
-    /// Payload bytes applied since the newest snapshot.
     bytes_since_snapshot: Arc<AtomicU64>,
     /// Payload bytes that the snapshot being built covers.
     bytes_in_snapshot: AtomicU64,
-    /// The feature level of the machine.
     level: AtomicU32,
-    /// The error that stopped this replica from applying entries.
     failure: OnceLock<ApplyError>,
     /// The error of the last attempt to write a snapshot; cleared by a success.
     snapshot_failure: watch::Sender<Option<String>>,
@@ -132,7 +129,6 @@ impl Replica {
         &self.tail
     }
 
-    /// Returns the log.
     pub fn log(&self) -> &PartitionLog {
         &self.log
     }
@@ -184,7 +180,6 @@ impl Replica {
         self.machine.read().view().digest()
     }
 
-    /// Returns the feature level in force.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
@@ -200,7 +195,6 @@ impl Replica {
         self.snapshot_failure.subscribe()
     }
 
-    /// Payload bytes applied since the newest snapshot.
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_since_snapshot.load(Ordering::Relaxed)
     }
@@ -291,7 +285,6 @@ impl Replica {
         self.now_ms().unwrap_or_else(|_| self.tail.mark().time_ms)
     }
 
-    /// Returns the clock that entries are stamped by.
     pub(crate) fn clock(&self) -> &LogClock {
         &self.clock
     }

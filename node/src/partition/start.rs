@@ -23,68 +23,45 @@ use super::{
 };
 use crate::telemetry::{Job, Metrics};
 
-/// The parts that a partition is started with.
 pub struct PartitionParts {
-    /// The partition's number.
     pub id: PartitionId,
     /// The number of partitions that the cluster was formed with.
     pub count: u32,
     /// The number of all partitions.
     pub total: PartitionTotal,
-    /// This node's id.
     pub node_id: NodeId,
-    /// The cluster's name.
     pub cluster_name: String,
-    /// Raft's timers.
     pub timings: RaftTimings,
-    /// The schedule of snapshots.
     pub snapshot_every: SnapshotEvery,
     /// The limits of the history that is kept on disk.
     pub retention: Retention,
-    /// The rules that the machine is created with.
     pub rules: MachineRules,
-    /// The node's storage.
     pub storage: Storage,
-    /// The connections to the peers.
     pub peers: Arc<Peers>,
-    /// The node's budget for appends.
     pub append_budget: AppendBudget,
-    /// The node's other budgets.
     pub budgets: Budgets,
     /// The clock that stamps this partition's entries.
     pub clock: Arc<LogClock>,
-    /// The node's metrics.
     pub metrics: Arc<Metrics>,
 }
 
-/// Error that keeps a partition from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum PartitionStartError {
-    /// Lost records could not be derived again.
     #[error(transparent)]
     RebuildRecords(#[from] RebuildRecordsError),
-    /// The log cannot be applied.
     #[error("partition {partition} does not start: {source}")]
     Apply {
-        /// The partition.
         partition: PartitionId,
-        /// The cause.
         source: ApplyError,
     },
-    /// The snapshot cannot be restored.
     #[error("partition {partition} does not start: {source}")]
     Load {
-        /// The partition.
         partition: PartitionId,
-        /// The cause.
         source: std::io::Error,
     },
-    /// Raft does not start on the stored data.
     #[error("partition {partition} does not start: {source}")]
     Raft {
-        /// The partition.
         partition: PartitionId,
-        /// The cause.
         source: RaftStartError,
     },
 }

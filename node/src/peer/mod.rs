@@ -26,7 +26,6 @@ use crate::status::{ApiError, Operation};
 use crate::transport::ConnectionInfo;
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
-/// The gRPC service of the peer port.
 #[derive(Clone)]
 pub(crate) struct PeerServer {
     state: Arc<ClusterState>,
@@ -52,7 +51,6 @@ impl PeerServer {
         }
     }
 
-    /// Counts the messages of a stream as they pass.
     fn counted<S: Stream>(&self, messages: S) -> impl Stream<Item = S::Item> + use<S> {
         let counter = self.messages.clone();
         messages.inspect(move |_| {

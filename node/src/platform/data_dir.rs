@@ -54,7 +54,6 @@ pub(super) fn prepare(path: &Path) -> Result<(), DataDirError> {
         ))
 }
 
-/// The refusal of a directory that has a [`RestoreMarker`].
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a restore into {} did not finish; remove the directory, and run `huntlog-node restore` again", .0.display()
@@ -80,10 +79,6 @@ impl RestoreMarker {
         Ok(Self(dir.to_owned()))
     }
 
-    /// Removes the marker.
-    ///
-    /// # Errors
-    /// When the directory cannot be written.
     pub fn remove(self) -> io::Result<()> {
         fs::remove_file(self.0.join(Self::NAME))?;
         File::open(self.0)?.sync_all()

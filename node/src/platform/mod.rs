@@ -29,27 +29,19 @@ pub(crate) use facts::describe_host;
 pub(crate) use ports::bind_ports;
 pub use ports::{BindError, Port};
 
-/// A listening port.
 pub trait Listen: fmt::Debug + Send + Sync + 'static {
     /// Accepts the next connection. Returns it with its remote address.
     fn accept(&self) -> BoxFuture<'_, io::Result<(Box<dyn ByteStream>, SocketAddr)>>;
-    /// Returns the address that the port is bound to.
-    ///
-    /// # Errors
-    /// When the system does not report the address.
     fn local_addr(&self) -> io::Result<SocketAddr>;
 }
 
 /// The reason why a data directory could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum PlatformStorageError {
-    /// The directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The data in the directory cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// A restore has begun to write the directory.
     #[error(transparent)]
     Restoring(#[from] UnfinishedRestore),
 }
@@ -57,7 +49,6 @@ pub enum PlatformStorageError {
 /// The services that a node needs from its computer. The default methods use the computer
 /// that this process runs on.
 pub trait Platform: Send + Sync + 'static {
-    /// Listens on `port`.
     fn bind<'a>(
         &'a self,
         listen: &'a ListenConfig,
@@ -123,9 +114,6 @@ pub trait Platform: Send + Sync + 'static {
     }
 
     /// Creates the data directory if it is missing, and opens it. Blocks.
-    ///
-    /// # Errors
-    /// When the directory, or the data in it, cannot be used.
     fn open_storage(
         &self,
         node: &NodeConfig,

@@ -10,14 +10,11 @@ use super::{Listen, Platform};
 use crate::config::{self, ListenConfig};
 use crate::limits;
 
-/// One of a node's ports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port {
-    /// gRPC for clients.
     Client,
     /// gRPC for the other nodes.
     Peer,
-    /// HTTP for metrics and probes.
     Admin,
 }
 
@@ -31,7 +28,6 @@ impl Port {
         }
     }
 
-    /// Returns the address of this port in `listen`.
     pub fn address(self, listen: &ListenConfig) -> SocketAddr {
         match self {
             Self::Client => listen.client,
@@ -50,7 +46,6 @@ impl Port {
     }
 }
 
-/// The error when a node cannot listen on a port.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cannot listen on {address}: {source}; {advice} {key} (--{flag})",
@@ -59,11 +54,8 @@ impl Port {
     flag = config::flag(.port.key()),
 )]
 pub struct BindError {
-    /// The port's purpose.
     pub port: Port,
-    /// The configured address.
     pub address: SocketAddr,
-    /// The system's error.
     pub source: io::Error,
 }
 

@@ -27,10 +27,8 @@ pub use write::write;
 use crate::config::Config;
 use crate::partition::time_in_words;
 
-/// The settings of a replay.
 #[derive(Clone, Copy)]
 pub struct Replay<'a> {
-    /// The limits of the state machine.
     pub limits: &'a Limits,
     /// The new node's configuration, for the digests that it ignores.
     pub config: Option<&'a Config>,
@@ -58,10 +56,8 @@ fn now_us() -> u64 {
 /// The reason why a source does not verify, or a restore did not finish.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A file of the backup is damaged.
     #[error(transparent)]
     Backup(#[from] FileError),
-    /// A data directory's log cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The sources lack something, or contradict each other.
@@ -73,22 +69,16 @@ pub enum RestoreError {
     /// An entry is of a later release.
     #[error(transparent)]
     Format(#[from] EntryFormatError),
-    /// An entry cannot be applied.
     #[error("partition {0}: {1}")]
     Apply(u32, #[source] ApplyError),
-    /// The replay does not lead to the state that the source had.
     #[error(
         "partition {partition}: the replay does not reach digest {digest} at log index {log_index}; keep the source, and use another"
     )]
     Digest {
-        /// The partition.
         partition: u32,
-        /// The entry.
         log_index: u64,
-        /// The expected digest.
         digest: String,
     },
-    /// The time to restore to is outside the source.
     #[error(
         "--to-time is outside the source, which covers {} to {}; name a time in that range, or leave --to-time out to restore everything",
         time_in_words(*.from_ms), time_in_words(*.to_ms)
@@ -99,7 +89,6 @@ pub enum RestoreError {
         /// The latest one.
         to_ms: u64,
     },
-    /// The new directory cannot be written.
     #[error(
         "writing the data directory failed: {0}; fix that, remove the directory, and restore again"
     )]

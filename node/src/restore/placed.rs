@@ -27,20 +27,15 @@ const PLAN_AGE_MAX: Duration = Duration::from_hours(7 * 24);
 pub struct Placement {
     /// Its id, which is the plan's checksum. Nodes whose plans differ therefore never cooperate.
     pub cluster_id: String,
-    /// Its name.
     pub cluster_name: String,
     /// The time from which its epochs and fences count.
     pub planned_at_us: u64,
-    /// The number of replicas of each partition.
     pub replicas: u32,
-    /// Its nodes.
     pub members: Vec<PlannedMember>,
 }
 
-/// A node of the new cluster.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct PlannedMember {
-    /// Its id.
     pub id: u64,
     uuid: String,
     peer_address: String,

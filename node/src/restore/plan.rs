@@ -16,7 +16,6 @@ use crate::partition::time_in_words;
 /// The cuts of a restore, and the parts that it leaves out.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Plan {
-    /// The id of the sources' cluster.
     pub parent_cluster_id: String,
     /// The partitions that exist at the cuts, by number.
     pub partitions: Vec<PartitionPlan>,
@@ -31,7 +30,6 @@ pub struct Plan {
     pub placement: Option<Placement>,
 }
 
-/// The cut of one partition.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PartitionPlan {
     /// The partition.
@@ -46,15 +44,12 @@ pub struct PartitionPlan {
     pub first_offset: u64,
     /// The last entry that is kept; `None` if the source has none.
     pub cut_log_index: Option<u64>,
-    /// That entry's id.
     pub cut_log_id: Option<LogId>,
     /// The offset after the last event that is kept.
     pub cut_offset: u64,
     /// The log time at the cut; 0 if no entry has one.
     pub cut_time_ms: u64,
-    /// The digest at the cut.
     pub digest: String,
-    /// The parts of the source that are left out.
     pub left_out: Vec<String>,
     /// The consumer groups, which will be paused.
     pub groups: Vec<String>,

@@ -11,9 +11,7 @@ use crate::limits;
 /// The header that names the node that forwarded a request. A node that gets such a request
 /// and does not lead refuses it, so a request makes one hop at most.
 pub(crate) const FORWARDED_BY: &str = "huntlog-forwarded-by";
-/// The header with the uuid of the node that a forwarded request is meant for.
 pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
-/// The header with the name of the identity for which a request is forwarded.
 pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The name for which a node reads a group's events from another node.
 pub(crate) const GROUPS_READER: &str = "groups";
@@ -39,9 +37,7 @@ pub(crate) struct Call {
     pub caller: Caller,
     /// The time by which the request must have its response.
     pub deadline: Instant,
-    /// Whether the caller set the deadline.
     pub deadline_named: bool,
-    /// Whether another node forwarded the request.
     pub forwarded: bool,
     /// Whether that node has no replica, so that the request may still go on to one with more history.
     pub relayed: bool,
@@ -79,13 +75,11 @@ impl Call {
         !self.forwarded || self.relayed
     }
 
-    /// Returns the time left until the deadline.
     pub(crate) fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
-/// Whether another node has forwarded the request.
 pub(super) fn is_forwarded(headers: &MetadataMap) -> bool {
     headers.contains_key(FORWARDED_BY)
 }

@@ -12,12 +12,9 @@ use crate::partition::{Partition, Partitions};
 use crate::status::ApiError;
 use crate::telemetry::{Condition, Health, Metrics, OldConsumer, UnreadyReason};
 
-/// The service state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Service {
-    /// The partitions have not started yet.
     Starting,
-    /// The node serves.
     Serving,
     /// An operator has taken the node out of service.
     Drained,
@@ -32,7 +29,6 @@ impl Service {
     }
 }
 
-/// The state that the services of a node share.
 pub(crate) struct NodeContext {
     peers: Arc<Peers>,
     pub(super) partitions: Arc<Partitions>,
@@ -126,17 +122,14 @@ impl NodeContext {
         refused.map_or(Ok(()), Err)
     }
 
-    /// Returns the node's service state.
     pub(crate) fn service(&self) -> Service {
         *self.service.borrow()
     }
 
-    /// Subscribes to the node's service state.
     pub(crate) fn watch_service(&self) -> watch::Receiver<Service> {
         self.service.subscribe()
     }
 
-    /// Returns the node's health.
     pub(crate) fn health(&self) -> &Health {
         &self.health
     }
@@ -160,7 +153,6 @@ impl NodeContext {
         let _ = service.wait_for(|service| service.is_draining()).await;
     }
 
-    /// The partitions of this node.
     pub(crate) fn partitions(&self) -> &Partitions {
         &self.partitions
     }
@@ -187,7 +179,6 @@ impl NodeContext {
         })
     }
 
-    /// Checks that the node has started its partitions.
     pub(crate) fn check_started(&self) -> Result<(), ApiError> {
         match self.service() {
             Service::Starting => Err(self.why_starting()),

@@ -18,9 +18,7 @@ pub(crate) const DEPOSED: &str = "it did not respond, and another node is now th
 /// Another node: the leader of a partition, or one that has its events.
 #[derive(Debug, Clone)]
 pub(crate) struct RemoteNode {
-    /// The node's id.
     pub(crate) id: NodeId,
-    /// The node's addresses and uuid.
     pub(crate) node: MemberNode,
 }
 

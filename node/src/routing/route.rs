@@ -9,7 +9,6 @@ use super::remote::RemoteNode;
 use crate::partition::{Absent, Partition};
 use crate::status::ApiError;
 
-/// The destination of a write.
 pub(crate) enum Route {
     /// This node, which leads.
     Local,
@@ -18,7 +17,6 @@ pub(crate) enum Route {
 }
 
 impl NodeContext {
-    /// Returns a partition to read from.
     pub(crate) fn to_read(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         let partition = self.running(id)?;
         match partition.is_dormant() {

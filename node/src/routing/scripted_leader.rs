@@ -138,7 +138,6 @@ async fn serve(server: Router) -> String {
     address
 }
 
-/// Returns a leader with this peer address.
 pub(crate) fn leader_at(id: NodeId, peer_address: String) -> RemoteNode {
     RemoteNode {
         id,

@@ -16,53 +16,38 @@ use crate::platform::{BindError, DataDirError, PlatformStorageError, UnfinishedR
 /// Error that keeps a node from starting, or has stopped it.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// A certificate or the access file cannot be used.
     #[error(transparent)]
     Policy(#[from] PolicyError),
-    /// The process can open too few files.
     #[error(transparent)]
     Descriptors(#[from] TooFewDescriptors),
-    /// The node cannot listen on a port.
     #[error(transparent)]
     Bind(#[from] BindError),
-    /// The protobuf descriptors built into the binary do not decode.
     #[error("reflection cannot be served: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
-    /// The stored data cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// The directory belongs to another node.
     #[error(transparent)]
     Identity(#[from] IdentityFault),
-    /// The cluster cannot be formed.
     #[error(transparent)]
     Formation(#[from] FormationError),
     /// The data directory is an outdated copy: the peers remember newer data of this node.
     #[error(transparent)]
     Stale(#[from] StaleDirectory),
-    /// A partition does not start.
     #[error(transparent)]
     Partition(#[from] PartitionStartError),
-    /// Storage failed while running.
     #[error("storage failed, the node stops: {0}")]
     Storage(#[from] FatalError),
-    /// Raft stopped while running.
     #[error("partition {partition} stopped, and the node with it: {reason}; restart the node")]
     Raft {
-        /// The partition.
         partition: PartitionId,
-        /// Raft's reason.
         reason: String,
     },
-    /// An entry of the log cannot be applied to this node's state.
     #[error("partition {partition} cannot go on: {source}")]
     Apply {
-        /// The partition.
         partition: PartitionId,
-        /// The cause.
         source: ApplyError,
     },
     /// This node's log or state differs from its leader's.
@@ -71,13 +56,10 @@ pub enum NodeError {
     /// This node's state differs from the state that a quorum of voters reports.
     #[error(transparent)]
     Contradicted(#[from] QuorumDisagrees),
-    /// The cluster has removed this node.
     #[error(transparent)]
     Removed(#[from] RemovedFromCluster),
-    /// A restore into the data directory did not finish.
     #[error(transparent)]
     Restoring(#[from] UnfinishedRestore),
-    /// A part of the node panicked.
     #[error("a part of the node panicked: {0}; restart the node")]
     Panicked(String),
 }

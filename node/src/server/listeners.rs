@@ -47,7 +47,6 @@ const SERVICES: [&str; 8] = [
     "grpc.reflection.v1alpha.ServerReflection",
 ];
 
-/// The two running servers.
 pub(crate) struct GrpcServers {
     /// Each server holds one sender. Once all are dropped, the servers have drained.
     running: tokio::sync::mpsc::Receiver<()>,

@@ -39,7 +39,6 @@ mod watchers;
 
 pub use error::NodeError;
 
-/// A running node.
 pub struct Node {
     health: Health,
     context: Arc<NodeContext>,
@@ -67,9 +66,6 @@ impl Node {
 
     /// Starts a node like [`Self::start`], but with the ports, the connections and the disk
     /// of `platform`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_on(
         platform: Arc<dyn Platform>,
         config: Config,

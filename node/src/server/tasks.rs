@@ -8,7 +8,6 @@ use super::error::NodeError;
 #[derive(Default)]
 pub(super) struct Tasks(JoinSet<Result<(), NodeError>>);
 
-/// Result of a task.
 pub(super) trait Ending {
     /// Discards the task's value, and converts its error to the one that stops the node.
     fn into_result(self) -> Result<(), NodeError>;
@@ -44,7 +43,6 @@ impl Tasks {
         }
     }
 
-    /// Aborts all tasks.
     pub(super) async fn shutdown(&mut self) {
         self.0.shutdown().await;
     }

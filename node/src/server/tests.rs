@@ -216,7 +216,6 @@ impl Nodes {
             .collect()
     }
 
-    /// Shuts `id` down gracefully.
     pub(super) async fn stop(&mut self, id: NodeId) {
         let node = self.running.remove(&id).expect("it runs");
         node.shutdown().await;
@@ -243,7 +242,6 @@ impl Nodes {
     }
 }
 
-/// Encodes the opening of a new session.
 pub(super) fn opening(name: &str) -> EncodedCommand {
     encode_open_session(name, b"a nonce of ours")
 }

@@ -17,25 +17,19 @@ use crate::wire::InvalidRequest;
 /// each.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApiError {
-    /// The partitions have not started.
     #[error("this node is starting")]
     Starting,
-    /// The node belongs to no cluster yet.
     #[error("this node does not serve yet: {0}")]
     Waiting(String),
-    /// The node is stopping.
     #[error("this node is stopping")]
     Stopping,
-    /// An operator has taken the node out of service.
     #[error("an operator has drained this node, so it is out of service")]
     Drained,
-    /// There is no such partition.
     #[error("there is no partition {partition}: the cluster has {partitions}, numbered from 0")]
     UnknownPartition {
         partition: PartitionId,
         partitions: u32,
     },
-    /// This node has stopped its replica of the partition.
     #[error(
         "this node has stopped partition {0}, whose state would differ from that of other nodes"
     )]
@@ -50,7 +44,6 @@ pub(crate) enum ApiError {
         partition: PartitionId,
         partitions: u32,
     },
-    /// A client that does not know pools wants to copy the log of a cluster that has some.
     #[error("the cluster has pools, which this client's backup would omit")]
     BackupOmitsPools,
     /// This node's replica of the partition is dormant.
@@ -63,7 +56,6 @@ pub(crate) enum ApiError {
     /// The node that a request was relayed to has refused it.
     #[error("{}", .0.message())]
     Relayed(tonic::Status),
-    /// A query names a hunt of a pool that this node does not know yet.
     #[error("the pool `{0}` is being added")]
     PoolPending(String),
     /// A batch has reached an original partition with a hunt of a pool that is being added.
@@ -73,16 +65,13 @@ pub(crate) enum ApiError {
         partition: PartitionId,
         partitions: u32,
     },
-    /// The request is not valid.
     #[error(transparent)]
     Invalid(#[from] InvalidRequest),
-    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
     /// Another node leads, and the request has already been forwarded once.
     #[error("node {leader} leads, not this node")]
     NotLeader {
-        /// The current leader.
         leader: NodeId,
         /// The leader's client address, when known.
         address: Option<String>,
@@ -90,85 +79,51 @@ pub(crate) enum ApiError {
     /// The partition refused the write, or does not know its outcome.
     #[error(transparent)]
     Write(#[from] WriteError),
-    /// The state machine refuses the batch.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// The state machine refuses the session.
     #[error(transparent)]
     SessionRefused(#[from] SessionRefusal),
-    /// The leader could not be reached, or its answer did not arrive.
     #[error("the leader, node {leader} at {address}, was not reached: {cause}")]
     Unreachable {
-        /// The current leader.
         leader: NodeId,
-        /// The leader's client address.
         address: String,
         /// Whether any part of the request may have been sent.
         sent: bool,
-        /// The cause.
         cause: String,
     },
-    /// This node no longer has the requested events, but another node may still have them.
     #[error(
         "this node retains events from offset {earliest}, but the read starts at {asked}; another member has them, or has not reported its history yet"
     )]
     KeptElsewhere {
-        /// The offset asked for.
         asked: u64,
         /// The first offset kept here.
         earliest: u64,
     },
-    /// The node that has the requested events cannot be reached, or its stream broke off.
     #[error("node {holder}, which has the requested events, was not reached: {cause}")]
-    HolderLost {
-        /// The node that has the events.
-        holder: NodeId,
-        /// The cause.
-        cause: String,
-    },
-    /// The deadline has passed.
+    HolderLost { holder: NodeId, cause: String },
     #[error("the deadline has passed")]
     Deadline,
-    /// A linearizable read is not possible now.
     #[error(transparent)]
     ReadIndex(#[from] ReadIndexError),
-    /// This node has not applied as much as the read asks for.
     #[error("this node has applied everything below offset {end}, and the read asks for {asked}")]
-    Behind {
-        /// The offset asked for.
-        asked: u64,
-        /// The end offset here.
-        end: u64,
-    },
-    /// The log could not be read.
+    Behind { asked: u64, end: u64 },
     #[error(transparent)]
     ReadEvents(#[from] ReadEventsError),
-    /// The offset is beyond the end of the log.
     #[error("offset {asked} is beyond the end of the log, {end}")]
     BeyondEnd {
-        /// The offset asked for.
         asked: u64,
         /// One past the last event.
         end: u64,
     },
-    /// There is no such hunt.
     #[error("there is no hunt `{0}`")]
     HuntUnknown(String),
-    /// The hunt has no such player.
     #[error("hunt `{hunt}` has no player `{player}`")]
-    PlayerUnknown {
-        /// The hunt.
-        hunt: String,
-        /// The player.
-        player: String,
-    },
+    PlayerUnknown { hunt: String, player: String },
     /// The past of a hunt cannot be told.
     #[error(transparent)]
     Past(#[from] PastError<ReadEventsError>),
-    /// This node lacks the history that a question about the past needs, but another may have it.
     #[error("this node does not keep that part of the hunt's history; another member may")]
     PastElsewhere,
-    /// A moment names an offset of another partition than the hunt's.
     #[error(
         "the moment is in another partition: `{hunt}` belongs to partition {}",
  huntlog_machine::partition_among(*partition, *partitions)
@@ -178,13 +133,11 @@ pub(crate) enum ApiError {
         partition: PartitionId,
         partitions: u32,
     },
-    /// The state machine refuses a change of a group.
     #[error("group `{group}`: {refusal}")]
     Group {
         group: String,
         refusal: GroupRefusal,
     },
-    /// Another process has taken a worker's name.
     #[error("another process has taken the name `{worker}` in group `{group}`")]
     WorkerFenced { group: String, worker: String },
     /// A worker's stream has lost its host.
@@ -192,13 +145,8 @@ pub(crate) enum ApiError {
         "the stream is detached: the leader has changed, the group was reset, the lease has ended, or the worker has a newer stream"
     )]
     WorkerDetached,
-    /// A resource of the node is used up.
     #[error("{}", resource.shortage())]
-    TooMuch {
-        /// The resource that has run out.
-        resource: Resource,
-    },
-    /// The client has stopped reading its stream.
+    TooMuch { resource: Resource },
     #[error(
         "nothing was read from this stream for {} s", limits::READER_STALL_MAX.as_secs()
     )]
@@ -207,32 +155,20 @@ pub(crate) enum ApiError {
         /// transport.
         next_offset: u64,
     },
-    /// An operator's request failed.
     #[error(transparent)]
     Admin(#[from] AdminError),
-    /// A change of the members was refused, or its outcome is unknown.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// No cluster was formed.
     #[error(transparent)]
     Init(#[from] InitError),
-    /// Another node forwarded the request here, but it is meant for a third node.
     #[error(
         "the request was forwarded to the wrong node (this is node {node} of cluster {cluster})"
     )]
-    ForwardedElsewhere {
-        /// This node.
-        node: NodeId,
-        /// This node's cluster.
-        cluster: String,
-    },
-    /// A node that is not a member has sent or forwarded the request.
+    ForwardedElsewhere { node: NodeId, cluster: String },
     #[error("the request comes from node {0}, which is not a member here")]
     NotAMember(NodeId),
-    /// The caller has proved no identity.
     #[error(transparent)]
     Unauthenticated(#[from] Unauthenticated),
-    /// The caller lacks a right.
     #[error("identity `{identity}` {lack}{}", field.as_ref().map_or(String::new(), |it| format!(" ({it})")))]
     Forbidden {
         identity: String,
@@ -240,26 +176,19 @@ pub(crate) enum ApiError {
         /// The path of the field that needs the right.
         field: Option<String>,
     },
-    /// The caller has used up a limit of its quota.
     #[error("identity `{identity}` has used up its quota of {limit}")]
     Quota {
         identity: String,
-        /// The key of the limit.
         limit: &'static str,
         quota: Quota,
         retry_after: Duration,
     },
-    /// The audit log cannot be written or read.
     #[error("the audit log is unavailable: {0}")]
     AuditUnavailable(String),
-    /// The request is meant for a node of another cluster.
     #[error("the request is meant for cluster {wanted}, and this is node {node} of cluster {own}")]
     WrongCluster {
-        /// The cluster that the request names.
         wanted: String,
-        /// This node.
         node: NodeId,
-        /// This node's cluster.
         own: String,
     },
     /// The request is meant for a cluster from which this one was restored.
@@ -272,21 +201,12 @@ pub(crate) enum ApiError {
         own: String,
         cuts: crate::partition::Cuts,
     },
-    /// A backup cannot be continued from this node's log.
     #[error("this node retains the log from index {earliest} on, and index {asked} is needed")]
     LogNotRetained { asked: u64, earliest: u64 },
-    /// The cluster exists already, with other members than those listed.
     #[error("the cluster already exists, and its members are {present}, not {listed}")]
-    MembersDiffer {
-        /// The members that were listed.
-        listed: String,
-        /// The members that the cluster has.
-        present: String,
-    },
-    /// The node belongs to no cluster, and the request lists no members to form one.
+    MembersDiffer { listed: String, present: String },
     #[error("this node belongs to no cluster, and none is being formed")]
     NotFormed,
-    /// A task of this node ended before its work was done.
     #[error("this node dropped the request")]
     Dropped,
 }
@@ -356,29 +276,20 @@ pub(crate) enum Unauthenticated {
 /// A resource that a node has a limited amount of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Resource {
-    /// Bytes of appends in flight.
     AppendBytes,
-    /// Bytes of appends in flight on one connection.
     ConnectionBytes,
     /// One partition's part of the appends in flight on a connection or a stream.
     PartitionAppends,
-    /// `WatchCluster` streams.
     Watchers,
-    /// `Read` streams.
     Reads,
-    /// `ReadLog` streams.
     BackupReads,
-    /// `Subscribe` streams.
     Subscribers,
-    /// Connections that carry `Subscribe` streams.
     SubscribingConnections,
     /// Bytes of answers that clients have not received yet.
     Responses,
-    /// The workers of one group.
     GroupWorkers,
     /// Requests about the past that wait for a fold.
     Folds,
-    /// `GetScoreboardHistory` streams.
     ScoreboardHistories,
 }
 

@@ -23,14 +23,11 @@ const DISPOSITION: &str = "disposition";
 /// The kind of a request. Only the response to a write says whether it was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// The request only reads.
     Read,
-    /// The request changes something.
     Write,
 }
 
 impl ApiError {
-    /// Converts the error to the status of a failed call.
     pub(crate) fn into_status(self, operation: Operation) -> Status {
         if let Self::Relayed(status) = self {
             return status;
@@ -76,7 +73,6 @@ impl ApiError {
         }
     }
 
-    /// Returns the stable name of the error's reason.
     pub(crate) fn reason(&self) -> &'static str {
         ErrorMapping::of(self).row.reason.name()
     }

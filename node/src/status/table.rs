@@ -10,7 +10,6 @@ use tonic::Code;
 
 use crate::limits;
 
-/// A row of the table.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Row {
     pub(super) reason: Reason,

@@ -20,7 +20,6 @@ pub(super) const STALLED: [Condition; 2] = [Condition::CommitStalled, Condition:
 /// A reason not to be ready, for one partition or for the whole node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnreadyReason {
-    /// The kind of trouble.
     pub kind: Condition,
     /// The partition concerned; `None` means the whole node.
     pub partition: Option<PartitionId>,
@@ -35,14 +34,12 @@ pub struct HealthState {
     pub unready: BTreeMap<UnreadyReason, String>,
     /// The warnings, which do not keep the node from serving.
     pub warnings: BTreeMap<Condition, String>,
-    /// The number of partitions that run on the node.
     partitions: usize,
     /// The dormant replicas, each with the reports that would count if it served.
     dormant: BTreeMap<PartitionId, BTreeMap<UnreadyReason, String>>,
 }
 
 impl HealthState {
-    /// Returns the partitions whose replicas are dormant.
     pub fn dormant(&self) -> impl Iterator<Item = PartitionId> {
         self.dormant.keys().copied()
     }
@@ -109,7 +106,6 @@ impl HealthState {
         move |partition| none_works || partition.is_none_or(|id| !stuck.contains(&id))
     }
 
-    /// Whether the node serves.
     pub fn is_ready(&self) -> bool {
         let mut troubled = self.unready.keys().map(|it| it.partition);
         self.is_live() && !troubled.any(self.concerns_node())
@@ -205,7 +201,6 @@ impl Health {
         self.change(|state| state.warnings.insert(warning, message.clone()) != Some(message));
     }
 
-    /// Withdraws a warning.
     pub fn calm(&self, warning: Condition) {
         self.change(|state| state.warnings.remove(&warning).is_some());
     }
@@ -237,7 +232,6 @@ impl Health {
         });
     }
 
-    /// Returns the current state.
     pub fn state(&self) -> HealthState {
         self.state.borrow().clone()
     }

@@ -33,9 +33,6 @@ enum Message {
 impl LogQueue {
     /// Starts a queue with its own thread, which writes the lines to `out`. Lines that do
     /// not fit are dropped and counted in `dropped`.
-    ///
-    /// # Errors
-    /// When the thread cannot be started.
     pub fn start(out: impl Write + Send + 'static, dropped: Counter) -> io::Result<Self> {
         let (messages, received) = mpsc::channel();
         let queue = Self {

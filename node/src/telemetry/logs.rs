@@ -25,20 +25,12 @@ use crate::config::{LogConfig, LogFormat, LogLevel, parse_filter};
 /// The reason why logging cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
-    /// RUST_LOG is not a valid filter.
     #[error(
         "RUST_LOG is \"{filter}\", which is not a valid filter ({source}); correct it, or unset it to use log.level"
     )]
-    InvalidFilter {
-        /// The value of RUST_LOG.
-        filter: String,
-        /// The error of the filter's parser.
-        source: ParseError,
-    },
-    /// Logging is already set up in this process.
+    InvalidFilter { filter: String, source: ParseError },
     #[error("logging is set up already; it can be set up once in a process")]
     AlreadySet,
-    /// The thread that writes the lines cannot be started.
     #[error("cannot start the thread that writes log lines: {0}")]
     NoThread(io::Error),
 }
@@ -97,7 +89,6 @@ pub(super) fn filter(rust_log: Option<String>, level: &LogLevel) -> Result<EnvFi
     }
 }
 
-/// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Style {
     Human { ansi: bool },

@@ -17,7 +17,6 @@ use prometheus_client::{
 pub struct Seconds(Histogram);
 
 impl Seconds {
-    /// Adds one observation.
     pub fn observe(&self, duration: Duration) {
         self.0.observe(duration.as_secs_f64());
     }
@@ -35,7 +34,6 @@ impl Default for Seconds {
 pub struct Sizes(Histogram);
 
 impl Sizes {
-    /// Adds one observation.
     pub fn observe(&self, size: usize) {
         self.0.observe(size as f64);
     }

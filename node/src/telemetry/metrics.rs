@@ -211,13 +211,10 @@ metric_set! {
     }
 }
 
-/// All metrics of a node.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// The node as a whole.
     pub node: NodeMetrics,
-    /// The storage engine.
     pub storage: StorageMetrics,
     /// Requests, on both ports.
     pub rpc: RpcMetrics,
@@ -396,7 +393,6 @@ impl Metrics {
         text
     }
 
-    /// The content type of [`Metrics::encode`].
     pub const CONTENT_TYPE: &'static str =
         "application/openmetrics-text; version=1.0.0; charset=utf-8";
 }

@@ -14,7 +14,6 @@ use super::labels::{ForwardResult, ProposalResult, SnapshotKind};
 use super::measures::{Seconds, Sizes};
 use super::metric_set::{Level, Real, metric_set, register, unit};
 
-/// The label of all metrics of a partition.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct PartitionLabel {
     partition: u32,
@@ -109,7 +108,6 @@ metric_set! {
     }
 }
 
-/// The name and the value of a label.
 type Label = (&'static str, &'static str);
 /// Counters by partition and one more label.
 type Counters = Family<(PartitionLabel, [Label; 1]), Counter>;
@@ -140,13 +138,11 @@ struct PeerLabels {
     peer: u64,
 }
 
-/// The handles of one partition's metrics.
 #[derive(Clone, Debug)]
 pub struct PartitionMetrics {
     partition: PartitionId,
     /// The leader's path from a batch to the log.
     pub proposer: ProposerMetrics,
-    /// The replica itself.
     pub replica: ReplicaMetrics,
     proposals: Vec<Counter>,
     forwards: Vec<Counter>,
@@ -156,7 +152,6 @@ pub struct PartitionMetrics {
 }
 
 impl PartitionMetrics {
-    /// Returns the counter of batches proposed here with this result.
     pub fn proposal(&self, result: ProposalResult) -> &Counter {
         &self.proposals[result as usize]
     }
@@ -167,17 +162,14 @@ impl PartitionMetrics {
         self.replica.forward_seconds.observe(took);
     }
 
-    /// Returns the counter of snapshots of this kind.
     pub fn snapshot(&self, kind: SnapshotKind) -> &Counter {
         &self.snapshots[kind as usize]
     }
 
-    /// Returns the counter of events rejected for this reason.
     pub fn rejected(&self, reason: RejectReason) -> &Counter {
         &self.rejected[usize::from(reason.number()) - 1]
     }
 
-    /// Records that this node reaches `reached` of the partition's `voters`.
     pub fn set_voters_reached(&self, reached: usize, voters: usize) {
         let label = PartitionLabel {
             partition: self.partition.0,
@@ -218,7 +210,6 @@ impl PartitionMetrics {
     }
 }
 
-/// The metrics of all partitions of a node.
 #[derive(Debug)]
 pub(super) struct PartitionFamilies {
     proposers: ProposerFamilies,

@@ -72,12 +72,10 @@ impl Method {
         self.0.starts_with("huntlog.v1.AdminService/")
     }
 
-    /// Whether the method is `WatchCluster`.
     pub fn watches_cluster(self) -> bool {
         self.0.ends_with("/WatchCluster")
     }
 
-    /// Whether the method appends events.
     pub fn appends(self) -> bool {
         self.0.starts_with("huntlog.v1.EventService/Append")
     }

@@ -96,7 +96,6 @@ impl SlowLog {
     }
 }
 
-/// The stages of an append on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Validation and encoding.
@@ -131,7 +130,6 @@ pub struct AppendTrace {
     pub(crate) session: String,
     pub(crate) sequence: u64,
     pub(crate) bytes: usize,
-    /// Whether another node has forwarded the batch to this one.
     pub(crate) forwarded: bool,
     /// The node to which this one has forwarded the batch.
     leader: Option<NodeId>,
@@ -152,7 +150,6 @@ impl AppendTrace {
         (self.stage, self.since, self.synced_before_us) = (next, now, synced_us);
     }
 
-    /// Records that the batch is being forwarded to `leader`.
     pub fn forward_to(&mut self, leader: NodeId) {
         self.leader = Some(leader);
         self.enter_stage(Stage::Forward, Instant::now());

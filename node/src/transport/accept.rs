@@ -58,7 +58,6 @@ impl Acceptor {
         self
     }
 
-    /// Counts the bytes of all connections in `traffic`.
     pub(crate) fn counting(mut self, traffic: Traffic) -> Self {
         self.traffic = traffic;
         self

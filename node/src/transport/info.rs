@@ -65,7 +65,6 @@ impl ConnectionInfo {
         Some(extensions.get::<Self>()?.usage.open())
     }
 
-    /// Returns the usage of the request's connection.
     pub(crate) fn usage_in(extensions: &Extensions) -> Option<Arc<Usage>> {
         Some(extensions.get::<Self>()?.usage.clone())
     }

@@ -17,7 +17,6 @@ use super::ConnectionInfo;
 use crate::admission::OpenRequest;
 use crate::telemetry::{Method, Metrics, RpcPort};
 
-/// The layer that counts the requests of one port.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestsLayer {
     port: RpcPort,
@@ -30,7 +29,6 @@ impl RequestsLayer {
     }
 }
 
-/// A service whose requests are counted.
 #[derive(Debug, Clone)]
 pub(crate) struct CountedRequests<S>(S, RequestsLayer);
 

@@ -45,7 +45,6 @@ const NEEDS_TLS: &str =
 /// with unread bytes could make the client lose the response.
 const DRAINED_BYTES_MAX: u64 = 64 * 1024;
 
-/// The protocol with which a connection begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Beginning {
     Http2,

@@ -21,11 +21,8 @@ use crate::limits;
 /// the answer.
 #[derive(Debug)]
 pub struct NamedCommand {
-    /// The session that sent it.
     pub session: String,
-    /// The session's epoch.
     pub epoch: u64,
-    /// The batch's number in the session.
     pub sequence: u64,
     /// The batch, encoded for the log.
     pub command: EncodedCommand,
@@ -66,7 +63,6 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
     })
 }
 
-/// Returns the feature level that a log needs to hold the batch.
 pub fn level_needed(batch: &v1::Batch) -> u32 {
     use v1::event::Kind;
     let levels = batch

@@ -5,7 +5,7 @@ use huntlog_machine::committed::events;
 use huntlog_machine::limits::{CLUES_MAX, RECORD_BYTES_MAX};
 use huntlog_machine::{
     BatchOutcome, BatchResult, CommandResult, EncodedCommand, FIRST_LEVEL, LATEST_LEVEL,
-    LEVEL_RESULT_LIMITS,
+    LEVEL_INPUT_CHECKS,
 };
 use huntlog_proto::encoded::Page;
 use huntlog_proto::v1::{self, event::Kind};
@@ -81,7 +81,7 @@ fn command(
 ) -> EncodedCommand {
     let batch = batch_of(&session.to_string(), sequence, events);
     let view = replica.machine.view();
-    let named = match view.level() < LEVEL_RESULT_LIMITS {
+    let named = match view.level() < LEVEL_INPUT_CHECKS {
         true => batch_command(batch),
         false => settled_batch_command(batch, view),
     };
@@ -97,7 +97,6 @@ impl Fan {
         "x".repeat(self.text_bytes)
     }
 
-    /// Returns the gates that a clue requires.
     fn required(&self, clue: usize) -> Vec<String> {
         match clue < self.gates {
             true => Vec::new(),

@@ -7,7 +7,6 @@ use huntlog_proto::v1;
 use super::faults::{Faults, InvalidRequest};
 use crate::limits;
 
-/// The consistency level of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReadLevel {
     /// The read sees everything acknowledged before the call.

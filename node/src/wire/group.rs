@@ -47,7 +47,6 @@ pub(crate) enum GroupRequest {
 }
 
 impl GroupRequest {
-    /// Returns the feature level that the change needs.
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Create(policy, _) | Self::Update(policy) => policy.level(),
@@ -84,7 +83,6 @@ pub(crate) struct GroupOrder {
     pub(crate) request: GroupRequest,
 }
 
-/// Checks the name of the group that a request is about.
 pub(crate) fn group_name(group: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.name(group, limits::GROUP_NAME_BYTES_MAX, "group");
@@ -276,7 +274,6 @@ fn order(
     })
 }
 
-/// Checks a `CreateGroupRequest`.
 pub(crate) fn create_order(
     asked: v1::CreateGroupRequest,
     layout: &Layout,
@@ -290,7 +287,6 @@ pub(crate) fn create_order(
     order(asked.group, asked.partitions, request, layout, faults)
 }
 
-/// Checks an `UpdateGroupRequest`.
 pub(crate) fn update_order(
     asked: v1::UpdateGroupRequest,
     layout: &Layout,
@@ -306,7 +302,6 @@ pub(crate) fn update_order(
     )
 }
 
-/// Checks a `DeleteGroupRequest`.
 pub(crate) fn delete_order(
     asked: v1::DeleteGroupRequest,
     layout: &Layout,
@@ -320,7 +315,6 @@ pub(crate) fn delete_order(
     )
 }
 
-/// Checks a `ControlGroupRequest`.
 pub(crate) fn control_order(
     asked: v1::ControlGroupRequest,
     layout: &Layout,

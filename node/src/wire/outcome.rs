@@ -88,7 +88,6 @@ fn effects_to_proto(effects: Effects<'_>, unlocked_left: &mut usize) -> Vec<v1::
     effects.map(effect_to_proto).collect()
 }
 
-/// Converts an effect of an accepted event.
 pub fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
     use v1::effect::Effect as Wire;
     let effect = match effect {

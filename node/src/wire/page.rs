@@ -9,10 +9,8 @@ use crate::limits;
 /// The version of the token format, so that tokens of later formats can be recognised.
 const TOKEN_PREFIX: &str = "1";
 
-/// The page that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {
-    /// The maximum number of items.
     pub size: usize,
     /// The last item of the previous page.
     pub after: Option<String>,
@@ -38,9 +36,6 @@ pub fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
 }
 
 /// Checks a page's size; 0 asks for the default.
-///
-/// # Errors
-/// When it is above `max`.
 pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequest> {
     match usize::try_from(page_size) {
         Ok(0) => Ok(limits::PAGE_ITEMS_DEFAULT),

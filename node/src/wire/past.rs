@@ -91,7 +91,6 @@ pub(crate) enum Frames {
     Changes,
 }
 
-/// A checked `GetScoreboardHistoryRequest`.
 #[derive(Debug)]
 pub(crate) struct HistoryRequest {
     pub(crate) from: Option<At>,

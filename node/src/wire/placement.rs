@@ -23,7 +23,6 @@ pub(crate) fn pools_to_proto(layout: &Layout) -> Vec<v1::Pool> {
     layout.pools.iter().map(pool_to_proto).collect()
 }
 
-/// Checks the name and the size of a new pool.
 pub(crate) fn check_new_pool(request: &v1::AddPoolRequest) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     if !is_pool_name(&request.name) {

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_RANKS, LEVEL_RULINGS, Progress, Ruling, RulingKind,
+    AnswerRule, Claim, Hunt, LEVEL_CORRECTIONS, LEVEL_RULINGS, Progress, Ruling, RulingKind,
 };
 use huntlog_proto::v1::{self, event::Kind};
 
@@ -41,16 +41,15 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
         Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false, LEVEL_RULINGS),
         Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false, LEVEL_RULINGS),
         Kind::ClueReleased(_) => ("clue_released", false, LEVEL_RULINGS),
-        Kind::PlayerReinstated(_) => ("player_reinstated", true, LEVEL_RANKS),
-        Kind::ProgressCorrected(_) => ("progress_corrected", true, LEVEL_RANKS),
-        Kind::TreasureCorrected(_) => ("treasure_corrected", true, LEVEL_RANKS),
-        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, LEVEL_RANKS),
-        Kind::DefinitionReplaced(_) => ("definition_replaced", false, LEVEL_RANKS),
+        Kind::PlayerReinstated(_) => ("player_reinstated", true, LEVEL_CORRECTIONS),
+        Kind::ProgressCorrected(_) => ("progress_corrected", true, LEVEL_CORRECTIONS),
+        Kind::TreasureCorrected(_) => ("treasure_corrected", true, LEVEL_CORRECTIONS),
+        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, LEVEL_CORRECTIONS),
+        Kind::DefinitionReplaced(_) => ("definition_replaced", false, LEVEL_CORRECTIONS),
         _ => return None,
     })
 }
 
-/// Returns the clue of a ruling that has one.
 pub(super) fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
     match kind {
         Kind::AnswersChanged(v1::AnswersChanged { clue, .. })

@@ -8,19 +8,12 @@ use super::faults::{Faults, InvalidRequest};
 use crate::limits;
 
 /// Checks the session id of a batch before the batch is forwarded to another node.
-///
-/// # Errors
-/// When the id is not valid.
 pub fn session_id(session: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(session, "batch.session");
     faults.finish(())
 }
 
-/// Builds the command of a request to open a session.
-///
-/// # Errors
-/// When the name or the nonce is not valid.
 pub fn open_session_command(
     request: &v1::OpenSessionRequest,
 ) -> Result<EncodedCommand, InvalidRequest> {
@@ -44,7 +37,6 @@ pub fn open_session_command(
     Ok(encode_reopen_session(session, nonce, request.epoch))
 }
 
-/// Builds the answer for a session that is open.
 pub fn open_session_response(
     partition: PartitionId,
     epoch: u64,

@@ -11,20 +11,12 @@ use super::faults::{Faults, InvalidRequest};
 use super::time::{deadline_of_ms, timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
-/// Checks the id of the hunt that a query is about.
-///
-/// # Errors
-/// When the id is not valid.
 pub fn hunt_id(hunt: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(hunt, "hunt");
     faults.finish(())
 }
 
-/// Checks the ids of the hunt and the player that a query is about.
-///
-/// # Errors
-/// When one of the ids is not valid.
 pub fn player_id(hunt: &str, player: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(hunt, "hunt");
@@ -52,7 +44,6 @@ pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
     }
 }
 
-/// Converts a hunt to its entry in a list.
 pub fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary {
     let title = beginning(hunt.title());
     v1::HuntSummary {
@@ -126,7 +117,6 @@ pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
     }
 }
 
-/// Converts a player's row of the scoreboard.
 pub fn row_to_proto(row: &ScoreboardRow<'_>) -> v1::ScoreboardRow {
     row_within(row, limits::TEXT_BYTES_MAX)
 }
@@ -158,7 +148,6 @@ fn row_within(row: &ScoreboardRow<'_>, name_bytes_max: usize) -> v1::ScoreboardR
     }
 }
 
-/// Converts a session.
 pub fn session_to_proto(session: &SessionInfo<'_>) -> v1::SessionInfo {
     let idle = timestamp_of_ms(session.idle_ms);
     v1::SessionInfo {

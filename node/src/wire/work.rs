@@ -46,7 +46,6 @@ pub(crate) struct WorkerMessage {
     pub(crate) leave: bool,
 }
 
-/// A checked `Attach`.
 #[derive(Debug, Clone)]
 pub(crate) struct Attach {
     pub(crate) worker: String,
@@ -119,7 +118,6 @@ pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, Inv
     faults.finish(attach)
 }
 
-/// Checks a worker's message.
 pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage, InvalidRequest> {
     use v1::SettlementOutcome as Said;
     let mut faults = Faults::default();

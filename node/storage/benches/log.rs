@@ -1,7 +1,6 @@
 //! Benches of the frame codec, and of appending to the log and reading it back:
 //! `cargo bench -p huntlog-storage`. The log's files go to TMPDIR, which has to be a real
 //! disk.
-#![allow(missing_docs, reason = "criterion's macros make public functions")]
 
 use std::path::Path;
 use std::sync::mpsc;

@@ -9,7 +9,6 @@ use crate::files::{Files, read_small, replace};
 use std::io;
 
 pub(crate) const NAME: &str = "data-version";
-/// The data version of a fresh directory.
 pub const FIRST_DATA_VERSION: u32 = 1;
 const FILE_BYTES_MAX: usize = 4096;
 

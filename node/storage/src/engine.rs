@@ -68,7 +68,6 @@ impl OpenSegment {
 /// The log that the engine continues.
 pub(crate) struct Start {
     pub salt: [u8; 16],
-    /// Number of the segment to create.
     pub segment: u64,
     /// End of the log so far; segment 0 if there is no log yet.
     pub previous: Position,
@@ -129,7 +128,6 @@ impl Engine {
         &self.closed
     }
 
-    /// Position of the next batch.
     pub(crate) fn position(&self) -> Position {
         Position::new(self.segment.number, self.segment.offset)
     }

@@ -7,9 +7,7 @@ use serde::Serialize;
 /// A node's vote for a leader, and whether a quorum confirmed that leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 pub struct Vote {
-    /// Term voted in.
     pub term: u64,
-    /// Node voted for.
     pub node_id: NodeId,
     /// Whether a quorum granted the vote, that is, whether the candidate became leader.
     pub committed: bool,
@@ -18,7 +16,6 @@ pub struct Vote {
 /// One log entry; the payload is opaque to storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// The entry's id.
     pub id: LogId,
     /// The entry's bytes, at most [`crate::limits::ENTRY_BYTES_MAX`].
     pub payload: Bytes,

@@ -18,28 +18,19 @@ pub enum FatalError {
     Io {
         /// The operation, such as `fdatasync`.
         operation: &'static str,
-        /// The file concerned.
         file: String,
-        /// The operating system's error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// The index lost or mixed up keys; the log itself is unharmed.
     #[error(
         "the index is damaged ({reason}); the log is unharmed; restart the node, which rebuilds the index"
     )]
-    IndexDamaged {
-        /// The inconsistency that was found.
-        reason: String,
-    },
-    /// The writer's or the indexer's thread panicked.
+    IndexDamaged { reason: String },
     #[error(
         "the {thread} thread panicked: {reason}; writes in flight may or may not be durable; restart the node"
     )]
     Panicked {
-        /// The thread's name.
         thread: &'static str,
-        /// The panic's message.
         reason: String,
     },
 }
@@ -53,7 +44,6 @@ impl FatalError {
         }
     }
 
-    /// Whether the disk ran out of space.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, FatalError::Io { source, .. } if is_full(source.kind()))
     }
@@ -84,60 +74,46 @@ pub(crate) fn is_full(kind: io::ErrorKind) -> bool {
 /// The reason an append, vote, truncation or purge did not become durable.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WriteError {
-    /// The storage has failed; whether this write is durable is known only after a restart.
     #[error("the write may or may not be durable: {0}")]
     Fatal(#[from] FatalError),
-    /// The write conflicts with the log's current state; nothing was written.
     #[error("refused, nothing was written: {reason}")]
     Refused {
         /// The conflict with the log.
         reason: String,
     },
-    /// The storage was closed; nothing was written.
     #[error("the storage is closed; nothing was written")]
     Closed,
 }
 
-/// The reason a read failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// The storage has failed.
     #[error(transparent)]
     Fatal(#[from] FatalError),
-    /// This node does not keep the entry, or no longer does.
     #[error(
         "entry {index} of partition {partition} is not kept here; kept: {kept:?}; ask another node"
     )]
     NotKept {
-        /// The partition that was read.
         partition: PartitionId,
         /// The first log index that is not kept.
         index: u64,
-        /// The ranges of log indexes that are kept.
         kept: Vec<Range<u64>>,
     },
-    /// Bytes on disk do not match their checksum.
     #[error(
         "{file} is damaged at byte {position}: {what}; move this node's directory away and rejoin under a new node id"
     )]
     Damaged {
-        /// The file.
         file: String,
         /// The byte offset in the file.
         position: u64,
         /// The fault, and the data that is lost with it.
         what: String,
     },
-    /// The read could not be carried out.
     #[error("reading {file} failed: {source}")]
     Io {
-        /// The file.
         file: String,
-        /// The operating system's error.
         #[source]
         source: Arc<io::Error>,
     },
-    /// The storage was closed.
     #[error("the storage is closed")]
     Closed,
 }
@@ -153,25 +129,19 @@ impl ReadError {
 /// The reason a data directory was not opened. Acknowledged data is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Another process has the directory open.
     #[error("{path} is in use by another process{}; stop it, or give this node a directory of its own", holder.map(|p| format!(" (pid {p})")).unwrap_or_default())]
     Locked {
-        /// The lock file.
         path: String,
         /// The other process's id, if the lock file has it.
         holder: Option<u32>,
     },
-    /// The directory has a data version that this release does not know.
     #[error(
         "{path} has data version {found}, this release reads versions up to {supported}; run {}",
         newer(release)
     )]
     Version {
-        /// The version file.
         path: String,
-        /// The version in that file.
         found: u32,
-        /// The newest version that this release reads.
         supported: u32,
         /// The first release that reads the version found; empty when the file does not
         /// say.
@@ -182,39 +152,27 @@ pub enum OpenError {
         "{file} is damaged at byte {position}: {what}. Acknowledged data is missing here, so this directory must not be used again: move it away and rejoin the cluster under a new node id, or restore the file from a copy of this very directory"
     )]
     Damaged {
-        /// The file.
         file: String,
         /// The byte offset in the file.
         position: u64,
         /// The fault, and the data that is lost with it.
         what: String,
     },
-    /// A file operation failed.
     #[error("{operation} failed on {file}: {source}{}", if is_full(source.kind()) { "; make room on the disk, then start the node again" } else { "" })]
     Io {
-        /// The operation that failed.
         operation: &'static str,
-        /// The file concerned.
         file: String,
-        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The index cannot be opened, because the clock shows a time before 1970.
     #[error(
         "this machine's clock shows a time before 1970; set it right, then start the node again; nothing was changed"
     )]
     Clock,
-    /// The index could not be opened even after it was rebuilt.
     #[error(
         "the index in {path} cannot be opened or rebuilt: {reason}; the log is unharmed; check the disk, then restart the node"
     )]
-    Index {
-        /// The index directory.
-        path: String,
-        /// The index's error.
-        reason: String,
-    },
+    Index { path: String, reason: String },
 }
 
 impl OpenError {
@@ -223,7 +181,6 @@ impl OpenError {
         matches!(self, Self::Damaged { .. } | Self::Version { .. })
     }
 
-    /// Whether the disk is too full for a start.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source.kind()))
     }
@@ -237,39 +194,27 @@ impl OpenError {
     }
 }
 
-/// The reason the identity was not saved.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The directory belongs to another node or cluster; nothing was written.
     #[error(
         "this directory belongs to {field} {found}, not {asked}; nothing was written; use this node's own directory"
     )]
     Foreign {
-        /// The field that differs.
         field: &'static str,
-        /// The value in the directory.
         found: String,
-        /// The value to be saved.
         asked: String,
     },
-    /// The identity is larger than its file may be; nothing was written.
     #[error("the identity takes {size_bytes} bytes, more than {limit_bytes}; nothing was written")]
     TooLarge {
-        /// The identity's encoded size.
         size_bytes: usize,
-        /// The limit.
         limit_bytes: usize,
     },
-    /// The file could not be written.
     #[error("writing {file} failed: {source}; the identity file is unchanged")]
     Io {
-        /// The file.
         file: String,
-        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The storage has failed.
     #[error(transparent)]
     Fatal(#[from] FatalError),
 }
@@ -282,61 +227,37 @@ pub enum SnapshotError {
         "{operation} failed on {file}: {source}; the snapshot is not in use; the log is unharmed"
     )]
     Io {
-        /// The operation that failed.
         operation: &'static str,
-        /// The file concerned.
         file: String,
-        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The bytes do not match their checksum or the format.
     #[error(
         "the snapshot {file} is damaged at byte {position}: {what}; use an older one, or another node's"
     )]
     Damaged {
-        /// The file.
         file: String,
         /// The byte offset in the file.
         position: u64,
-        /// The fault.
         what: String,
     },
-    /// The snapshot holds another partition's state.
     #[error("the snapshot {file} is of partition {found}, not {asked}")]
     WrongPartition {
-        /// The file.
         file: String,
-        /// The partition whose state it holds.
         found: PartitionId,
-        /// The partition that was asked for.
         asked: PartitionId,
     },
-    /// The meta is too large; nothing was written.
     #[error(
         "the snapshot's meta takes {size_bytes} bytes, more than {limit_bytes}; nothing was written"
     )]
     MetaTooLarge {
-        /// The meta's size.
         size_bytes: usize,
-        /// The limit.
         limit_bytes: usize,
     },
-    /// The log ends before the snapshot's last index, so the snapshot was dropped.
     #[error("the log of partition {partition} ends before {last}, so the snapshot was dropped")]
-    AheadOfLog {
-        /// The partition.
-        partition: PartitionId,
-        /// The snapshot's last entry.
-        last: LogId,
-    },
-    /// The snapshot is no longer in the catalogue.
+    AheadOfLog { partition: PartitionId, last: LogId },
     #[error("the snapshot {file} is gone; ask for the newest again")]
-    Gone {
-        /// The file.
-        file: String,
-    },
-    /// The storage has failed.
+    Gone { file: String },
     #[error(transparent)]
     Fatal(#[from] FatalError),
 }
@@ -350,13 +271,11 @@ impl SnapshotError {
         }
     }
 
-    /// Whether the disk has no room for the snapshot.
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_full(source.kind()))
     }
 }
 
-/// The message of a caught panic.
 pub(crate) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     if let Some(message) = panic.downcast_ref::<&str>() {
         (*message).to_owned()

@@ -16,9 +16,7 @@ const MAGIC: [u8; 8] = *b"hl-node\x01";
 pub struct Identity {
     /// Id of the cluster; empty until the cluster has been formed.
     pub cluster_id: String,
-    /// Name of the cluster, as configured.
     pub cluster_name: String,
-    /// This node's id in the cluster.
     pub node_id: NodeId,
     /// The uuid minted when the directory was first used. Peers use it to detect a
     /// directory that was copied or emptied.
@@ -29,9 +27,6 @@ pub struct Identity {
 
 impl Identity {
     /// Reads the identity in the data directory `dir`, without opening or changing the directory.
-    ///
-    /// # Errors
-    /// When the file cannot be read, or is damaged.
     pub fn read(dir: &Path) -> Result<Option<Self>, OpenError> {
         Self::load(&ReadOnlyFiles::new(dir))
     }

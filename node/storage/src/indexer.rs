@@ -291,7 +291,6 @@ impl Indexer {
         self.index.read().clone()
     }
 
-    /// Makes the index durable.
     pub(crate) fn sync(&self) -> Result<(), IndexFault> {
         self.index().map_or(Ok(()), |index| index.sync())
     }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-/// Largest payload of one entry.
 pub const ENTRY_BYTES_MAX: usize = 16 << 20;
 /// Largest body of one batch that the writer gathers; a larger entry gets a batch of its
 /// own.
@@ -22,13 +21,10 @@ pub(crate) const INDEX_BATCH_KEYS_MAX: usize = 512;
 pub(crate) const INDEX_STEP_MAX: usize = 4096;
 /// Size of one chunk of a derived record, in bytes. Each chunk has its own key.
 pub(crate) const RECORD_CHUNK_BYTES: usize = 16 << 10;
-/// Largest derived record.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
-/// Segment files kept open for reading.
 pub const OPEN_SEGMENTS_MAX: usize = 64;
 /// Bytes read from a segment in one go when neighbouring entries are asked for.
 pub(crate) const READ_AHEAD_BYTES: usize = 1 << 20;
-/// Bytes of sealed segments that one step of a scrub reads.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 /// Number of runs (consecutive entries of one leader in one term) remembered per partition.
 /// Runs in the live log are kept even beyond this limit. Once a run is forgotten, reads no
@@ -39,7 +35,6 @@ pub(crate) const HISTORY_RANGES_MAX: usize = 64;
 /// Number of older snapshots that are kept, at intervals that grow with age. The newest two
 /// snapshots, and any that are needed to replay the kept history, are kept in addition.
 pub(crate) const SNAPSHOT_SERIES_MAX: usize = 16;
-/// Largest `meta` of a snapshot.
 pub const SNAPSHOT_META_BYTES_MAX: usize = 16 << 20;
 /// Bytes between syncs of a snapshot that is being written. The log's fdatasync waits for a
 /// running sync of the snapshot, so those syncs must be short.
@@ -49,11 +44,9 @@ pub(crate) const SNAPSHOT_ROOM_LEFT_BYTES: u64 = 16 << 20;
 /// Number of removed files that can wait to be freed step by step; any more are freed at
 /// once.
 pub(crate) const REMOVED_FILES_MAX: usize = 64;
-/// Payload bytes of one checksummed block of a snapshot file.
 pub(crate) const SNAPSHOT_BLOCK_BYTES: usize = 256 << 10;
 /// Pause between attempts to open an indispensable file while no file descriptor is free.
 pub const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(100);
-/// Largest identity file.
 pub(crate) const IDENTITY_BYTES_MAX: usize = 4 << 20;
 
 const _: () = assert!(ENTRY_BYTES_MAX + 2 * BATCH_BYTES_MAX < u32::MAX as usize);

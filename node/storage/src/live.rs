@@ -17,7 +17,6 @@ pub(crate) struct Partitions {
     pub tail: Mutex<TailBudget>,
 }
 
-/// The log of one partition.
 pub(crate) struct Partition {
     pub id: PartitionId,
     pub live: RwLock<Live>,

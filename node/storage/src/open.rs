@@ -76,9 +76,6 @@ impl Storage {
 
     /// Opens a storage on a simulated disk. It has no threads, so the caller does the work
     /// with [`Storage::step`].
-    ///
-    /// # Errors
-    /// As [`Storage::open`].
     #[cfg(feature = "simulation")]
     pub fn open_simulated(
         files: &crate::files::SimFiles,

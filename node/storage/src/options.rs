@@ -49,7 +49,6 @@ pub struct Options {
     pub metrics: Arc<dyn Metrics>,
     /// Hook for the first fatal error, called on the thread that met it.
     pub on_fatal: Option<FatalHook>,
-    /// Hook for the progress of long opening steps.
     pub on_progress: Option<ProgressHook>,
     /// Hook for a storage without threads, called when [`crate::Storage::step`] has new
     /// work.
@@ -86,29 +85,21 @@ impl fmt::Debug for Options {
     }
 }
 
-/// Measurements of one synced batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchStats {
-    /// Entries in the batch.
     pub entries: usize,
     /// All frames in the batch: entries, votes, truncations, purges and releases.
     pub frames: usize,
-    /// Bytes written.
     pub bytes: u64,
-    /// Time to encode and write.
     pub write: Duration,
-    /// Time of the fdatasync.
     pub sync: Duration,
     /// Number of operations that stayed in the queue after the batch was taken.
     pub queued: usize,
 }
 
-/// Measurements of one step of the indexer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct IndexStats {
-    /// Keys written.
     pub keys: usize,
-    /// Duration of the step.
     pub took: Duration,
     /// Entries durable and not yet indexed.
     pub entries_behind: usize,
@@ -116,11 +107,9 @@ pub struct IndexStats {
 
 /// A receiver of metrics. Every method must return quickly, since the storage waits for it.
 pub trait Metrics: Send + Sync {
-    /// Records a batch that was written and synced.
     fn batch_synced(&self, stats: &BatchStats) {
         let _ = stats;
     }
-    /// Records a step of the indexer.
     fn index_stepped(&self, stats: &IndexStats) {
         let _ = stats;
     }
@@ -135,12 +124,10 @@ pub trait Metrics: Send + Sync {
     }
 }
 
-/// A receiver that ignores all metrics.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NoMetrics;
 impl Metrics for NoMetrics {}
 
-/// The report of an opened storage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OpenReport {
     /// Whether the directory had no log before.
@@ -150,22 +137,16 @@ pub struct OpenReport {
     /// Number of frames at the log's end that may not have been synced, and so were written
     /// again to a fresh segment.
     pub frames_rewritten: usize,
-    /// The outcome for the index.
     pub index: IndexReport,
-    /// Number of segments in the log.
     pub segments: usize,
-    /// Bytes of the log's segments.
     pub log_bytes: u64,
-    /// Every partition found.
     pub partitions: Vec<PartitionReport>,
-    /// Duration of opening.
     pub took: Duration,
 }
 
 /// A torn tail: the bytes after the last complete frame. None of them was acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TailCut {
-    /// The segment file.
     pub file: String,
     /// The byte offset of the cut.
     pub position: u64,
@@ -173,7 +154,6 @@ pub struct TailCut {
     pub reason: String,
 }
 
-/// The outcome of opening the index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IndexReport {
     /// The index was brought up to date from its cursor.
@@ -183,18 +163,12 @@ pub enum IndexReport {
     },
     /// The index was rebuilt from the segments; derived records are gone and must be
     /// derived again.
-    Rebuilt {
-        /// The reason for the rebuild.
-        reason: String,
-        /// Number of frames put into the index.
-        frames: usize,
-    },
+    Rebuilt { reason: String, frames: usize },
 }
 
 /// One partition, as found when opening.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionReport {
-    /// The partition's id.
     pub partition: PartitionId,
     /// Ranges of log indexes that can be read; the last one ends with the live log.
     pub history: Vec<Range<u64>>,

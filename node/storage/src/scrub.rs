@@ -29,10 +29,8 @@ impl std::fmt::Debug for Scrub {
     }
 }
 
-/// The outcome of one step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubStep {
-    /// Bytes read.
     pub bytes: u64,
     /// Whether the pass is complete.
     pub ended: bool,
@@ -52,7 +50,6 @@ struct Segment {
     file: Arc<dyn File>,
 }
 
-/// The outcome for one segment.
 enum Verdict {
     Whole,
     Damaged { position: u64, what: &'static str },

@@ -79,12 +79,10 @@ impl SegmentFiles {
         Ok(())
     }
 
-    /// Makes the removals durable.
     pub(crate) fn sync_removed(&self) -> std::io::Result<()> {
         self.files.sync_dir(DIR)
     }
 
-    /// The seed of a segment's checksums.
     pub(crate) fn seed(&self, segment: u64) -> Seed {
         Seed::new(&self.salt, segment)
     }

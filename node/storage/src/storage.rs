@@ -63,7 +63,6 @@ impl Storage {
         Ok(())
     }
 
-    /// The directory's data version.
     pub fn data_version(&self) -> u32 {
         self.version.lock().version
     }
@@ -71,9 +70,6 @@ impl Storage {
     /// Raises the data version to `version`, durably, unless it is that high already.
     /// `release` is the first release that reads `version`. From then on the directory may
     /// hold data that older releases cannot read. Blocks.
-    ///
-    /// # Errors
-    /// When the disk fails.
     pub fn raise_data_version(&self, version: u32, release: &str) -> Result<(), FatalError> {
         let pipeline = &self.owner.pipeline;
         let mut current = self.version.lock();
@@ -110,7 +106,6 @@ impl Storage {
         self.owner.pipeline.partitions.used()
     }
 
-    /// The snapshots.
     pub fn snapshots(&self) -> SnapshotStore {
         self.snapshots.clone()
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::{
-    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, LEVEL_RANKS, LEVEL_RESULT_LIMITS,
+    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, LEVEL_CASE_FOLDING, LEVEL_RANKS,
     LEVEL_RULINGS, Lockout, RequiredCount, Treasure, derived_salt,
 };
 use huntlog_proto::v1;
@@ -217,7 +217,7 @@ pub fn definition_level(definition: &v1::HuntDefinition) -> u32 {
     {
         LEVEL_RULINGS
     } else if definition.answer_rule > 1 {
-        LEVEL_RESULT_LIMITS
+        LEVEL_CASE_FOLDING
     } else {
         FIRST_LEVEL
     }

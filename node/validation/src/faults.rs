@@ -9,12 +9,10 @@ use huntlog_machine::is_unseen;
 
 use crate::limits;
 
-/// A fault in a field of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FieldFault {
     /// The field, such as `batch.events[3].player`.
     pub path: String,
-    /// The fault, and how to correct it.
     pub message: String,
 }
 
@@ -23,7 +21,6 @@ pub struct FieldFault {
 pub struct InvalidRequest(pub Vec<FieldFault>);
 
 impl InvalidRequest {
-    /// Creates the error of a request with one faulty field.
     pub fn of_field(path: &str, message: impl Into<String>) -> Self {
         Self(vec![FieldFault {
             path: path.to_owned(),
@@ -59,7 +56,6 @@ impl fmt::Display for InvalidRequest {
 pub struct Faults(Vec<FieldFault>);
 
 impl Faults {
-    /// Adds a fault of the field at `path`.
     pub fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
         if self.0.len() == limits::FAULTS_MAX {
             return;
@@ -70,7 +66,6 @@ impl Faults {
         });
     }
 
-    /// Checks a required id.
     pub fn id(&mut self, id: &str, path: impl fmt::Display) {
         if id.is_empty() {
             self.add(path, "an id is needed");
@@ -79,7 +74,6 @@ impl Faults {
         }
     }
 
-    /// Checks an optional id.
     pub fn optional_id(&mut self, id: &str, path: impl fmt::Display) {
         self.bytes(id.len(), limits::ID_BYTES_MAX, &path);
         if has_control_characters(id) {
@@ -117,7 +111,6 @@ impl Faults {
         }
     }
 
-    /// Checks a length in bytes.
     pub fn bytes(&mut self, bytes: usize, max: usize, path: impl fmt::Display) {
         if bytes > max {
             let message = format!("{bytes} bytes are too many, at most {max} are allowed");

@@ -3,7 +3,6 @@
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
 
-/// Maximum size of one event.
 pub const EVENT_BYTES_MAX: usize = MIB;
 /// Maximum size of a short text: a title, a player's display name, the reason for
 /// cancelling a hunt or disqualifying a player.

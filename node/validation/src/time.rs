@@ -94,7 +94,6 @@ pub fn duration_if_any(duration_ms: u64) -> Option<prost_types::Duration> {
     (duration_ms > 0).then(|| duration_to_proto(duration_ms))
 }
 
-/// Converts a duration in milliseconds.
 pub fn duration_to_proto(duration_ms: u64) -> prost_types::Duration {
     let prost_types::Timestamp { seconds, nanos } = timestamp_of_ms(duration_ms);
     prost_types::Duration { seconds, nanos }

@@ -1,5 +1,7 @@
 //! The ids of nodes, partitions, log entries and hunts, which nodes and clients share.
 
+#![warn(missing_docs)]
+
 mod hunt;
 mod pool;
 

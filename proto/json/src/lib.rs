@@ -5,6 +5,8 @@
 //! JSON: 64-bit integers are numbers, bytes are text or hexadecimal, and durations are like `90m`.
 //! Parsing checks the form only; the rules for a valid event or definition are the node's.
 
+#![warn(missing_docs)]
+
 pub mod csv;
 mod definition;
 pub mod diagnostics;

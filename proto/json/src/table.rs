@@ -21,7 +21,7 @@ pub struct Fault {
     pub table: &'static str,
     /// The key; empty for a syntax error.
     pub key: String,
-    /// What is wrong.
+    /// The fault, in words.
     pub problem: Problem,
 }
 

@@ -6,6 +6,8 @@
 //! Sessions are never resumed: a resumed session is not verified again, so it would outlive
 //! the withdrawal of its certificate.
 
+#![warn(missing_docs)]
+
 mod accept;
 mod authorities;
 mod certificate;

@@ -170,7 +170,6 @@ async fn record(client: &Client) {
     }
 }
 
-/// Returns the failure for `error`, with these `words` and advice.
 fn explain(words: String, error: CopyError, is_stale: bool) -> Failure {
     let resumes = "what was copied is kept, and the same command resumes";
     match error {

@@ -12,7 +12,6 @@ use super::pool::pool_of;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// Returns the partition of each hunt.
 pub(crate) async fn locate_all(client: &Client, hunts: &[String]) -> Result<Vec<u32>, CallError> {
     futures::future::try_join_all(hunts.iter().map(|hunt| client.locate(hunt))).await
 }

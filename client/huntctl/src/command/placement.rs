@@ -168,7 +168,6 @@ pub(super) fn has_running_move(placement: &Placement) -> bool {
     partitions.any(|it| is_moving(it) && it.blocked.is_empty())
 }
 
-/// Lists ids for a column.
 pub(crate) fn listed(ids: &[u64]) -> String {
     or_dash(Vec::from_iter(ids.iter().map(u64::to_string)).join(", "))
 }

@@ -44,7 +44,6 @@ pub(crate) enum TrackCommand {
     Show { pool: String, hunt: String },
 }
 
-/// Returns the name of the pool that a partition is in.
 pub(crate) fn pool_of(pools: &[proto::Pool], partition: u32) -> Option<&str> {
     let pool = pools.iter().rfind(|it| it.first_partition <= partition)?;
     Some(&pool.name)

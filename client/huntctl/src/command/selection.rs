@@ -18,7 +18,6 @@ pub(super) struct Selection {
     pub(super) from: Option<Position>,
     /// The partitions that can have such events, ascending.
     pub(super) partitions: Vec<u32>,
-    /// The cluster's number of partitions.
     pub(super) count: u32,
     /// Whether a pool that is added later can have such events too.
     pub(super) can_grow: bool,
@@ -99,7 +98,6 @@ impl Selection {
         filter
     }
 
-    /// Returns the first offset of each partition.
     pub(super) fn first_offsets(&self) -> Vec<u64> {
         let offset = |partition| match (&self.from, self.partitions.contains(&partition)) {
             (Some(Position::Offset(_)), false) => 0,

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-/// Maximum number of requests in progress.
 pub(super) const REQUESTS_MAX: usize = 64;
 /// Maximum length of a URL's query. It fits the longest answer and ids, percent-encoded.
 pub(super) const QUERY_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of entries in the cache of views, and in that of hunts' pasts.
 pub(super) const CACHE_ENTRIES_MAX: usize = 32;
-/// Maximum number of rows in a table.
 pub(super) const PAGE_ROWS: u32 = 50;
 
 /// The time for which all tabs share one rendering of a view.
@@ -25,7 +23,6 @@ pub(super) const REFUSAL_PAUSE: Duration = Duration::from_mins(5);
 pub(super) const ROSTER_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const ROSTER_TIMEOUT: Duration = Duration::from_millis(700);
 pub(super) const CLUSTER_PAGE_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval of the doctor's examinations.
 pub(super) const CHECKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The time that a node has for a response that needs no fold.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -44,5 +41,4 @@ pub(super) const SLIDER_STEPS: u32 = 200;
 
 /// The time after which a search for events starts no further read.
 pub(super) const SEARCH_TIME: Duration = Duration::from_millis(300);
-/// The most characters of one field in the list of events.
 pub(super) const FIELD_CHARS_MAX: usize = 200;

@@ -32,7 +32,6 @@ impl Problem {
         Self::new(Kind::Usage, message)
     }
 
-    /// Returns the HTTP status and the heading.
     pub(super) fn summary(&self) -> (StatusCode, &'static str) {
         match self.kind {
             Kind::Usage => (StatusCode::BAD_REQUEST, "This input is not valid"),

@@ -43,7 +43,6 @@ pub(crate) struct PartitionState {
     pub leader: Option<u64>,
 }
 
-/// The result of one examination by the doctor.
 pub(crate) struct Checkup {
     pub taken: Instant,
     /// The findings, as `doctor -o json` prints them.
@@ -244,7 +243,6 @@ fn partition_state(replicas: &Replicas<'_>) -> PartitionState {
 }
 
 impl Roster {
-    /// Returns the status of any node that answers.
     pub(crate) fn any_status(&self) -> Option<&proto::GetStatusResponse> {
         self.nodes.iter().find_map(|node| node.status.as_ref().ok())
     }

@@ -29,7 +29,6 @@ const OWN_FIELDS: &str = "message error fault reason method outcome version clus
 /// The fields that stay readable with `--names`.
 const NAME_FIELDS: &str = "session hunts";
 
-/// The redaction settings of one bundle.
 pub(super) struct Redactor {
     names: bool,
     /// Equal values have equal hashes within a bundle. The salt is not kept, so a guess at a

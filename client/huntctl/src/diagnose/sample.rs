@@ -207,7 +207,6 @@ impl NodeSample {
         told.earlier_metrics_age.or(told.uptime).map(in_seconds)
     }
 
-    /// Returns the node's message for `condition`, if the node reports that condition.
     pub(super) fn report_of(&self, condition: Condition) -> Option<String> {
         self.report_of_any(&[condition])
     }
@@ -244,7 +243,6 @@ impl NodeSample {
         reports
     }
 
-    /// Returns the number of partitions that the node leads, by its own account.
     pub(super) fn partitions_led(&self) -> usize {
         let replicas = self.status.partitions.iter();
         replicas
@@ -283,7 +281,6 @@ impl Sample {
         self.nodes.iter().find(|node| node.status.node_id == id)
     }
 
-    /// Returns the replicas of each partition.
     pub(super) fn partitions(&self) -> Vec<Replicas<'_>> {
         let mut all = BTreeMap::<u32, Vec<_>>::new();
         for node in &self.nodes {
@@ -333,7 +330,6 @@ impl Sample {
             .collect()
     }
 
-    /// Returns the id of the member at a client address.
     pub(super) fn member_at(&self, address: &str) -> Option<u64> {
         let partitions = self.partitions().into_iter();
         let mut members = partitions.flat_map(|partition| &partition.newest.members);

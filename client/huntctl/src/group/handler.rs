@@ -48,7 +48,6 @@ pub(super) struct Handler {
     watchdog: Watchdog,
 }
 
-/// The end of a command.
 struct Ended {
     /// `None` if it ran into its time limit.
     status: Option<ExitStatus>,

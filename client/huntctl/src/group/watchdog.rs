@@ -45,7 +45,6 @@ pub(crate) fn run() -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// The worker's connection to its watchdog.
 pub(super) struct Watchdog {
     socket: Arc<UnixStream>,
     numbers: AtomicU32,

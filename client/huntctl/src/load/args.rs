@@ -104,7 +104,6 @@ fn parse_percent(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Parses the flags of `play`.
 #[cfg(test)]
 pub(crate) fn play_arguments(flags: &[&str]) -> PlayArguments {
     let command = PlayArguments::augment_args(clap::Command::new("play").no_binary_name(true));

@@ -12,26 +12,18 @@ use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
 
-/// One line of a ledger.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub(super) enum Record {
     /// The first line.
     Run {
-        /// The version of this format.
         version: u32,
-        /// The hunt that is played.
         hunt: String,
-        /// The hunt's partition.
         partition: u32,
     },
-    /// A batch that was acknowledged.
     Batch(AcknowledgedBatch),
-    /// A batch that failed.
     Failed {
-        /// The batch's session.
         session: String,
-        /// The batch's sequence.
         sequence: u64,
         /// Whether the batch was reported as not applied, so that none of it may be in
         /// the log.
@@ -39,16 +31,11 @@ pub(super) enum Record {
     },
 }
 
-/// A batch that was acknowledged.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct AcknowledgedBatch {
-    /// The batch's session.
     pub session: String,
-    /// The batch's sequence.
     pub sequence: u64,
-    /// The index of the Raft log entry that carries the batch.
     pub log_index: u64,
-    /// The number of events in the batch.
     pub events: usize,
     /// The offset and the fingerprint of each accepted event; empty if the cluster no
     /// longer had the outcomes.
@@ -97,7 +84,6 @@ impl LedgerWriter {
         Ok(writer)
     }
 
-    /// Adds a line.
     pub(super) fn write(&mut self, record: &Record) -> Result<(), Failure> {
         let mut line = serde_json::to_vec(record).expect("records have string keys only");
         line.push(b'\n');
@@ -107,7 +93,6 @@ impl LedgerWriter {
     }
 }
 
-/// Reads a ledger.
 pub(super) fn read(path: &Path) -> Result<Vec<Record>, Failure> {
     let name = path.display();
     let file = File::open(path).map_err(Failure::io(format!("opening {name}")))?;
@@ -126,7 +111,6 @@ pub(super) fn read(path: &Path) -> Result<Vec<Record>, Failure> {
     Ok(records)
 }
 
-/// Returns the offset of an accepted event.
 pub(super) fn offset(outcome: &proto::EventOutcome) -> Option<u64> {
     match outcome.outcome.as_ref()? {
         Outcome::Accepted(accepted) => Some(accepted.offset),

@@ -27,7 +27,6 @@ struct Counts {
     batches: u64,
 }
 
-/// The measurements of a run.
 #[derive(Debug)]
 pub(super) struct Monitor {
     started: Instant,

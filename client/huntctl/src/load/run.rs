@@ -22,14 +22,11 @@ use crate::output::Format;
 /// in-flight limit, so that the library always has another batch to send.
 const OUTSTANDING: usize = 64;
 
-/// A batch to submit, with its planner's tag.
 #[derive(Debug)]
 pub(super) struct PlannedBatch<T> {
     /// The batch's fixed sequence.
     pub sequence: u64,
-    /// The events to append.
     pub events: Vec<proto::Event>,
-    /// The revisions that the batch expects.
     pub expected: Vec<proto::ExpectedRevision>,
     /// The planner's own data.
     pub tag: T,

@@ -31,7 +31,6 @@ use crate::progress;
 /// The maximum number of faults to list for each node.
 const TOLD: usize = 10;
 
-/// The ledger, indexed for comparison.
 #[derive(Default)]
 struct Ledger {
     hunt: String,
@@ -81,9 +80,7 @@ impl Ledger {
 /// The result of checking one node's copy.
 #[derive(Debug, Default, Serialize)]
 struct Findings {
-    /// The node's client address.
     address: String,
-    /// The number of events read.
     events: u64,
     /// Acknowledged events that are missing or changed.
     lost: u64,

@@ -79,7 +79,6 @@ pub(crate) struct Name {
     name: Option<String>,
 }
 
-/// The choice of a node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Which {
     Id(u64),

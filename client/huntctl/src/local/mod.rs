@@ -26,7 +26,6 @@ use store::{Layout, LocalCluster, Store};
 /// The interval at which processes and nodes are polled.
 const POLL: Duration = Duration::from_millis(10);
 
-/// The longest wait for a node's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest wait for an election, when a command names the leader.

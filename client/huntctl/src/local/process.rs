@@ -45,7 +45,6 @@ fn identify(pid: Pid) -> io::Result<Option<String>> {
 }
 
 impl Process {
-    /// Records `child` as the process of `node`.
     pub(super) fn record(node: &LocalNode, child: &Child) -> Result<(), Failure> {
         identify(Pid::from_child(child))
             .and_then(|identity| fs::write(record_of(node), identity.unwrap_or_default()))

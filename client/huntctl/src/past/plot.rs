@@ -13,7 +13,6 @@ use super::moment::Clock;
 const GRAPH: (u32, u32) = (1_000, 640);
 const RANK_HEIGHT: u32 = 20;
 const LETTER_WIDTH: u32 = 12;
-/// The widest name, in columns.
 const NAME_WIDTH: usize = 48;
 
 /// Draws the ranks of `players` in `frames`, which have all their rows, and returns the SVG. Each

@@ -14,7 +14,6 @@ use crate::definition_file::DefinitionFile;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// The most changed ranks in a table.
 const RANKS_SHOWN: usize = 20;
 
 pub(crate) async fn what_if(

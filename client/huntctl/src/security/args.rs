@@ -10,7 +10,6 @@ use huntlog_tls::Holder;
 
 use crate::flags::stale;
 
-/// The days for which a new CA is valid.
 pub(super) const CA_DAYS: u16 = 3_653;
 
 #[derive(Debug, Subcommand)]

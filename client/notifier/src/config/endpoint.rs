@@ -44,7 +44,6 @@ pub(crate) struct Endpoint {
     pub ordering: KeyOrdering,
     pub answers: bool,
     pub allow_private: bool,
-    /// The CAs that may certify the endpoint.
     pub roots: Arc<RootCertStore>,
     pub timeout: Duration,
     pub concurrency: u32,

@@ -32,7 +32,6 @@ pub(crate) const COUNTS: [&str; 12] = [
     "group_lags_judged",
 ];
 
-/// The result of judging a group.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) violations: Vec<String>,

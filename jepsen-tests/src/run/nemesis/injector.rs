@@ -21,7 +21,6 @@ use crate::middlebox::Cut;
 use crate::network::{Network, NetworkError};
 use crate::node::ProcessError;
 
-/// The nemesis, which injects and heals faults.
 pub(crate) struct Injector {
     pub(crate) stage: Arc<Stage>,
     pub(crate) cluster: Arc<Mutex<Cluster>>,

@@ -25,7 +25,6 @@ impl Injector {
         Ok(network.set_rules(rules)?)
     }
 
-    /// Counts the frames dropped by the current rules.
     pub(super) fn dropped_frames(&self) -> Result<u64, FaultError> {
         let Some(network) = &self.network else {
             return Ok(0);

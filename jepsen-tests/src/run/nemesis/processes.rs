@@ -14,7 +14,6 @@ use super::super::prepare::clock_file;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use super::victims::Who;
 
-/// The time limit for a node to stop gracefully.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 
 impl Injector {

@@ -16,9 +16,7 @@ use super::disks::{found, replaced};
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::cluster::Cluster;
 
-/// The time limit for a node to refuse to start.
 const REFUSAL_LIMIT: Duration = Duration::from_secs(20);
-/// The interval between checks for the refusal.
 const REFUSAL_POLL: Duration = Duration::from_millis(50);
 
 impl Injector {
@@ -198,7 +196,6 @@ fn flip(file: &Path, at: usize) -> Result<(), FaultError> {
         .map_err(FaultError::io("changing a byte of a segment"))
 }
 
-/// The oldest file of the log.
 fn oldest_segment(data_dir: &Path) -> Result<PathBuf, FaultError> {
     let dir = data_dir.join("segments");
     let entries = fs::read_dir(&dir).map_err(FaultError::io(dir.display().to_string()))?;

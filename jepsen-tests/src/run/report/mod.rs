@@ -22,7 +22,6 @@ use crate::names::name_of;
 pub use timeline::Spread;
 use timeline::{Gap, Latency, Window};
 
-/// The result of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Outcome {
@@ -30,44 +29,31 @@ pub enum Outcome {
     Valid,
     /// The history breaks an invariant, or a finding shows that the cluster misbehaved.
     Invalid,
-    /// Too little happened for a verdict.
     NoVerdict,
-    /// The harness failed.
     HarnessFailed,
 }
 
 /// The summary of a run for programs: summary.json.
 #[derive(Debug, Clone, Serialize)]
 pub struct Summary {
-    /// The workload of the clients.
     pub workload: Workload,
-    /// The injected faults.
     pub nemesis: Nemesis,
-    /// The number of nodes.
     pub nodes: u64,
-    /// The number of partitions.
     pub partitions: u32,
     /// The operations offered per second.
     pub rate: u32,
-    /// The length of the run in seconds.
     pub time_s: u64,
-    /// The seed of the faults.
     pub seed: u64,
     /// Whether each node had a network namespace of its own.
     pub namespaces: bool,
-    /// Whether all connections used mutual TLS.
     pub tls: bool,
-    /// The result.
     pub outcome: Outcome,
-    /// The minimum for a verdict.
     pub minimum: Minimum,
     /// The minimum of ok operations for each kind.
     pub minimum_of_kinds: BTreeMap<&'static str, u64>,
-    /// The judgement of the history.
     pub judgement: Judgement,
     /// The findings that the history does not show.
     pub findings: Vec<Finding>,
-    /// The latency of the acknowledged writes.
     pub latency: Latency,
     /// The longest time without an acknowledged write while a quorum of nodes ran.
     pub gap: Option<Gap>,
@@ -138,7 +124,6 @@ impl Summary {
     }
 }
 
-/// Writes all results into `out`.
 pub(super) fn write(out: &Path, summary: &Summary, history: &History) -> Result<(), RunError> {
     let file = |name: &str| {
         let path = out.join(name);

@@ -13,23 +13,17 @@ const AFTERMATH_NS: u64 = 5_000_000_000;
 const SECOND_NS: u64 = 1_000_000_000;
 const NS_PER_MS: u64 = 1_000_000;
 
-/// The latency of writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub struct Latency {
-    /// The median.
     pub p50_ms: f64,
-    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The maximum.
     pub max_ms: f64,
 }
 
 /// One fault and its effect on writes.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Window {
-    /// The kind of fault.
     pub fault: String,
-    /// The affected nodes.
     pub nodes: Vec<u64>,
     /// The time of the beginning.
     pub start_s: f64,
@@ -57,9 +51,7 @@ pub struct Gap {
 /// The distribution of a duration over all faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Spread {
-    /// The median.
     pub median_ms: u64,
-    /// The maximum.
     pub max_ms: u64,
     /// The number of faults without a measurement, usually because no write was acknowledged
     /// afterwards.
@@ -83,7 +75,6 @@ impl Spread {
 /// The writes and unknown outcomes of one second.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Second {
-    /// The number of acknowledged writes.
     pub(super) ok: u64,
     /// The number of operations with an unknown outcome.
     pub(super) unknown: u64,

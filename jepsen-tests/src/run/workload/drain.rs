@@ -16,7 +16,6 @@ use crate::history;
 
 /// The number of keys read at once.
 const READERS: usize = 8;
-/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(150);
 
 /// The reason why a final read did not succeed.

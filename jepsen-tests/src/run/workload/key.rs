@@ -155,7 +155,6 @@ impl Key {
         node.subscribe(start, Some(self.filter()))
     }
 
-    /// Polls the subscription once.
     pub(super) async fn poll(
         &self,
         client: &mut history::Client,

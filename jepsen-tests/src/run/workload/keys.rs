@@ -17,13 +17,11 @@ use crate::values::{definition, hunts_in};
 /// The number of operations that the workers do on one key. The last batch can exceed
 /// it, and the polls and the final reads are not counted.
 const OPS_PER_KEY: usize = 800;
-/// The pause between two polls of one subscription.
 const POLL_PAUSE: Duration = Duration::from_millis(150);
 /// The number of polls before a subscription moves to another node.
 const POLLS_PER_NODE: u32 = 7;
 /// The number of polls of one key before its subscriber makes an additional pause.
 const POLLS_PER_KEY: u32 = 120;
-/// The number of hunts created by one batch.
 const HUNTS_PER_BATCH: usize = 500;
 
 /// All keys, divided into lanes. A lane is a list of keys that are used one after another.
@@ -61,7 +59,6 @@ impl Keys {
         }
     }
 
-    /// The lane of the worker `number`.
     pub(super) fn lane(&self, number: u32) -> Arc<Lane> {
         Arc::clone(&self.lanes[number as usize % self.lanes.len()])
     }

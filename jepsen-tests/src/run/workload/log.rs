@@ -28,7 +28,6 @@ use crate::values::{PendingBatch, value_event};
 
 /// The least number of keys in use at once.
 const LANES: u32 = 4;
-/// The maximum number of values in a batch.
 const BATCH_MAX: usize = 16;
 /// Resends are picked from this many of a producer's latest acknowledged batches. The cluster
 /// remembers the outcomes of more batches than that.

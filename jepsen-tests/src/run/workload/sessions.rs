@@ -24,9 +24,7 @@ use crate::history::{Append, Client, Op, Open, producer_name};
 use crate::values::{EntryPosition, value_event};
 
 const LANES: u32 = 4;
-/// The number of programs that contend for one session.
 const CONTENDERS: u32 = 2;
-/// The maximum number of appends under one epoch.
 const APPENDS_PER_OPENING: u32 = 40;
 /// The time for which a program retries one append or one opening.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -232,7 +230,6 @@ async fn send(stage: &Stage, random: &mut SmallRng, partition: u32, batch: Batch
     }
 }
 
-/// Whether the node states that the batch was not applied.
 fn is_not_applied(status: &Status) -> bool {
     status.get_details_error_info().is_some_and(|info| {
         info.metadata

@@ -24,7 +24,6 @@ pub(in crate::sim) struct Claimer {
 pub(in crate::sim) struct Disk {
     random: Random,
     claimed: usize,
-    /// Whether a claim is in flight.
     busy: bool,
 }
 
@@ -38,7 +37,6 @@ impl Disk {
     }
 }
 
-/// Returns the player's name.
 pub(in crate::sim) fn player(serial: u64) -> String {
     format!("player-{serial}")
 }

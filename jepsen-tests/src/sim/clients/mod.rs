@@ -69,7 +69,6 @@ use crate::values::{hunts_by, values};
 /// The time-out of most clients.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// Faults happen.
@@ -93,7 +92,6 @@ pub(super) struct Shared {
     pub(super) recorder: Arc<Recorder>,
     pub(super) phase: watch::Receiver<Phase>,
     pub(super) coverage: Arc<Mutex<Coverage>>,
-    /// The members that new clients connect to.
     pub(super) members: Arc<Mutex<Vec<u64>>>,
     pub(super) seen: Arc<Mutex<Seen>>,
     /// The highest log index acknowledged to a client.
@@ -159,7 +157,6 @@ impl Shared {
         *self.phase.borrow()
     }
 
-    /// Records that a batch of `session` was acknowledged.
     fn note_acknowledged(&self, session: &str, appended: &Appended) {
         let index = appended.log_index;
         if index == 0 {
@@ -208,7 +205,6 @@ impl Shared {
         });
     }
 
-    /// Records a violation.
     fn violation(&self, what: impl Into<String>) {
         self.seen.lock().violations.push(what.into());
     }
@@ -322,7 +318,6 @@ impl Shared {
         endpoint.connect_with_connector_lazy(connect)
     }
 
-    /// Returns the options of a client on the machine `ip`.
     pub(super) fn options(
         &self,
         timeout: Duration,
@@ -363,9 +358,7 @@ fn dial(way: &Route, ip: IpAddr, uri: &http::Uri) -> Dialing {
 /// A client's program and the state on its disk. It can run again after its process has
 /// died.
 pub(super) trait Program: Send + Sync + 'static {
-    /// Runs the process on the machine `ip`.
     fn run(self: Arc<Self>, shared: Shared, ip: IpAddr) -> BoxFuture<'static, ()>;
-    /// Returns whether the program has finished its work for `phase`.
     fn done(&self, phase: Phase) -> bool;
     /// Returns whether the program has nothing in flight that could still be applied.
     fn quiet(&self) -> bool {
@@ -380,7 +373,6 @@ pub(super) trait Program: Send + Sync + 'static {
         false
     }
 
-    /// Returns the program's name, for messages.
     fn name(&self) -> String;
 }
 

@@ -59,7 +59,6 @@ pub(in crate::sim) struct State {
     pub(in crate::sim) removed: BTreeSet<u64>,
     /// Whether an order that changes the members is being carried out.
     changing: bool,
-    /// Drained nodes.
     drained: BTreeSet<u64>,
     /// The number of pending orders to finalize an upgrade.
     to_finalize: u64,

@@ -27,7 +27,6 @@ pub(in crate::sim) struct Unlocker {
 pub(in crate::sim) struct Disk {
     random: Random,
     hunts: u64,
-    /// Whether a batch is in flight.
     busy: bool,
 }
 

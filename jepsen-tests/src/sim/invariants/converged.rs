@@ -13,7 +13,6 @@ use super::REPLICAS;
 #[derive(Debug, Clone)]
 pub(in crate::sim) struct Standing {
     pub(in crate::sim) zone: String,
-    /// The pool to which it is dedicated.
     pub(in crate::sim) pool: Option<String>,
     /// The partitions that its status lists.
     pub(in crate::sim) serves: BTreeSet<u32>,

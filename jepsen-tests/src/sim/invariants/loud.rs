@@ -20,14 +20,12 @@ pub(in crate::sim) struct Known {
     pub(in crate::sim) sync_failed: bool,
     /// Its machine has no power, or its process is being killed.
     pub(in crate::sim) down: bool,
-    /// Its removal from the cluster was requested.
     pub(in crate::sim) removal_asked: bool,
 }
 
 /// The explanation of a node's error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::sim) enum Explained {
-    /// An injected disk failure.
     Disk,
     /// The node was told that it is no longer a member. This is checked against the final
     /// list of members.

@@ -6,7 +6,6 @@
 pub(in crate::sim) struct Kept {
     /// Its first log index.
     pub(in crate::sim) from: u64,
-    /// The size of its segments, in bytes.
     pub(in crate::sim) bytes: u64,
     /// The size of the largest segment that the node ever had, deleted ones included.
     pub(in crate::sim) segment_bytes_max: u64,

@@ -107,7 +107,6 @@ pub(super) struct Nemesis {
     active: Vec<Active>,
     /// The kinds of faults in this run: only a few, so that each occurs often enough.
     kinds: Vec<Fault>,
-    /// The id of the next node to be added.
     next_id: u64,
     /// The number of machine faults so far. Each fault is identified by its number, so that
     /// its end undoes only its own effect.
@@ -119,7 +118,6 @@ pub(super) struct Nemesis {
     wrong_clock: Option<u64>,
     /// Whether the fault `Finalize` was ever injected. From then on no node is downgraded.
     finalizing: bool,
-    /// Whether all nodes are upgraded in the end.
     ends_upgraded: bool,
     moving: Moving,
 }

@@ -17,13 +17,6 @@ const PACKET_BYTES: usize = 1_448;
 /// but a packet still takes less than 50 ms.
 pub(in crate::sim) const LOW_BANDWIDTHS: [u64; 2] = [256_000, 384_000];
 
-/// A link that is sending. It has one pending [`Event::Transmit`].
-#[derive(Default)]
-pub(super) struct Busy {
-    /// The pipes with unsent data, as (has a backlog, arrival number, pipe).
-    turns: BTreeSet<(bool, u64, PipeId)>,
-}
-
 impl State {
     /// Puts a segment into a pipe's send buffer, where it waits for the link.
     pub(super) fn enqueue(&mut self, id: PipeId, segment: Segment) {

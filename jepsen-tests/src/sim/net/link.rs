@@ -52,7 +52,6 @@ pub(in crate::sim) enum Effect {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::sim) struct Impairment(u64);
 
-/// All links.
 pub(super) struct Links {
     usual: LinkQuality,
     /// The effects on impaired links, by fault.
@@ -69,7 +68,6 @@ impl Links {
         }
     }
 
-    /// Applies `effect` to all `pairs`.
     pub(super) fn impair(&mut self, pairs: &[Pair], effect: &Effect) -> Impairment {
         self.impairments += 1;
         let impairment = Impairment(self.impairments);

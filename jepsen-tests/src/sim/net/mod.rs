@@ -227,7 +227,6 @@ impl Net {
         }
     }
 
-    /// Opens a connection from `from` to `to`.
     pub(super) fn dial(&self, from: IpAddr, to: SocketAddr) -> Dial {
         Dial {
             net: self.clone(),

@@ -63,7 +63,6 @@ impl Drop for Port {
     }
 }
 
-/// A connection that is being opened.
 pub(in crate::sim) struct Dial {
     pub(super) net: Net,
     pub(super) from: IpAddr,

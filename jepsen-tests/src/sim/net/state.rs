@@ -10,10 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::bandwidth::Busy;
 use super::link::{Links, Pair};
 use super::{Counts, Net, Socket};
 use crate::sim::random::Random;
+
+/// A link that is sending. It has one pending [`Event::Transmit`].
+#[derive(Default)]
+pub(super) struct Busy {
+    /// The pipes with unsent data, as (has a backlog, arrival number, pipe).
+    pub(super) turns: BTreeSet<(bool, u64, PipeId)>,
+}
 
 /// The size of the buffer for one direction of a connection, in bytes. The writer waits
 /// while the buffer is full.
@@ -106,7 +112,6 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    /// Returns whether the reader has lost the connection.
     pub(super) fn is_lost_to_reader(&self) -> bool {
         self.reset || (self.severed && !self.dialed)
     }

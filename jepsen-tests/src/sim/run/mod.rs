@@ -42,10 +42,8 @@ const RECOVERY: Duration = Duration::from_secs(40);
 
 /// The time limit for a liveness check, whose own limits are all shorter.
 const LIVENESS_LIMIT: Duration = Duration::from_secs(120);
-/// The longest election timeout by default.
 const ELECTION_MAX_MS: u64 = 200;
 
-/// The parameters of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Plan {
     pub seed: u64,
@@ -57,11 +55,9 @@ pub struct Plan {
     pub world: Option<WorldKind>,
     /// A kind of fault that makes up half of all faults, in worlds that can have it.
     pub favoured: Option<Fault>,
-    /// Whether to print the trace.
     pub shown: bool,
 }
 
-/// The outcome of a run.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Outcome {
     pub seed: u64,
@@ -364,7 +360,6 @@ struct Stages {
     world: World,
     nemesis: Nemesis,
     random: Random,
-    /// The audience of each group.
     audiences: Vec<Audience>,
     /// The durable group, in worlds that have one.
     scenario: Option<Arc<Scenario>>,

@@ -13,7 +13,6 @@ use crate::sim::faults::Fault;
 use crate::sim::host::Process;
 use crate::sim::node::NodeHandle;
 
-/// The error of a machine's clocks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::sim) struct ClockFault {
     /// The offset of the wall clock, in milliseconds; positive when it is ahead.
@@ -22,12 +21,10 @@ pub(in crate::sim) struct ClockFault {
     pub(in crate::sim) drift_ppm: i64,
 }
 
-/// A machine of the cluster.
 pub(in crate::sim) struct NodeMachine {
     pub(in crate::sim) process: Option<Process>,
     pub(in crate::sim) handle: Option<NodeHandle>,
     pub(in crate::sim) disk: Disk,
-    /// The `initial_members` of its configuration.
     pub(super) initial: Vec<u64>,
     pub(super) clock_faults: BTreeMap<u64, ClockFault>,
     /// The feature levels that its process reads.
@@ -87,7 +84,6 @@ impl NodeMachine {
     }
 }
 
-/// A client's machine.
 pub(in crate::sim) struct ClientMachine {
     pub(in crate::sim) process: Option<Process>,
     pub(in crate::sim) program: Arc<dyn Program>,

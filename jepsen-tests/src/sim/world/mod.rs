@@ -54,7 +54,6 @@ pub(super) struct World {
     pub(super) trace: Trace,
     /// The world's partitions, at least one.
     pub(super) groups: Vec<Group>,
-    /// The numbers of the operators' machines.
     pub(super) operator_numbers: Vec<u64>,
     pub(super) setup: Setup,
     pub(super) moves: Moves,
@@ -65,7 +64,6 @@ pub(super) struct World {
     judged: (u64, Duration),
     /// Nodes that were told that they are no longer members.
     said_removed: BTreeSet<u64>,
-    /// Violations found so far.
     pub(super) violations: Vec<String>,
 }
 
@@ -169,7 +167,6 @@ impl World {
         self.add_node_on(self.new_disk(id), id, initial, levels);
     }
 
-    /// Returns an empty disk for the node `id`.
     pub(super) fn new_disk(&self, id: u64) -> Disk {
         let disk_seed = Random::new(self.seed, 1_000 + id).next();
         let disk = Disk::new(disk_seed, Random::new(self.seed, 2_000 + id));
@@ -248,7 +245,6 @@ impl World {
         machine.disk.crash(crash);
     }
 
-    /// Starts the operators of these partitions.
     pub(super) fn add_operators(&mut self, partitions: Range<u32>) {
         for group in partitions.map(|partition| partition as usize) {
             let number = self.add_client(group, self.groups[group].operator.clone());

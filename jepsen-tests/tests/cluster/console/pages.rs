@@ -240,7 +240,6 @@ async fn paging_finds_every_event_once(site: &Site, console: &Console) {
     expect(&console.get("/events?player=bob").await, 200, &["Sampled"]);
 }
 
-/// Returns the number of scoreboards that the nodes have served.
 async fn scoreboards_served(site: &Site) -> f64 {
     let mut served = 0.0;
     for address in site.cluster.endpoints() {

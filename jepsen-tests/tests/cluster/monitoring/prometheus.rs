@@ -110,7 +110,6 @@ impl Prometheus {
             .collect()
     }
 
-    /// Returns the number of series that an expression has now.
     pub(super) async fn series(&self, expression: &str) -> usize {
         let escaped: String = expression
             .bytes()

@@ -75,7 +75,6 @@ fn nodes_named(text: &str) -> BTreeSet<u64> {
     ids
 }
 
-/// Returns the doctor's findings.
 async fn doctor(cluster: &Cluster) -> Vec<Value> {
     let report = run(cluster, "doctor --interval=1s").await;
     let findings = report.json()["findings"].as_array();

@@ -125,7 +125,6 @@ impl Stage {
         said
     }
 
-    /// Returns the name of an endpoint's group.
     async fn group(&self, endpoint: &str) -> String {
         let (said, start) = (
             self.expect("check", 0, "ok").await,

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 
 use super::Stage;
-use crate::python_client::interpreter;
+use crate::support::interpreter;
 use crate::support::{is_possible, repository};
 
 pub(super) const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";

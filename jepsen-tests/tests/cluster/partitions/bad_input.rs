@@ -13,7 +13,6 @@ use crate::support::{
 
 const VARIABLE: &str = "HUNTLOG_CLUSTER__PARTITIONS";
 
-/// Whether a line of `text` names the key and both numbers.
 fn names_both(text: &str, numbers: [&str; 2]) -> bool {
     text.lines().any(|line| {
         let has = |number| {

@@ -6,7 +6,7 @@ use huntlog_jepsen::Cluster;
 use huntlog_jepsen::past::{Checked, Round};
 use rand::{RngExt as _, SeedableRng as _};
 
-use crate::python_client::interpreter;
+use crate::support::interpreter;
 use crate::support::{ask, bring_up, direct_client, huntctl_on, recorded_hunt, succeed};
 
 /// Returns a dozen scoreboards of `hunt`, as one node folds it without its cache.

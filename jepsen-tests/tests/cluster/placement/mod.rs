@@ -38,11 +38,8 @@ const HEAL_AFTER: Duration = Duration::from_secs(5);
 /// Environment variables for one node, such as [`ZONE`] and [`POOLS`].
 pub(crate) type Settings<'a> = &'a [(&'a str, &'a str)];
 
-/// The variable of `node.zone`.
 pub(crate) const ZONE: &str = "HUNTLOG_NODE__ZONE";
-/// The variable of `node.pools`.
 pub(crate) const POOLS: &str = "HUNTLOG_NODE__POOLS";
-/// The variable of `retention.max_age_seconds`.
 const MAX_AGE: &str = "HUNTLOG_RETENTION__MAX_AGE_SECONDS";
 /// The setting that leaves the leaders where they are.
 const BALANCE_OFF: (&str, &str) = ("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0");

@@ -18,7 +18,6 @@ use crate::support::{
 };
 
 const SESSIONS: usize = 4;
-/// The rate of each session.
 const BATCHES_PER_SECOND: u16 = 20;
 
 /// The size of a load.

@@ -75,7 +75,6 @@ pub(crate) async fn term_on(cluster: &Cluster, id: u64) -> u64 {
     cluster.replica(id, 0).await.expect("it responds").term
 }
 
-/// The client addresses of the nodes `ids`.
 pub(crate) fn endpoints_of(cluster: &Cluster, ids: &[u64]) -> Vec<String> {
     let nodes = cluster.nodes().iter();
     nodes

@@ -44,3 +44,11 @@ pub(crate) fn libfaketime() -> Option<String> {
 pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
+
+/// The Python interpreter in the virtual environment that `scripts/test` makes, if it exists.
+pub(crate) fn interpreter() -> Option<PathBuf> {
+    let own = std::env::current_exe().expect("a test has a binary");
+    own.ancestors()
+        .map(|directory| directory.join("python/bin/python"))
+        .find(|python| python.is_file())
+}

@@ -49,7 +49,6 @@ pub(crate) fn send_signal(pid: Option<u32>, signal: Signal) {
     kill_process(pid.expect("not 0"), signal).expect("sent");
 }
 
-/// The resident memory of the node's process.
 pub(crate) fn resident_bytes(node: &NodeProcess) -> u64 {
     let pid = node.pid().expect("it runs");
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("a process of ours");

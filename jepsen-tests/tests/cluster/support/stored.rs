@@ -112,7 +112,6 @@ struct Held {
     /// The offsets of each batch's events.
     batches: BTreeMap<(String, u64), Vec<u64>>,
     events: u64,
-    /// The checksum of all events, in order.
     hash: u32,
 }
 

@@ -21,12 +21,10 @@ use run::Run;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
-/// The settings of a run.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// Whether to copy what the reachable nodes have applied, which needs no quorum.
     pub is_stale: bool,
-    /// The limit of the rate.
     pub bytes_per_second: Option<NonZeroU64>,
     /// The size at which a file is written. It bounds the memory, and what an interruption costs.
     pub file_bytes: usize,
@@ -42,7 +40,6 @@ impl Default for Settings {
     }
 }
 
-/// The progress of a run.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     /// The partition that is being copied.
@@ -51,11 +48,9 @@ pub struct Progress {
     pub entries: u64,
     /// The entries that the stream has in all.
     pub entries_total: u64,
-    /// The bytes received in this run.
     pub bytes: u64,
 }
 
-/// The result of a run.
 #[derive(Debug)]
 pub struct Summary {
     /// The backup's manifest now.
@@ -66,7 +61,6 @@ pub struct Summary {
     pub with_quorum: Vec<u32>,
     /// The size by which the backup has grown.
     pub added_bytes: u64,
-    /// The backup's size.
     pub total_bytes: u64,
     /// The addresses at which no member responded.
     pub unreachable: Vec<String>,
@@ -74,14 +68,10 @@ pub struct Summary {
     pub unapplied: Vec<Unapplied>,
 }
 
-/// The trouble of one partition.
 #[derive(Debug)]
 pub struct Failed {
-    /// The partition.
     pub partition: u32,
-    /// The address of the node that was asked last.
     pub node: Option<String>,
-    /// The cause.
     pub error: CopyError,
 }
 
@@ -107,10 +97,8 @@ pub struct Unapplied {
 /// The reason why a run or a partition did not finish. What it has copied is kept.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
-    /// A file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The directory has a backup of another cluster.
     #[error(
         "the directory has a backup of cluster {theirs}, and this is cluster {ours}; nothing was changed; name a new directory, also after a restore"
     )]
@@ -125,12 +113,10 @@ pub enum CopyError {
         "the cluster's history differs from the backup's, at or before log index {last} of partition {partition}, as when its data was set back to an older copy; nothing of that history was added; keep this backup, which may have the only copy of some events, and name a new directory"
     )]
     Diverged {
-        /// The partition.
         partition: u32,
         /// The backup's last entry.
         last: u64,
     },
-    /// Retention has deleted the entries that follow the backup.
     #[error(
         "retention has overtaken this backup: it ends at log index {last}, and no reachable node continues it; start a new directory, and back up more often or retain more"
     )]
@@ -138,13 +124,10 @@ pub enum CopyError {
         /// The backup's last entry.
         last: u64,
     },
-    /// No reachable node has a replica of a partition.
     #[error("no reachable node has a replica; start a node that has one")]
     NoReplica,
-    /// A call has failed.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// A member's address cannot be used.
     #[error(transparent)]
     Config(#[from] ConfigError),
 }

@@ -16,7 +16,6 @@ use crate::{Directory, FileError};
 /// The rules for a directory of generations.
 #[derive(Debug, Clone, Copy)]
 pub struct Rotation {
-    /// The number of whole generations that are kept.
     pub keep: NonZeroUsize,
     /// The age at which a generation is followed by another.
     pub age: Duration,
@@ -25,11 +24,8 @@ pub struct Rotation {
 /// The result of a run into a directory.
 #[derive(Debug)]
 pub struct Stored {
-    /// The directory that has the manifest.
     pub directory: Directory,
-    /// The result of the copy.
     pub summary: Summary,
-    /// The generations that were deleted.
     pub deleted: Vec<PathBuf>,
 }
 

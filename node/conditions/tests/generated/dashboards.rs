@@ -3,7 +3,6 @@
 use huntlog_conditions::Condition;
 use serde_json::{Value, json};
 
-/// The width of Grafana's grid.
 const COLUMNS: usize = 24;
 
 /// A heading, and the panels below it. They are all graphs, or all single numbers.

@@ -6,7 +6,6 @@ use huntlog_conditions::thresholds::*;
 
 use crate::dashboards::{PanelRow, graph, stat};
 
-/// The dashboards, by name.
 pub(crate) const DASHBOARDS: [(&str, &[PanelRow]); 3] =
     [("cluster", CLUSTER), ("node", NODE), ("hunts", HUNTS)];
 

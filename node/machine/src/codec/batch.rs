@@ -56,13 +56,11 @@ pub struct EncodedCommand {
 }
 
 impl EncodedCommand {
-    /// Returns the encoding.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// Returns the number of events in the command.
     #[must_use]
     pub fn events(&self) -> u32 {
         self.events
@@ -104,9 +102,6 @@ impl EncodedCommand {
     }
 
     /// Wraps a command that another node has encoded, after checking it.
-    ///
-    /// # Errors
-    /// When the bytes are not one whole command.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
@@ -268,7 +263,6 @@ pub fn encode_partitions(count: u32) -> EncodedCommand {
     EncodedCommand::decode(out.into()).expect("the configuration admits no other count")
 }
 
-/// Encodes a command that changes a group.
 #[must_use]
 pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
     let mut out = vec![GROUP];
@@ -302,7 +296,6 @@ pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
     }
 }
 
-/// Encodes a change of the pools.
 #[must_use]
 pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
     let mut out = vec![POOL];
@@ -314,7 +307,6 @@ pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
     }
 }
 
-/// Reads a number of partitions.
 pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     let what = "number of partitions";
     match reader.varint_u32(what)? {
@@ -326,9 +318,7 @@ pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, Decod
 /// A command, borrowed from an entry.
 #[derive(Debug, Clone)]
 pub enum CommandRef<'a> {
-    /// An append.
     Batch(BatchRef<'a>),
-    /// The opening of a session.
     OpenSession {
         /// The session's name.
         name: &'a str,
@@ -354,7 +344,6 @@ pub enum CommandRef<'a> {
     Group(&'a [u8]),
     /// Starts the history of a restored cluster.
     Fork(Fork),
-    /// Changes the pools.
     Pool(PoolCommand),
     /// Sets the time of the last backup.
     BackupTime {
@@ -366,11 +355,8 @@ pub enum CommandRef<'a> {
 /// A batch, borrowed from an entry.
 #[derive(Debug, Clone, Copy)]
 pub struct BatchRef<'a> {
-    /// The producer's session.
     pub session: &'a str,
-    /// The session's epoch.
     pub epoch: u64,
-    /// The batch's number in the session.
     pub sequence: u64,
     /// The hash that earlier feature levels give this batch, if they encode it differently.
     known_as: Option<u64>,
@@ -456,10 +442,6 @@ impl<'a> CommandRef<'a> {
 }
 
 impl<'a> BatchRef<'a> {
-    /// Returns the batch's expected revisions, in order.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn expected(&self) -> Result<Vec<(&'a str, ExpectedRevision)>, DecodeError> {
         let body = Body::decode(self.body)?;
         Ok(body
@@ -470,17 +452,10 @@ impl<'a> BatchRef<'a> {
     }
 
     /// Returns the deliveries that the batch acknowledges.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn acks(&self) -> Result<Vec<Ack>, DecodeError> {
         read_acks(self.acks)
     }
 
-    /// Returns the batch's events, in order.
-    ///
-    /// # Errors
-    /// When the bytes before the events are damaged.
     pub fn events(&self) -> Result<Events<'a>, DecodeError> {
         Ok(Body::decode(self.body)?.events)
     }
@@ -491,7 +466,6 @@ impl<'a> BatchRef<'a> {
         self.known_as.unwrap_or_else(|| xxh3_64(self.body))
     }
 
-    /// Returns the feature level that the batch's head needs.
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
             true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_INPUT_CHECKS),
@@ -500,9 +474,6 @@ impl<'a> BatchRef<'a> {
     }
 
     /// Returns an owned copy of the batch, without its acknowledgements.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn to_owned(&self) -> Result<Batch, DecodeError> {
         Ok(Batch {
             session: self.session.to_owned(),
@@ -593,7 +564,6 @@ pub struct Events<'a> {
 }
 
 impl<'a> Events<'a> {
-    /// Returns the number of events left.
     #[must_use]
     pub fn remaining(&self) -> u32 {
         self.remaining

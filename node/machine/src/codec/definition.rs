@@ -17,10 +17,6 @@ const EXTENDED: u8 = 0;
 pub struct EncodedDefinition<'a>(pub(crate) &'a [u8]);
 
 impl EncodedDefinition<'_> {
-    /// Decodes the definition.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn decode(&self) -> Result<HuntDefinition, DecodeError> {
         let mut reader = Reader::new(self.0);
         let mut definition = HuntDefinition {

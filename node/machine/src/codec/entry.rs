@@ -107,13 +107,11 @@ impl EntryBuilder {
         self.head.len() + self.hunts.len() + self.directory.len() + self.commands_bytes
     }
 
-    /// Returns the number of events so far.
     #[must_use]
     pub fn events(&self) -> u64 {
         self.events
     }
 
-    /// Returns the number of commands so far.
     #[must_use]
     pub fn commands(&self) -> usize {
         self.commands.len()
@@ -383,16 +381,12 @@ pub struct EncodedCommandRef<'a> {
 }
 
 impl<'a> EncodedCommandRef<'a> {
-    /// Returns the command's bytes.
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
     /// Reads the command's head.
-    ///
-    /// # Errors
-    /// When the bytes are damaged.
     pub fn decode(&self) -> Result<CommandRef<'a>, DecodeError> {
         CommandRef::decode(self.bytes)
     }

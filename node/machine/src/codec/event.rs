@@ -113,21 +113,17 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
 /// One event, borrowed from an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EventRef<'a> {
-    /// The index of the hunt in the batch.
     pub(crate) hunt_index: usize,
-    /// The id of the hunt concerned.
     pub hunt: &'a str,
     /// The player's id; empty where the kind needs no player.
     pub player: &'a str,
     /// The time at which the event happened, by the client's clock.
     pub occurred_at: Option<Timestamp>,
-    /// The kind of event, with its content.
     pub kind: KindRef<'a>,
 }
 
 /// [`EventKind`], borrowed from an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the same as EventKind's")]
 pub enum KindRef<'a> {
     HuntCreated(EncodedDefinition<'a>),
     HuntOpened,
@@ -385,10 +381,6 @@ impl<'a> EventRef<'a> {
             .ok_or(DecodeError::OutOfRange { what })
     }
 
-    /// Returns an owned copy of the event.
-    ///
-    /// # Errors
-    /// When the event's definition or ruling is damaged.
     pub fn to_owned(&self) -> Result<Event, DecodeError> {
         let kind = match self.kind {
             KindRef::HuntCreated(definition) => {

@@ -22,56 +22,24 @@ use crate::Timestamp;
 /// release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum DecodeError {
-    /// The input ends too early.
     #[error("{what} is truncated")]
-    Truncated {
-        /// The part being read.
-        what: &'static str,
-    },
-    /// A number is larger than its type.
+    Truncated { what: &'static str },
     #[error("{what} is out of range")]
-    OutOfRange {
-        /// The part being read.
-        what: &'static str,
-    },
-    /// A string is not UTF-8.
+    OutOfRange { what: &'static str },
     #[error("{what} is not UTF-8")]
-    NotUtf8 {
-        /// The part being read.
-        what: &'static str,
-    },
-    /// The version is not one that this release reads.
+    NotUtf8 { what: &'static str },
     #[error("{what} has version {version}, this release reads version {supported}")]
     UnknownVersion {
-        /// The part being read.
         what: &'static str,
-        /// The version found.
         version: u8,
-        /// The version that this release reads.
         supported: u8,
     },
-    /// A tag is not known.
     #[error("{what} has the unknown tag {tag}")]
-    UnknownTag {
-        /// The part being read.
-        what: &'static str,
-        /// The tag found.
-        tag: u8,
-    },
-    /// Bytes are left over.
+    UnknownTag { what: &'static str, tag: u8 },
     #[error("{what} has {bytes} unexpected trailing bytes")]
-    Trailing {
-        /// The part being read.
-        what: &'static str,
-        /// The number of bytes left.
-        bytes: usize,
-    },
-    /// Two parts contradict each other.
+    Trailing { what: &'static str, bytes: usize },
     #[error("{what} is inconsistent with the other fields")]
-    Contradiction {
-        /// The part at fault.
-        what: &'static str,
-    },
+    Contradiction { what: &'static str },
 }
 
 /// A buffer to which the parts of an encoding are appended.

@@ -7,7 +7,6 @@ use std::fmt;
 use super::{Clue, HuntDefinition};
 use crate::limits::{CLUES_MAX, HINTS_PER_CLUE_MAX, ID_BYTES_MAX, TREASURES_MAX};
 
-/// A fault in a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DefinitionFault {
     /// The path of the faulty part, such as `clues[3].requires[0]`.

@@ -9,10 +9,8 @@ use bytes::Bytes;
 
 use crate::{AnswerRule, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
 
-/// The definition of a hunt.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HuntDefinition {
-    /// The display name.
     pub title: String,
     /// The clues, at least one.
     pub clues: Vec<Clue>,
@@ -63,7 +61,6 @@ impl HuntDefinition {
 pub struct Clue {
     /// The clue's id, unique in the hunt; 1 to 128 bytes.
     pub id: String,
-    /// The display name.
     pub title: String,
     /// Clues to be solved before this one can be attempted. No cycles.
     pub requires: Vec<String>,
@@ -147,7 +144,6 @@ pub struct Treasure {
     pub title: String,
     /// The most players that can win the treasure, at least 1.
     pub limit: u32,
-    /// Points given to each winner.
     pub points: u32,
     /// Clues a player must have solved to claim it.
     pub requires: Vec<String>,

@@ -8,16 +8,13 @@ use crate::{Limits, RejectReason};
 /// The reason why an acknowledgement or a settlement is void.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Stale {
-    /// The partition has no such group.
     #[error("there is no such group")]
     GroupUnknown,
     /// The key's shard has been granted again since the delivery.
     #[error("its key shard has been reassigned, or the group was reset")]
     Fenced,
-    /// The event has been settled already.
     #[error("it is settled already")]
     Done,
-    /// The group has made no such delivery.
     #[error("the group has made no such delivery")]
     NotDelivered,
     /// A hunt's rules reject an event of the batch, and the group's policy does not accept that.

@@ -10,12 +10,9 @@ use super::{Key, OnRejected, Policy};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::level::{LEVEL_GROUP_CONTROLS, LEVEL_GROUPS};
 
-/// A command that changes one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupCommand {
-    /// The group's name.
     pub group: String,
-    /// The change.
     pub change: GroupChange,
 }
 
@@ -45,17 +42,14 @@ impl Policy {
     }
 }
 
-/// A change of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum GroupChange {
     /// Creates the group, unless it exists with this policy.
     Create {
-        /// The group's settings.
         policy: Policy,
         /// The first offset to deliver; `None` for the end of the log.
         start: Option<u64>,
     },
-    /// Replaces the policy.
     Update(Policy),
     /// Deletes the group, if it exists.
     Delete,
@@ -63,7 +57,6 @@ pub enum GroupChange {
     Control {
         /// An id that a retry repeats; 0 for none.
         request: u64,
-        /// The intervention.
         control: Control,
     },
     /// The leader's report on the workers.
@@ -73,9 +66,7 @@ pub enum GroupChange {
 /// An operator's intervention in a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Control {
-    /// Stops deliveries, for this reason.
     Pause(String),
-    /// Ends a pause.
     Resume,
     /// Delivers everything from this offset on, or from the end of the log, under new fences.
     Reset(Option<u64>),
@@ -87,7 +78,6 @@ pub enum Control {
     Skip(Key, u64),
     /// Gives parked events one more attempt.
     Replay(Selection),
-    /// Forgets parked events.
     Discard(Selection),
     /// Releases held keys, as `Release` does.
     ReleaseHeld(Selection),
@@ -99,9 +89,7 @@ pub enum Control {
 /// A choice of parked events or of held keys. An empty field matches all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selection {
-    /// The events' offsets.
     pub offsets: Vec<u64>,
-    /// The events' hunt.
     pub hunt: String,
     /// A text that the events' reason contains.
     pub reason: String,
@@ -156,16 +144,13 @@ pub struct Settle {
 /// A worker that starts no further handler. It gives up all keys but these.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stopping {
-    /// The worker's name.
     pub worker: String,
     /// The keys whose handlers still run.
     pub running: Vec<Key>,
 }
 
-/// The progress of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyProgress {
-    /// The key.
     pub key: Key,
     /// Every event of the key below this offset is settled.
     pub next_offset: u64,
@@ -173,7 +158,6 @@ pub struct KeyProgress {
     pub failure: Option<Failure>,
 }
 
-/// A failed attempt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     /// The attempt's number, from 1, or [`Self::UNCOUNTED`]. Only the next number is counted, so a
@@ -183,7 +167,6 @@ pub struct Failure {
     pub park: bool,
     /// The handler's own delay, in place of the backoff.
     pub delay_ms: Option<u64>,
-    /// The cause, for operators.
     pub reason: String,
 }
 
@@ -192,10 +175,8 @@ impl Failure {
     pub const UNCOUNTED: u32 = 0;
 }
 
-/// The result of a parked event's replay.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Replayed {
-    /// The event's offset.
     pub offset: u64,
     /// The failure, after which the event stays parked.
     pub failure: Option<Failure>,
@@ -204,19 +185,12 @@ pub struct Replayed {
 /// The acknowledgement of a delivery, as part of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ack {
-    /// The group's name.
     pub group: String,
-    /// The worker that has the delivery.
     pub worker: String,
-    /// The delivery's key.
     pub key: Key,
-    /// The offset of the delivery's first event.
     pub first_offset: u64,
-    /// The offset of its last event.
     pub last_offset: u64,
-    /// The delivery's fence.
     pub fence: u64,
-    /// Whether the delivery replays a parked event.
     pub replay: bool,
 }
 
@@ -251,10 +225,6 @@ impl GroupCommand {
     }
 
     /// Decodes the bytes of a [`CommandRef::Group`](crate::CommandRef::Group).
-    ///
-    /// # Errors
-    ///
-    /// If the bytes are not a whole command.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let what = "group command";
         let mut reader = Reader::new(bytes);
@@ -279,7 +249,6 @@ impl GroupCommand {
 }
 
 impl Control {
-    /// Returns the lowest feature level that has this control.
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {

@@ -16,22 +16,16 @@ use crate::{Limits, LogId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[repr(u8)]
 pub enum GroupRefusal {
-    /// The partition has no such group.
     #[error("there is no such group")]
     Unknown = 1,
-    /// The group exists with another policy.
     #[error("the group exists with another policy")]
     Exists = 2,
-    /// The partition has its maximum number of groups.
     #[error("the partition has reached its limit of groups")]
     GroupsFull = 3,
-    /// An update would change the filter or the order.
     #[error("a group's filter and ordering cannot be changed")]
     Fixed = 4,
-    /// An offset is beyond the end of the log.
     #[error("the offset is beyond the end of the log")]
     BeyondEnd = 5,
-    /// The group has its maximum number of listed keys.
     #[error("the group has reached its limit of unfinished keys")]
     KeysFull = 6,
     /// The progress commit was made in another term, or before an operator's change.

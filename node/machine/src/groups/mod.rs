@@ -42,7 +42,6 @@ pub use key::Key;
 pub use policy::{Backoff, KeyOrder, OnExhausted, OnRejected, Policy};
 pub use shards::{Retained, Shard, Shards, Worker};
 
-/// The groups of a partition.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups {
     pub(crate) by_name: OrdMap<Arc<str>, Arc<ConsumerGroup>>,
@@ -51,15 +50,12 @@ pub(crate) struct Groups {
 /// One group's state in one partition. Clones share their data, copy-on-write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroup {
-    /// The group's name.
     pub name: Arc<str>,
-    /// The group's settings.
     pub policy: Arc<Policy>,
     /// The log index of the group's creation or last reset.
     pub incarnation: u64,
     /// A number that rises with each change by an operator.
     pub version: u64,
-    /// The reason for the pause, while the group is paused.
     pub paused: Option<Arc<str>>,
     /// The next offset of every key that is not listed.
     pub floor: u64,
@@ -105,13 +101,11 @@ impl KeyState {
 /// An event that was put aside, so that its key can go on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parked {
-    /// The event's key.
     pub key: Key,
     /// The failed attempts, replays included.
     pub attempts: u32,
     /// The log time of the last failure, in milliseconds since 1970.
     pub parked_at_ms: u64,
-    /// The reason for the last failure.
     pub reason: Arc<str>,
     /// Whether an operator has asked for one more attempt.
     pub replaying: bool,
@@ -120,7 +114,6 @@ pub struct Parked {
 /// A range of offsets whose events a group will never deliver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Gap {
-    /// The first offset.
     pub from_offset: u64,
     /// The offset after the last.
     pub to_offset: u64,

@@ -10,7 +10,6 @@ use crate::{EffectType, EventType};
 /// The settings of a group. The filter and the order are fixed when the group is created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Policy {
-    /// The events that the group delivers.
     pub filter: Filter,
     /// The events that stay in order.
     pub order: KeyOrder,
@@ -18,15 +17,12 @@ pub struct Policy {
     pub lease_ms: u32,
     /// The most attempts at one event; 0 means no limit.
     pub max_deliveries: u32,
-    /// The delays between attempts.
     pub backoff: Backoff,
     /// The fate of an event whose last attempt fails.
     pub on_exhausted: OnExhausted,
     /// The fate of a delivery if a hunt's rules reject one of its effects.
     pub on_rejected: OnRejected,
-    /// The most deliveries that a worker has in flight.
     pub max_in_flight: u32,
-    /// The most events in one delivery.
     pub key_batch: u32,
 }
 
@@ -64,7 +60,6 @@ pub enum OnRejected {
 pub struct Backoff {
     /// The delay after the first failure.
     pub initial_ms: u32,
-    /// The longest delay.
     pub max_ms: u32,
     /// Each delay as a percentage of the one before.
     pub factor_percent: u32,

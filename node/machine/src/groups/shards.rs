@@ -12,7 +12,6 @@ use super::{Key, Stopping};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::limits::{RETAINED_KEYS_MAX, SHARDS};
 
-/// A worker of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Worker {
     /// The hash of the nonce that tells this process from others of the same name.
@@ -49,7 +48,6 @@ impl Shard {
 /// A key that a stopping worker still has, although its shard has moved on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Retained {
-    /// The worker's name.
     pub worker: Arc<str>,
     /// The fence of the worker's delivery.
     pub fence: u64,
@@ -58,7 +56,6 @@ pub struct Retained {
 /// The workers of a group, and the owner of each shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shards {
-    /// The workers, by name.
     pub workers: BTreeMap<Arc<str>, Worker>,
     /// The shards, by [`Key::shard`](super::Key::shard).
     pub list: Vec<Shard>,
@@ -80,7 +77,6 @@ impl Default for Shards {
 }
 
 impl Shards {
-    /// Returns the number of shards that `worker` owns.
     #[must_use]
     pub fn owned_by(&self, worker: &str) -> usize {
         let owners = self.list.iter().filter_map(|shard| shard.owner.as_deref());

@@ -43,19 +43,16 @@ impl EntryIndex {
         }
     }
 
-    /// Returns the number of indexes.
     #[must_use]
     pub fn len(&self) -> u64 {
         self.len
     }
 
-    /// Returns whether there are no indexes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Returns the highest index.
     #[must_use]
     pub fn last(&self) -> Option<u64> {
         Some(self.last_block << BLOCK_BITS | u64::from(self.last.max()?))

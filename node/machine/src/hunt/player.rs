@@ -8,22 +8,17 @@ use super::{Position, Ranking};
 use crate::effect::{Effect, put_effect};
 use crate::{Progress, Timestamp};
 
-/// The status of a player.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum PlayerStatus {
-    /// The player takes part.
     Active = 1,
-    /// The player has withdrawn.
     Withdrawn = 2,
-    /// The player was disqualified.
     Disqualified = 3,
 }
 
 /// The moment of a player's last solve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastSolve {
-    /// The attempt's offset.
     pub offset: u64,
     /// The log's time, milliseconds since 1970.
     pub time_ms: u64,
@@ -38,7 +33,6 @@ pub(crate) struct Solve {
     /// 0 if the attempt was accepted. Otherwise it has no offset of its own, and was this many-th of
     /// the hunt's rejected events just before `at.offset`.
     pub(crate) rejected_position: u32,
-    /// The points that it gave.
     pub(crate) points: u32,
 }
 
@@ -95,7 +89,6 @@ pub(crate) struct Allowance {
 /// The estimated memory of a player without names and lists, with its nodes in the hunt's trees.
 pub(crate) const PLAYER_BYTES: usize = size_of::<Player>() + 160;
 
-/// One player of a hunt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Player {
     pub(crate) id: Arc<str>,
@@ -243,7 +236,6 @@ impl Player {
         &mut self.allowances[place].1
     }
 
-    /// Returns whether the player is on the scoreboard.
     pub(crate) fn is_ranked(&self) -> bool {
         self.status == PlayerStatus::Active && !self.hidden
     }

@@ -8,7 +8,6 @@
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The ordered set.
 #[derive(Debug, Clone)]
 pub(crate) struct Ranking<K> {
     root: Tree<K>,
@@ -42,12 +41,10 @@ impl<K: Ord + Clone> Ranking<K> {
         insert(&mut self.root, key);
     }
 
-    /// Removes a key, if it is there.
     pub(crate) fn remove(&mut self, key: &K) {
         remove(&mut self.root, key);
     }
 
-    /// Returns the number of keys before this one.
     pub(crate) fn rank(&self, key: &K) -> usize {
         let mut rank = 0;
         let mut tree = &self.root;

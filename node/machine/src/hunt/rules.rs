@@ -180,7 +180,6 @@ pub(crate) struct Rules {
     open_ended: Vec<StoredIndex>,
     /// The clues that unlock by time, each with its time after the start, soonest first.
     timed: Vec<(u64, ClueIndex)>,
-    /// The number of answers, over all clues.
     answer_count: usize,
 }
 
@@ -360,7 +359,6 @@ impl Rules {
         &self.timed
     }
 
-    /// Returns the estimated memory.
     pub(crate) fn size_bytes(&self) -> usize {
         let clue =
             |it: &Clue| 2 * size_of::<Clue>() + it.title.len() + 2 * size_of_val(&it.hints[..]);
@@ -368,7 +366,6 @@ impl Rules {
         clues + 2 * size_of_val(&self.definition.treasures[..]) + self.answer_count * 36
     }
 
-    /// Returns the clues that a treasure requires.
     pub(crate) fn treasure_requires(&self, treasure: usize) -> &ClueSet {
         &self.treasure_requires[treasure]
     }

@@ -6,27 +6,21 @@ use std::sync::Arc;
 use super::{Freeze, Frozen, Hunt, LastSolve, Player, PlayerStatus};
 use crate::{AnswerRule, EntryIndex, HuntDefinition, HuntState};
 
-/// The statistics of a clue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClueStats<'a> {
-    /// The clue's id.
     pub clue: &'a str,
     /// The number of accepted attempts, right and wrong.
     pub attempts: u64,
-    /// The number of players who solved the clue.
     pub solves: u64,
 }
 
-/// The statistics of a treasure.
 #[derive(Debug, Clone)]
 pub struct TreasureStats<'a> {
-    /// The treasure's id.
     pub treasure: &'a str,
     /// The most players that can win the treasure.
     pub limit: u32,
     /// The winners, in order; truncated to the caller's limit on names.
     pub winners: Vec<&'a str>,
-    /// The number of winners.
     pub winner_count: u64,
 }
 
@@ -35,18 +29,14 @@ pub struct TreasureStats<'a> {
 pub struct Scoreboard<'a> {
     /// The rows, best first.
     pub rows: Vec<ScoreboardRow<'a>>,
-    /// The number of players on the scoreboard.
     pub total: u64,
 }
 
-/// One player's row of the scoreboard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScoreboardRow<'a> {
     /// The player's rank, from 1.
     pub rank: u64,
-    /// The player's id.
     pub player: &'a str,
-    /// The player's display name.
     pub display_name: &'a str,
     /// Points, for clues and treasures, less the points paid for hints; 0 if they are negative.
     pub points: u64,
@@ -54,7 +44,6 @@ pub struct ScoreboardRow<'a> {
     pub signed_points: i64,
     /// The offset of the event that breaks ties: the last gain, or else the last solve.
     pub tie_break_offset: Option<u64>,
-    /// The number of clues solved.
     pub solved: u32,
     /// The last solve; `None` while nothing is solved.
     pub last_solve: Option<LastSolve>,
@@ -63,9 +52,7 @@ pub struct ScoreboardRow<'a> {
 /// A player's attempts and hints at one clue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClueProgress<'a> {
-    /// The clue's id.
     pub clue: &'a str,
-    /// The number of accepted attempts.
     pub attempts: u32,
     /// The number of further attempts; `None` if the clue is solved or has no limit.
     pub attempts_left: Option<u32>,
@@ -74,13 +61,11 @@ pub struct ClueProgress<'a> {
 }
 
 impl Hunt {
-    /// Returns the hunt's id.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Returns the hunt's display name.
     #[must_use]
     pub fn title(&self) -> &str {
         &self.rules.definition.title
@@ -92,13 +77,11 @@ impl Hunt {
         self.rules.whole_definition()
     }
 
-    /// Returns whether the hunt has a clue with this id.
     #[must_use]
     pub fn has_clue(&self, id: &str) -> bool {
         self.rules.clue(id).is_some()
     }
 
-    /// Returns whether the clue has a hint with this id.
     #[must_use]
     pub fn has_hint(&self, clue: &str, id: &str) -> bool {
         let clue = self.rules.clue(clue);
@@ -106,13 +89,11 @@ impl Hunt {
         hints.is_some_and(|hints| hints.iter().any(|hint| hint.id == id))
     }
 
-    /// Returns whether the hunt has a treasure with this id.
     #[must_use]
     pub fn has_treasure(&self, id: &str) -> bool {
         self.rules.treasure(id).is_some()
     }
 
-    /// Returns the hunt's state.
     #[must_use]
     pub fn state(&self) -> HuntState {
         self.state
@@ -145,7 +126,6 @@ impl Hunt {
         }
     }
 
-    /// Returns the number of hidden players.
     #[must_use]
     pub fn hidden_player_count(&self) -> u64 {
         self.hidden_players.into()
@@ -222,7 +202,6 @@ impl Hunt {
         &self.entries
     }
 
-    /// Returns the player with this id.
     #[must_use]
     pub fn player(&self, id: &str) -> Option<PlayerRef<'_>> {
         let player = self.players.get(id)?;
@@ -277,7 +256,6 @@ fn row(player: &Player, rank: u64) -> ScoreboardRow<'_> {
     }
 }
 
-/// One player of a hunt.
 #[derive(Debug, Clone, Copy)]
 pub struct PlayerRef<'a> {
     hunt: &'a Hunt,
@@ -285,19 +263,16 @@ pub struct PlayerRef<'a> {
 }
 
 impl<'a> PlayerRef<'a> {
-    /// Returns the player's id.
     #[must_use]
     pub fn id(&self) -> &'a str {
         &self.player.id
     }
 
-    /// Returns the player's display name.
     #[must_use]
     pub fn display_name(&self) -> &'a str {
         &self.player.display_name
     }
 
-    /// Returns the player's status.
     #[must_use]
     pub fn status(&self) -> PlayerStatus {
         self.player.status
@@ -362,7 +337,6 @@ impl<'a> PlayerRef<'a> {
         })
     }
 
-    /// Returns the clues solved, in the order solved.
     pub fn solved_clues(&self) -> impl Iterator<Item = &'a str> {
         let clues = &self.hunt.rules.definition.clues;
         self.player

@@ -40,7 +40,6 @@ pub enum Caveat {
         "events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
     )]
     DefinitionStays,
-    /// Treasures would have other winners.
     #[error(
         "{0} players get the points of other treasures, but the lists of winners stay as they are, so ties follow the recorded claims, and a claim that succeeds later is paid again"
     )]

@@ -22,7 +22,6 @@ pub struct Checkpoint {
     hunt: Hunt,
 }
 
-/// The state that a fold began from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     /// The present, because the hunt has not changed since the moment.
@@ -240,9 +239,6 @@ impl<A: Archive> Past<A> {
 
     /// Takes `fold` on to `point`, and shows `observe` the hunt after each accepted change.
     /// Returns whether the point is reached: `observe` can stop the fold, and a later call goes on.
-    ///
-    /// # Errors
-    /// As [`Self::fold_to`].
     pub fn advance(
         &mut self,
         fold: &mut Fold,
@@ -332,7 +328,6 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
 }
 
 impl<A> Past<A> {
-    /// Returns the position that the machine gave a change.
     pub(super) fn position(&self, change: &Change<'_>) -> Position {
         Position {
             offset: change.offset,

@@ -40,22 +40,15 @@ use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
 
 /// The stored log of a partition, and the checkpoints of one of its hunts.
 pub trait Archive {
-    /// The error of reading.
     type Error;
 
     /// Returns the index from which all applied entries and their records are kept.
     fn first_index(&self) -> u64;
 
     /// Reads the record at `index`. Those below `wanted_end` are likely to be read next.
-    ///
-    /// # Errors
-    /// When the record cannot be read.
     fn record(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, Self::Error>;
 
     /// Reads the entry at `index`, as [`Self::record`] does. Raft's own entries are empty.
-    ///
-    /// # Errors
-    /// When the entry cannot be read.
     fn entry(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, Self::Error>;
 
     /// Returns the latest checkpoint in memory that reflects only entries below `end_index`.
@@ -77,54 +70,34 @@ pub trait Archive {
 /// The reason why the past cannot be told.
 #[derive(Debug, Error)]
 pub enum PastError<E> {
-    /// The moment has not come yet.
     #[error("the moment is in the future: the hunt is at {present}")]
     Future {
         /// The latest moment.
         present: Point,
     },
-    /// The hunt did not exist yet.
     #[error("the moment is before the hunt's creation, which is at {earliest}")]
-    BeforeCreation {
-        /// The moment of the creation.
-        earliest: Point,
-    },
-    /// The history that the answer needs has been given up.
+    BeforeCreation { earliest: Point },
     #[error(
         "that part of the hunt's history is no longer kept: its earliest moment is at {earliest}"
     )]
-    NotKept {
-        /// The earliest moment that can be answered.
-        earliest: Point,
-    },
-    /// The hunt exceeds one of the [`Bounds`].
+    NotKept { earliest: Point },
     #[error(
         "the hunt is too large to replay: it has reached {changes} changes and {state_bytes} bytes of state, and at most {} and {} are allowed",
         bounds.changes_max, bounds.state_bytes_max
     )]
     TooLarge {
-        /// The changes read so far.
         changes: u64,
         /// The estimated memory of the state so far.
         state_bytes: u64,
-        /// The bounds.
         bounds: Bounds,
     },
-    /// The definition of a what-if is not valid.
     #[error("the change is not valid: {}", .0[0])]
     Definition(Vec<DefinitionFault>),
-    /// The caller has gone away.
     #[error("the caller has gone away")]
     Abandoned,
     /// An entry or its record does not decode, or the rules decide otherwise than it says.
     #[error("log index {index} is damaged: {source}")]
-    Damaged {
-        /// The log index.
-        index: u64,
-        /// The cause.
-        source: DecodeError,
-    },
-    /// The archive cannot be read.
+    Damaged { index: u64, source: DecodeError },
     #[error(transparent)]
     Archive(E),
 }
@@ -133,7 +106,6 @@ fn damaged<E>(index: u64) -> impl Fn(DecodeError) -> PastError<E> {
     move |source| PastError::Damaged { index, source }
 }
 
-/// The bounds of the work for one request (I11).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// The most changes read. An entry without a change counts as one.
@@ -164,7 +136,6 @@ pub struct Past<A> {
     counted_from: u64,
     level_8_from: u64,
     bounds: Bounds,
-    /// The changes read so far.
     changes: u64,
 }
 
@@ -198,7 +169,6 @@ impl<A: Archive> Past<A> {
         &self.hunt
     }
 
-    /// Returns the number of changes that have been read so far.
     pub fn changes_read(&self) -> u64 {
         self.changes
     }

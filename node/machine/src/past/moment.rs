@@ -22,7 +22,6 @@ pub enum Moment {
 pub struct Point {
     /// Every event below this offset has happened.
     pub end_offset: u64,
-    /// The hunt's revision.
     pub revision: u64,
     /// The log's time, milliseconds since 1970.
     pub time_ms: u64,
@@ -118,9 +117,6 @@ impl<A: Archive> Past<A> {
 
     /// Returns the earliest point that can be folded: the hunt's creation, or the first event
     /// after the snapshot on which the kept history rests.
-    ///
-    /// # Errors
-    /// When the archive cannot be read.
     pub fn earliest(&mut self) -> Found<Point, A> {
         let first = self.archive.first_index();
         let found = if self.is_whole() {
@@ -139,9 +135,6 @@ impl<A: Archive> Past<A> {
     }
 
     /// Returns the point of the hunt's start, or else the earliest.
-    ///
-    /// # Errors
-    /// When the archive cannot be read.
     pub fn start(&mut self) -> Found<Point, A> {
         let earliest = self.earliest()?;
         match self
@@ -155,9 +148,6 @@ impl<A: Archive> Past<A> {
     }
 
     /// Returns the point after the hunt's last change, or the present if that is not kept.
-    ///
-    /// # Errors
-    /// When the archive cannot be read.
     pub fn last_change(&mut self) -> Found<Point, A> {
         match self.hunt.changes.last().or(self.hunt.entries.last()) {
             Some(index) if index >= self.archive.first_index() => self.point_in(index, u64::MAX),

@@ -51,7 +51,6 @@ fn values(clue: &Clue) -> BTreeMap<Setting, u32> {
     .collect()
 }
 
-/// Returns the settings that a ruling gives a value.
 fn values_of_ruling(kind: &RulingKind) -> Vec<(Setting, u32)> {
     match kind {
         RulingKind::AnswersChanged { add, remove } => {
@@ -290,7 +289,6 @@ impl<A: Archive> Visitor<A> for Survey {
 /// The question that a what-if answers.
 #[derive(Debug, Clone)]
 pub struct Question {
-    /// The changed definition.
     pub definition: HuntDefinition,
     /// Settings of clues that count as changed although they equal the hunt's, so that a change by
     /// hand can be extended to the past.

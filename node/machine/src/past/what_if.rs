@@ -28,28 +28,22 @@ use crate::{
 /// The outcome of an event, as far as a what-if compares it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
-    /// A right answer.
     Solved,
-    /// A wrong answer.
     Wrong,
     /// An accepted event that is no attempt.
     Accepted,
-    /// A rejected event.
     Rejected(RejectReason),
 }
 
 /// An event whose outcome would have been another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangedOutcome {
-    /// The index of the event's log entry.
     pub log_index: u64,
     /// The event's offset; `None` if it was rejected.
     pub offset: Option<u64>,
     /// The log's time, milliseconds since 1970.
     pub time_ms: u64,
-    /// The kind of event.
     pub kind: EventType,
-    /// The player's id.
     pub player: String,
     /// The clue or treasure that the event names.
     pub subject: String,
@@ -61,23 +55,19 @@ pub struct ChangedOutcome {
     pub after: Verdict,
 }
 
-/// A player's place on a scoreboard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place {
-    /// The rank, from 1.
     pub rank: u64,
     /// The points; 0 if they are negative.
     pub points: u64,
     /// The points with their sign.
     pub signed_points: i64,
-    /// The number of clues solved.
     pub solved: usize,
 }
 
 /// A player whose place would be another. `None` stands for no place on the scoreboard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RankChange {
-    /// The player's id.
     pub player: Arc<str>,
     /// The real place.
     pub before: Option<Place>,
@@ -85,7 +75,6 @@ pub struct RankChange {
     pub after: Option<Place>,
 }
 
-/// The differences that a changed definition makes.
 #[derive(Debug, Clone)]
 pub struct WhatIf {
     /// The number of events by kind, outcome before and outcome after. It has all attempts, and
@@ -93,7 +82,6 @@ pub struct WhatIf {
     pub matrix: BTreeMap<(EventType, Verdict, Verdict), u64>,
     /// The requested part of the changed outcomes, in the order of the log.
     pub outcomes: Vec<ChangedOutcome>,
-    /// The number of all changed outcomes.
     pub outcome_count: u64,
     /// The changed places, by the rank after.
     pub ranks: Vec<RankChange>,

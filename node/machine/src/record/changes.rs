@@ -23,7 +23,6 @@ const CLOCK: u8 = u8::MAX;
 /// An event that the rules of its hunt have judged.
 #[derive(Debug, Clone, Copy)]
 pub struct Change<'a> {
-    /// The index of the log entry.
     pub log_index: u64,
     /// The log's time, milliseconds since 1970.
     pub time_ms: u64,
@@ -31,11 +30,8 @@ pub struct Change<'a> {
     pub offset: u64,
     /// The event's revision. A rejected event has that of the hunt's next accepted one.
     pub revision: u64,
-    /// The reason, if the event was rejected.
     pub rejected: Option<RejectReason>,
-    /// Whether the clock brought the event.
     pub is_of_clock: bool,
-    /// The event itself.
     pub event: EventRef<'a>,
 }
 

@@ -33,9 +33,6 @@ pub(super) fn copy_results<'a, P: Put>(
 
 /// Shortens a record that holds too many names of unlocked clues. Releases before 0.3.0 could
 /// write such records. Returns `None` when the record is small enough.
-///
-/// # Errors
-/// When the record is damaged.
 pub fn cut_record(record: &[u8]) -> Result<Option<Bytes>, DecodeError> {
     let is_too_long = |bytes: &[u8]| bytes.len() > RECORD_RESULTS_BYTES_MAX;
     if !is_too_long(record) || !is_too_long(RecordRef::decode(record)?.results.reader.rest()) {

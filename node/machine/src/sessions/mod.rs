@@ -29,9 +29,7 @@ use recency::Recency;
 /// The public state of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionInfo<'a> {
-    /// The session's name.
     pub name: &'a str,
-    /// The session's latest epoch.
     pub epoch: u64,
     /// The last sequence applied, 0 when none.
     pub last_sequence: u64,
@@ -91,7 +89,6 @@ pub(crate) struct SessionTable<'m> {
 
 const LISTED: &str = "every listed slot has a session";
 
-/// A request to open a session.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Opening<'a> {
     pub(crate) name: &'a str,
@@ -100,7 +97,6 @@ pub(crate) struct Opening<'a> {
     pub(crate) epoch: u64,
 }
 
-/// The result of a successful opening.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Opened {
     pub(crate) epoch: u64,

@@ -4,7 +4,6 @@ use imbl::Vector;
 
 use crate::outcome::StoredOutcome;
 
-/// The result of one applied batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredResult {
     /// A hash of the batch, to distinguish a retry from another batch with the same
@@ -15,7 +14,6 @@ pub(crate) struct StoredResult {
     pub(crate) kept: StoredOutcome,
 }
 
-/// A result in the queue.
 #[derive(Debug, Clone)]
 pub(crate) struct Queued {
     pub(crate) result: StoredResult,

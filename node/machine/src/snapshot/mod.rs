@@ -41,7 +41,6 @@ const VERSION_1: u8 = 1;
 /// The version at feature level [`LEVELS`](crate::level::LEVELS) and above.
 const VERSION_2: u8 = 2;
 
-/// The kinds of frames.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Frame {
@@ -101,18 +100,14 @@ impl Frame {
 /// restored from another snapshot, or by replaying the log from its beginning.
 #[derive(Debug, Error)]
 pub enum RestoreError {
-    /// The snapshot could not be read.
     #[error("the snapshot cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// The bytes are not a snapshot.
     #[error("this is not a machine snapshot")]
     NotASnapshot,
-    /// A later release wrote the snapshot.
     #[error(
         "the snapshot has version {0}, and this release reads versions {VERSION_1} and {VERSION_2}; run the release that wrote it, or a newer one"
     )]
     VersionUnknown(u8),
-    /// The state is at a feature level that this release does not read.
     #[error(
         "the snapshot is of feature level {level}, and this release reads level {supported}; run release {release} or a newer one on this node"
     )]
@@ -121,27 +116,19 @@ pub enum RestoreError {
         level: u32,
         /// The first release that reads that level.
         release: String,
-        /// The levels that this release reads.
         supported: LevelRange,
     },
-    /// Part of the snapshot is damaged.
     #[error("the snapshot is damaged: {0}")]
     Decode(#[from] DecodeError),
     /// The snapshot has been altered.
     #[error("the snapshot is damaged: its hash is {ours}, but it records {theirs}")]
-    HashMismatch {
-        /// The hash of the bytes read.
-        ours: Digest,
-        /// The hash at the snapshot's end.
-        theirs: Digest,
-    },
+    HashMismatch { ours: Digest, theirs: Digest },
     /// The snapshot was made under different limits, so the same entries could have different
     /// outcomes here.
     #[error(
         "the snapshot was made with different limits from this release's: limit {number} is {theirs} there and {ours} here; they must be equal"
     )]
     LimitsDiffer {
-        /// The limit's number.
         number: u64,
         /// The limit's value in this release; 0 when this release has no such limit.
         ours: u64,

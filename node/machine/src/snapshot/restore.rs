@@ -53,9 +53,6 @@ impl Machine {
 
     /// Restores only a snapshot's position, level, pools and forks. The result has no hunts, sessions
     /// or groups, so it must not apply entries or answer queries.
-    ///
-    /// # Errors
-    /// As [`Self::restore`].
     pub fn restore_head(snapshot: impl Read, limits: &Limits) -> Result<Self, RestoreError> {
         let mut frames = FrameReader::start(snapshot)?;
         let version = frames.version;
@@ -67,9 +64,6 @@ impl Machine {
 impl Hunt {
     /// Reads one hunt out of a snapshot, and nothing after it. So the snapshot's hash is not
     /// checked: the source has to detect damage itself.
-    ///
-    /// # Errors
-    /// As [`Machine::restore`].
     pub fn restore(
         snapshot: impl Read,
         limits: &Limits,

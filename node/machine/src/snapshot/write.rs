@@ -20,9 +20,6 @@ use crate::{Digest, View};
 impl View {
     /// Writes the state as a snapshot, and returns its full-state hash. Only one hunt or player is
     /// encoded in memory at a time.
-    ///
-    /// # Errors
-    /// When the writer fails.
     pub fn write_to(&self, out: &mut impl Write) -> io::Result<Digest> {
         let version = match self.level < LEVELS {
             true => VERSION_1,

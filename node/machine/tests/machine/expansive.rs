@@ -220,7 +220,6 @@ fn players_who_unlock_different_clues_leave_a_small_record() {
     }
 }
 
-/// Returns the lengths of a snapshot's frames.
 fn frames(snapshot: &[u8]) -> Vec<usize> {
     let mut rest = &snapshot[b"huntlog machine".len() + 1..];
     let mut frames = Vec::new();

@@ -19,9 +19,6 @@ type Failure = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 impl RaftGroup {
     /// Returns whether the log has a membership.
-    ///
-    /// # Errors
-    /// When Raft has stopped.
     pub async fn is_initialized(&self) -> Result<bool, Stopped> {
         self.raft.is_initialized().await.map_err(stopped)
     }
@@ -98,9 +95,6 @@ impl RaftGroup {
 
     /// Takes the second step of a membership change. `based_on` is the log id of the first
     /// step.
-    ///
-    /// # Errors
-    /// As [`Self::change_members`].
     pub async fn finish_members_change(&self, based_on: Option<LogId>) -> Result<(), ProposeError> {
         // With placement, partition 0 only ever demotes a voter, and must not lose that member.
         let retains = self.state().members().is_placed();

@@ -58,17 +58,11 @@ pub struct RaftGroup {
 
 /// The parts from which a Raft group is started.
 pub struct RaftGroupParts {
-    /// The partition's number.
     pub partition: PartitionId,
-    /// This node's id.
     pub node_id: NodeId,
-    /// The cluster's name.
     pub cluster_name: String,
-    /// Raft's timers.
     pub timings: RaftTimings,
-    /// The node's storage.
     pub storage: Storage,
-    /// The connections to the peers.
     pub peers: Arc<Peers>,
     /// The machine that the log is applied to. Nothing has been applied to it yet.
     pub machine: Arc<RwLock<Machine>>,
@@ -76,17 +70,14 @@ pub struct RaftGroupParts {
     pub rules: MachineRules,
     /// Whether to load `machine` even if there is nothing to apply; see [`Loader`].
     pub loads: bool,
-    /// The observer of the state machine.
     pub observer: Arc<dyn ApplyObserver>,
 }
 
 /// The reason why a Raft group does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftStartError {
-    /// The timers contradict each other.
     #[error("the raft timers are inconsistent: {0}; correct the [raft] section")]
     Timings(String),
-    /// Raft failed to start from the stored state.
     #[error("{0}")]
     Raft(String),
 }
@@ -159,12 +150,10 @@ impl RaftGroup {
         })
     }
 
-    /// Returns this node's id.
     pub fn node_id(&self) -> NodeId {
         self.node_id
     }
 
-    /// Returns the current leader.
     pub fn leadership(&self) -> Leadership {
         let state = self.state();
         match state.leader {
@@ -190,17 +179,14 @@ impl RaftGroup {
         &self.loader
     }
 
-    /// Returns the current leader and members.
     pub fn state(&self) -> RaftStatus {
         self.watch.state()
     }
 
-    /// Watches the leader and the members.
     pub fn watch(&self) -> RaftWatch {
         self.watch.clone()
     }
 
-    /// Returns the progress of the log.
     pub fn progress(&self) -> Progress {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -319,9 +305,6 @@ impl RaftGroup {
     /// Hands leadership to `target`, and does not wait for `target` to take it. Does nothing and
     /// returns `false` if `target` is not a voter, or is being removed. Such a transfer would
     /// only stop this leader until an election.
-    ///
-    /// # Errors
-    /// When Raft has stopped.
     pub async fn transfer_leader(&self, target: NodeId) -> Result<bool, Stopped> {
         if !self.state().members().voters_to_be.contains(&target) {
             return Ok(false);
@@ -331,17 +314,11 @@ impl RaftGroup {
     }
 
     /// Starts a snapshot, unless one is being written.
-    ///
-    /// # Errors
-    /// When Raft has stopped.
     pub async fn take_snapshot(&self) -> Result<(), Stopped> {
         self.raft.trigger().snapshot().await.map_err(stopped)
     }
 
     /// Waits for a snapshot of the state at log index `index`, or a later one.
-    ///
-    /// # Errors
-    /// Once Raft has stopped.
     pub async fn wait_snapshot(&self, index: u64) -> Result<(), Stopped> {
         let newest = |metrics: &openraft::RaftMetrics<TypeConfig>| metrics.snapshot;
         self.wait(|metrics| newest(metrics).is_some_and(|id| id.index >= index))
@@ -355,9 +332,6 @@ impl RaftGroup {
     }
 
     /// Purges the log through `index`, which a snapshot covers.
-    ///
-    /// # Errors
-    /// When Raft has stopped.
     pub async fn purge(&self, index: u64) -> Result<(), Stopped> {
         self.snapshots.note_purge(index);
         self.raft
@@ -399,10 +373,6 @@ impl RaftGroup {
         }
     }
 
-    /// Stops Raft on this node.
-    ///
-    /// # Errors
-    /// When Raft had failed before.
     pub async fn shutdown(&self) -> Result<(), Stopped> {
         self.is_shut_down.store(true, Ordering::SeqCst);
         let ended = self.raft.shutdown().await;

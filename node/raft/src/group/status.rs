@@ -19,42 +19,33 @@ use crate::types::{Ballot, MemberNode, StoredMembership, TypeConfig, ballot, pla
 /// The role of a node in its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The leader, which proposes entries.
     Leader,
     /// A voter that takes the leader's entries.
     Follower,
-    /// A voter that asks for votes.
     Candidate,
     /// A member that takes entries and does not vote.
     Learner,
-    /// A node whose Raft has stopped.
     Stopped,
 }
 
 /// The leader of a Raft group, as far as this node knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Leadership {
-    /// This node.
     Local,
-    /// Another node.
     Remote {
-        /// The leader's id.
         id: NodeId,
         /// The leader's identity and addresses.
         node: MemberNode,
     },
-    /// No leader is known.
     Unknown,
 }
 
 /// The leader and the members of a Raft group, as far as this node knows.
 #[derive(Debug, Clone)]
 pub struct RaftStatus {
-    /// This node's role.
     pub role: Role,
     /// This node's last vote.
     pub vote: Ballot,
-    /// The current leader.
     pub leader: Option<NodeId>,
     pub(super) members: Arc<StoredMembership>,
     committed_members: Arc<StoredMembership>,
@@ -82,7 +73,6 @@ impl RaftStatus {
             && self.membership_log_ids() == other.membership_log_ids()
     }
 
-    /// Returns whether this node is the leader.
     pub fn leads(&self) -> bool {
         self.role == Role::Leader
     }
@@ -92,7 +82,6 @@ impl RaftStatus {
         self.members.get_node(&id).map(|node| &node.0)
     }
 
-    /// Returns the voters.
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.members.voter_ids().collect()
     }
@@ -114,7 +103,6 @@ impl RaftStatus {
     }
 }
 
-/// A watch on a [`RaftStatus`].
 #[derive(Clone)]
 pub struct RaftWatch {
     server: ServerMetrics,
@@ -142,24 +130,17 @@ impl RaftWatch {
         Self { server, changes }
     }
 
-    /// Returns the current state.
     pub fn state(&self) -> RaftStatus {
         RaftStatus::new(&self.server.borrow_watched())
     }
 
     /// Waits until the state has changed since the last call.
-    ///
-    /// # Errors
-    /// Once Raft has stopped.
     pub async fn changed(&mut self) -> Result<(), Stopped> {
         let changed = self.changes.changed().await;
         changed.map_err(|_| Stopped::ended())
     }
 
     /// Waits until `reached` returns `Some` for the current state, and returns that value.
-    ///
-    /// # Errors
-    /// Once Raft has stopped.
     pub async fn wait_for<T>(
         &mut self,
         reached: impl Fn(&RaftStatus) -> Option<T>,
@@ -181,9 +162,7 @@ pub struct Progress {
     pub vote: Ballot,
     /// The current term, which may not be on disk yet.
     pub term: u64,
-    /// The leader of `term`.
     pub leader: Option<NodeId>,
-    /// The last index of this node's log.
     pub last_log_index: Option<u64>,
     /// The last entry that this node knows to be committed.
     pub committed: Option<LogId>,

@@ -57,9 +57,6 @@ impl RaftGroup {
     }
 
     /// Starts an election now.
-    ///
-    /// # Errors
-    /// When Raft has stopped.
     pub async fn ask_for_votes(&self) -> Result<(), Stopped> {
         self.raft.trigger().elect(true).await.map_err(stopped)
     }

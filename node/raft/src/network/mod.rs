@@ -38,7 +38,6 @@ use crate::peers::{Peers, Purpose};
 
 mod replication;
 
-/// The result of one AppendEntries request.
 type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// openraft's network to the peers of one partition.
@@ -80,7 +79,6 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
     }
 }
 
-/// The link to one peer, for one purpose.
 pub(crate) struct PeerLink {
     network: PeerNetwork,
     target: NodeId,

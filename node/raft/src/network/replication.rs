@@ -103,7 +103,6 @@ impl Drop for EndRequests {
     }
 }
 
-/// The responses of an append stream.
 struct Responses<'s> {
     link: &'s PeerLink,
     incoming: BoxStream<'static, Result<peer::AppendEntriesResponse, Status>>,

@@ -27,7 +27,6 @@ use cluster_watch::ClusterReports;
 pub(super) use cluster_watch::ClusterWatch;
 use status::partition_status;
 
-/// The `AdminService` of a node.
 pub(crate) struct AdminApi {
     pub(super) context: Arc<NodeContext>,
     pub(super) changer: Arc<MemberChanger>,

@@ -35,7 +35,6 @@ pub(super) struct LeaderStreams {
     opened: u64,
 }
 
-/// A stream to the leader of a partition.
 struct LeaderStream {
     number: u64,
     partition: PartitionId,

@@ -57,7 +57,6 @@ pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
     requests: Option<S>,
     /// The error that ended the requests; `None` if the client ended them normally.
     requests_failed: Option<Status>,
-    /// Whether another node forwarded this stream.
     forwarded: bool,
     /// The client's connection, which limits its appends in flight.
     connection: Option<ConnectionInfo>,
@@ -108,7 +107,6 @@ enum Pending {
     Forwarded { link: u64, trace: Box<AppendTrace> },
 }
 
-/// The result of polling for requests.
 enum Taking {
     /// No request can be taken now: none has arrived, the client has sent its last one, or
     /// there is no room.
@@ -158,7 +156,6 @@ where
         }
     }
 
-    /// Whether several partitions share the stream.
     fn is_shared(&self) -> bool {
         self.queues.len() > 1
     }

@@ -80,7 +80,6 @@ impl Security {
         self.config.tls.mode_in_force() != TlsMode::Required
     }
 
-    /// Returns the files in force.
     pub(crate) fn policy(&self) -> Policy {
         self.policy.read().clone()
     }

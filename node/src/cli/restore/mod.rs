@@ -86,32 +86,25 @@ fn parse_time_ms(text: &str) -> Result<u64, String> {
     Ok(u64::try_from(ns_of(time) / 1_000_000).unwrap_or(0))
 }
 
-/// The reason why `restore` failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreFailure {
     /// The configuration does not fit the source.
     #[error("{0}")]
     Configuration(String),
-    /// The target holds something.
     #[error(
         "{0} is not empty: it has {1:?}; nothing was changed; a restore never overwrites data: stop the node, and move the directory away"
     )]
     NotEmpty(String, std::ffi::OsString),
-    /// The source is not one.
     #[error(
         "{0} is neither a backup nor a data directory: it has no backup.json and no data-version"
     )]
     NoSource(String),
-    /// The source cannot be listed.
     #[error("{0} cannot be read as a directory: {1}")]
     Unreadable(String, #[source] io::Error),
-    /// A node's directory cannot be opened.
     #[error("{0}{advice}", advice = advice_on(.0))]
     Directory(#[from] ReadOnlyError),
-    /// The source does not verify, or the target cannot be written.
     #[error(transparent)]
     Restore(#[from] RestoreError),
-    /// The plan cannot be printed.
     #[error("writing the plan failed: {0}")]
     Report(#[from] io::Error),
 }
@@ -130,7 +123,6 @@ fn advice_on(error: &ReadOnlyError) -> String {
 }
 
 impl RestoreFailure {
-    /// Returns the exit status for this failure.
     pub fn exit_status(&self) -> ExitStatus {
         use RestoreError::{Backup, Time, Write};
         match self {
@@ -231,7 +223,6 @@ impl RestoreArgs {
         Ok(self.say(report, &done)?)
     }
 
-    /// Replays the sources, and returns them with the plan.
     fn verify<'a>(
         &self,
         inputs: &'a Inputs,

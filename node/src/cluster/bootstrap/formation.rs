@@ -260,9 +260,6 @@ pub(in crate::cluster) fn check_membership(
 /// Finishes the formation on the coordinator: every initial member writes the cluster's id,
 /// then the first membership goes into the log. Does nothing on other nodes, or once the
 /// log has a membership.
-///
-/// # Errors
-/// When the members stored in the data directory do not decode.
 pub async fn finish_forming(
     identity: Arc<NodeIdentity>,
     peers: Arc<Peers>,

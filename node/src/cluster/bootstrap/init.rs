@@ -15,25 +15,17 @@ use crate::cluster::state::ClusterState;
 /// Error of a request to form a cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// The list does not name this node.
     #[error("this is node {0}, which is not among the members")]
     NotListed(NodeId),
     /// Another node has to form the cluster. Only the node with the lowest id does, so that
     /// two requests at once do not form two clusters.
     #[error("node {id} forms the cluster, since its id is the lowest")]
-    NotCoordinator {
-        /// The node to ask.
-        id: NodeId,
-        /// The client address of the node to ask.
-        client_address: String,
-    },
+    NotCoordinator { id: NodeId, client_address: String },
     /// Some of the listed members do not respond.
     #[error("these members are not reachable: {}", .0.join(", "))]
     Silent(Vec<String>),
-    /// Clients would reach the wrong node at some of the listed addresses.
     #[error("clients would reach the wrong node at these addresses: {}", .0.join("; "))]
     ClientAddresses(Vec<String>),
-    /// The listed members do not fit together.
     #[error(transparent)]
     Formation(#[from] FormationError),
 }

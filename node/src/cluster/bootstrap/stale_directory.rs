@@ -16,28 +16,22 @@ use crate::cluster::probe::{Recipient, probe_peer};
 /// Error of a stale data directory: it lacks state that the peers remember this node having.
 #[derive(Debug, thiserror::Error)]
 pub enum StaleDirectory {
-    /// Entries that this node has acknowledged are missing.
     #[error(
         "node {peer} remembers that this node had acknowledged the log of partition {partition} up to index {remembered}, the data directory ends at {found}: it is an older copy. Starting it could lose acknowledged events: start the node on the directory that it used last, or join under an id never used before. {WITHOUT_QUORUM}"
     )]
     Log {
-        /// The peer that remembers the entries.
         peer: NodeId,
-        /// The partition.
         partition: PartitionId,
         /// The last log index acknowledged.
         remembered: u64,
         /// The last log index found, 0 for none.
         found: u64,
     },
-    /// A vote that this node has given is missing.
     #[error(
         "node {peer} remembers that this node had voted in term {remembered} of partition {partition}, the data directory says {found}: it is an older copy. Starting it could elect two leaders: start the node on the directory that it used last, or join under an id never used before. {WITHOUT_QUORUM}"
     )]
     Vote {
-        /// The peer that remembers the vote.
         peer: NodeId,
-        /// The partition.
         partition: PartitionId,
         /// The term voted in.
         remembered: u64,
@@ -50,10 +44,8 @@ pub enum StaleDirectory {
     /// The cluster does not list this node, or has a different data directory on record for it.
     #[error(transparent)]
     Membership(#[from] FormationError),
-    /// The cluster has removed this node.
     #[error(transparent)]
     Removed(#[from] RemovedFromCluster),
-    /// The directory's members do not decode.
     #[error(transparent)]
     Identity(#[from] IdentityFault),
 }

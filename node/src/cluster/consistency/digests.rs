@@ -19,7 +19,6 @@ use crate::partition::{DigestMismatch, Partition};
 /// Error of a node that has come to another result than its leader.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Disagreement {
-    /// The logs differ.
     #[error(transparent)]
     Log(#[from] Forked),
     /// The states differ, and the logs are not known to.
@@ -27,9 +26,7 @@ pub enum Disagreement {
         "this node's state of partition {partition} differs from that of its leader, node {leader}, at or before log index {index} (digest {ours} here, {theirs} there). Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if they have {theirs}, this node's state is wrong, and a new node can take its place; if they have {ours}, the leader is wrong, and stops once a quorum has reported the mismatch", index = .at.log_index, ours = .at.ours, theirs = .at.theirs
     )]
     State {
-        /// The partition.
         partition: PartitionId,
-        /// The leader.
         leader: NodeId,
         /// The log index and both digests.
         at: DigestMismatch,

@@ -20,9 +20,7 @@ use crate::limits;
     "this node holds committed entries of partition {partition} that node {peer} lacks, such as the one at log index {log_index}: the logs have forked, as after data directories were replaced by older copies. This directory may have the only copy of acknowledged events: keep it unchanged. Stop the clients, and find out which nodes were restored from older copies"
 )]
 pub struct Forked {
-    /// The partition.
     pub partition: PartitionId,
-    /// The other node.
     pub peer: NodeId,
     /// The index of an entry that the other node lacks.
     pub log_index: u64,

@@ -30,21 +30,15 @@ use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
-/// Outcome of a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
-    /// The change is committed.
     Made,
-    /// The change had been made before.
     AlreadyMade,
 }
 
-/// Outcome of adding a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Added {
-    /// Whether the member is new.
     pub change: Change,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
@@ -57,7 +51,6 @@ pub struct MemberChanger {
 }
 
 impl MemberChanger {
-    /// Creates the changer for the node of `state`.
     pub fn new(state: Arc<ClusterState>) -> Self {
         Self {
             state,
@@ -65,7 +58,6 @@ impl MemberChanger {
         }
     }
 
-    /// Returns this node's cluster state.
     pub fn state(&self) -> &Arc<ClusterState> {
         &self.state
     }

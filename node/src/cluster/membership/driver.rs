@@ -19,16 +19,11 @@ use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
-/// Outcome of setting the placement.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Placed {
-    /// The number of replicas now.
     pub replicas: u32,
-    /// The healing delay now.
     pub heal_after: Duration,
-    /// Whether the settings have changed.
     pub change: Change,
-    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 

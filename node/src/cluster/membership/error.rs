@@ -13,119 +13,75 @@ use crate::partition::ReadIndexError;
 /// variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// This node is not the leader.
     #[error("this node is not the leader of partition {0}")]
     NotLeader(PartitionId),
     /// The member to remove was the leader, so it has handed leadership over. The new leader
     /// must carry out the removal.
     #[error("node {leader} is now the leader")]
-    HandedOver {
-        /// The new leader.
-        leader: NodeId,
-        /// The new leader's addresses.
-        node: MemberNode,
-    },
-    /// The member to remove is the leader, and it could not hand leadership over.
+    HandedOver { leader: NodeId, node: MemberNode },
     #[error("leadership was not handed over before the removal: {0}")]
     NotHandedOver(String),
-    /// Another change is under way.
     #[error("another membership change is in progress")]
     InProgress,
-    /// The id belongs to a member.
     #[error(
         "node {id} is a member already, at {} for nodes and {} for clients, but the request gives {} and {}",
         known.0, known.1, wanted.0, wanted.1
     )]
     IdTaken {
-        /// The id.
         id: NodeId,
         /// The member's addresses, for nodes and for clients.
         known: (String, String),
         /// The addresses asked for.
         wanted: (String, String),
     },
-    /// The id belonged to a removed member.
     #[error("node id {0} belonged to a removed member")]
     IdRetired(NodeId),
-    /// The address belongs to a member.
     #[error("{address} is the address of node {by}")]
-    AddressTaken {
-        /// The address asked for.
-        address: String,
-        /// The member with this address.
-        by: NodeId,
-    },
-    /// The new node's data directory is a copy of a member's directory.
+    AddressTaken { address: String, by: NodeId },
     #[error("the node at {address} has a copy of the data directory of node {by}")]
-    DirectoryTaken {
-        /// The address of the node with the copy.
-        address: String,
-        /// The member whose directory was copied.
-        by: NodeId,
-    },
-    /// The member's data directory is not the one that the cluster knows.
+    DirectoryTaken { address: String, by: NodeId },
     #[error(
         "node {id} is known with data directory {known}, the one at {address} has {found}: it was emptied or replaced"
     )]
     Emptied {
-        /// The member.
         id: NodeId,
-        /// The member's address.
         address: String,
-        /// The uuid the cluster knows.
         known: String,
-        /// The uuid found at the address.
         found: String,
     },
-    /// The cluster has no such member.
     #[error("node {0} is not a member")]
     NotAMember(NodeId),
-    /// The last voter cannot be removed.
     #[error("node {0} is the only voter")]
     LastVoter(NodeId),
-    /// The limit of voters or members is reached.
     #[error("the cluster has {limit} {what}, its limit")]
     TooMany {
         /// Voters or members.
         what: &'static str,
-        /// The limit.
         limit: usize,
     },
     /// The node to be added does not respond.
     #[error("no node responds at {address}: {cause}")]
-    Unreachable {
-        /// The address that was tried.
-        address: String,
-        /// The cause.
-        cause: String,
-    },
+    Unreachable { address: String, cause: String },
     /// No node responds at the client address of the node to be added.
     #[error("no node responds at {address}, the client address of node {id}: {cause}")]
     ClientsFindNobody {
-        /// The node to be added.
         id: NodeId,
-        /// The address that was tried.
         address: String,
-        /// The cause.
         cause: String,
     },
     /// The node that responds is not the one expected.
     #[error("the node at {address} {what}")]
     WrongNode {
-        /// The address that was tried.
         address: String,
         /// The difference, in words.
         what: String,
     },
-    /// The disk of the node to be added is too small for partition 0.
     #[error(
         "the disk of the node at {address} has {} MiB free, and partition 0, which every member keeps, needs {} MiB",
         free_bytes >> 20, needed_bytes.div_ceil(1 << 20)
     )]
     NoRoom {
-        /// The node's address.
         address: String,
-        /// Its free disk space.
         free_bytes: u64,
         /// The space that the copy takes.
         needed_bytes: u64,
@@ -133,25 +89,20 @@ pub enum MemberError {
     /// The member does not respond.
     #[error("node {0} is not reachable")]
     Silent(NodeId),
-    /// The node to be added does not support the feature level in force.
     #[error(
         "the node at {address} reads feature level {levels}, and level {level} is active in this cluster"
     )]
     NewcomerLevel {
-        /// The node's address.
         address: String,
-        /// The levels that the node reads.
         levels: LevelRange,
         /// The level that is in force, or is about to be put in force.
         level: u32,
     },
-    /// The feature level cannot be raised, because a member does not support the new level.
     #[error(
         "feature level {need} cannot replace level {have}: {}",
         in_words(unable)
     )]
     LevelsDiffer {
-        /// The level in force.
         have: u32,
         /// The level to be put in force.
         need: u32,
@@ -176,9 +127,7 @@ pub enum MemberError {
     LevelUnconfirmed {
         /// The level in force, as far as this node knows.
         have: u32,
-        /// The level in question.
         need: u32,
-        /// The cause.
         cause: ReadIndexError,
     },
     /// The feature level cannot be raised, because a member does not respond.
@@ -187,14 +136,11 @@ pub enum MemberError {
         silent.iter().map(|(id, why)| format!("node {id}, {why}")).collect::<Vec<_>>().join("; ")
     )]
     LevelSilent {
-        /// The level in force.
         have: u32,
         /// The level to be put in force.
         need: u32,
-        /// The silent members, with the causes.
         silent: Vec<(NodeId, String)>,
     },
-    /// The learner lags too far behind to become a voter.
     #[error("node {id} has replicated the log up to index {matched} of {last}")]
     CatchingUp {
         /// The learner.
@@ -204,80 +150,43 @@ pub enum MemberError {
         /// The leader's last index.
         last: u64,
     },
-    /// The request needs a higher feature level.
     #[error("this needs feature level {need}, and level {have} is active")]
-    LevelTooLow {
-        /// The level in force.
-        have: u32,
-        /// The level needed.
-        need: u32,
-    },
-    /// The request does not fit the cluster's state.
+    LevelTooLow { have: u32, need: u32 },
     #[error("{0}")]
     Unfit(&'static str),
-    /// Too few nodes would be left for the replicas.
     #[error(
         "{replicas} replicas need as many nodes, and the cluster would have {nodes} that are neither leaving nor down"
     )]
     TooFewNodes {
         /// The nodes that can have replicas.
         nodes: usize,
-        /// The number of replicas.
         replicas: u32,
     },
     /// The member is marked as leaving, and is removed once its replicas have moved.
     #[error("node {id} is leaving, and still has {replicas} replicas{}", .obstacle.as_ref().map(|it| format!(" ({it})")).unwrap_or_default())]
     Leaving {
-        /// The member.
         id: NodeId,
         /// The replicas that have yet to move.
         replicas: usize,
-        /// The obstacle to a move, if there is one.
         obstacle: Option<String>,
     },
-    /// The pool exists with another size.
     #[error("the pool `{}` exists, with {} partitions, and cannot be resized", .0.name, .0.count)]
     PoolExists(Pool),
-    /// A hunt's id starts with the prefix of the pool of this name.
     #[error("a hunt's id already starts with `@{0}/`, and no hunt can move into a pool")]
     PrefixTaken(String),
-    /// The pool would exceed the limit of partitions.
     #[error(
         "the cluster has {total} partitions, and {count} more would exceed the limit of {PARTITIONS_MAX}"
     )]
-    TooManyPartitions {
-        /// The partitions that the cluster has.
-        total: u32,
-        /// The partitions asked for.
-        count: u32,
-    },
-    /// These clients would miss the pool's events.
+    TooManyPartitions { total: u32, count: u32 },
     #[error("clients that do not know pools would miss the pool's events: {}", .0.join("; "))]
     OldConsumers(Vec<String>),
-    /// The pool is partly added.
     #[error("the pool `{pool}` is not ready: {cause}")]
-    PoolPending {
-        /// Its name.
-        pool: String,
-        /// The cause.
-        cause: String,
-    },
-    /// The change would lose the quorum.
+    PoolPending { pool: String, cause: String },
     #[error("{change} would lose quorum: {loss}")]
-    QuorumLoss {
-        /// The change, in words.
-        change: String,
-        /// The quorum that would be lost.
-        loss: QuorumLoss,
-    },
+    QuorumLoss { change: String, loss: QuorumLoss },
     /// The change is in the log, and not known to be committed.
     #[error("the change was not finished within {} ms{}", .after.as_millis(), if .cause.is_empty() { String::new() } else { format!(": {cause}") })]
-    Unfinished {
-        /// The time waited.
-        after: Duration,
-        /// The cause, as far as it is known.
-        cause: String,
-    },
+    Unfinished { after: Duration, cause: String },
 }
 
 fn in_words(unable: &[(NodeId, String, LevelRange)]) -> String {

@@ -12,10 +12,8 @@ use crate::cluster::state::ClusterState;
 use crate::partition::{LogClock, Partition, Running};
 use crate::telemetry::Attempts;
 
-/// Error that ends [`follow_members`].
 #[derive(Debug, thiserror::Error)]
 pub enum FollowMembersError {
-    /// This node was removed from the cluster.
     #[error(transparent)]
     Removed(#[from] RemovedFromCluster),
     /// The data directory can no longer store the members.

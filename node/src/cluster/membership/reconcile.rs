@@ -17,7 +17,6 @@ use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
-/// The result of an attempt to take a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Taken,

@@ -31,7 +31,6 @@ pub(super) struct Goal<'a> {
     pub voters: BTreeSet<NodeId>,
     /// The nodes to add.
     missing: BTreeSet<NodeId>,
-    /// The nodes to take out.
     surplus: BTreeSet<NodeId>,
 }
 

@@ -73,13 +73,11 @@ impl Reason {
     }
 }
 
-/// One change of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cluster) struct Decision {
     partition: PartitionId,
     from: Option<NodeId>,
     to: Option<NodeId>,
-    /// The reason.
     pub reason: Reason,
 }
 

@@ -10,7 +10,6 @@ use huntlog_raft::NodeId;
 /// A set of voters of which too few respond for a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuorumLoss {
-    /// All voters.
     pub voters: BTreeSet<NodeId>,
     /// The voters that do not respond.
     pub silent: BTreeSet<NodeId>,

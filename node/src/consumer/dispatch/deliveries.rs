@@ -42,7 +42,6 @@ impl Dispatcher {
         }
     }
 
-    /// Notes that the handler of a delivery in flight has started.
     pub(super) fn note_start(&mut self, handle: &StreamHandle, receipt: &Receipt) {
         let queue = self.queues.get_mut(&receipt.key);
         if let Some(delivery) = queue.and_then(|queue| queue.in_flight.as_mut()) {

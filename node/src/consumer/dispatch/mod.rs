@@ -77,7 +77,6 @@ pub(super) struct Dispatcher {
     window: look_ahead::Window,
 }
 
-/// The replay of a parked event.
 struct Replay {
     key: Key,
     stage: ReplayStage,

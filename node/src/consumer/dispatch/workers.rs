@@ -43,7 +43,6 @@ pub(super) struct WorkerState {
     /// The highest number of a renewal.
     alive: u64,
     pub(super) stream: Option<StreamState>,
-    /// The number of its deliveries in flight.
     pub(super) in_flight: usize,
     /// The ready list: its keys that have something to deliver.
     pub(super) ready: VecDeque<Key>,
@@ -57,7 +56,6 @@ pub(super) struct WorkerState {
     pub(super) backoffs: u32,
 }
 
-/// The state of a worker's current stream.
 pub(super) struct StreamState {
     pub(super) number: u64,
     wake: Arc<Notify>,
@@ -290,7 +288,6 @@ impl Dispatcher {
         }
     }
 
-    /// Takes in a worker's later message.
     pub(in crate::consumer) fn receive(
         &mut self,
         handle: &StreamHandle,

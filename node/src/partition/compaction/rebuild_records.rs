@@ -20,39 +20,25 @@ use crate::limits;
 /// Error of a log replay that rebuilds missing records or a lost snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildRecordsError {
-    /// The log could not be read.
     #[error("replaying the log: {0}")]
     Read(#[from] ReadError),
-    /// A snapshot could not be read.
     #[error("replaying the log: {0}")]
     Snapshot(#[from] SnapshotError),
-    /// A snapshot could not be restored.
     #[error("replaying the log from a snapshot: {0}")]
     Restore(#[from] RestoreError),
-    /// The log has an entry that this release cannot read.
     #[error("replaying the log: {0}")]
     Format(#[from] EntryFormatError),
-    /// An entry of the log cannot be applied.
     #[error("replaying the log at index {index}: {source}")]
-    Apply {
-        /// The log index.
-        index: u64,
-        /// The cause.
-        source: ApplyError,
-    },
+    Apply { index: u64, source: ApplyError },
     /// The state cannot be derived from the data of this node.
     #[error(transparent)]
     OutOfReach(#[from] OpenError),
-    /// The description in a snapshot does not decode.
     #[error("rebuilding the snapshot: {0}")]
     Meta(#[source] io::Error),
-    /// The state could not be written.
     #[error("writing the rebuilt snapshot: {0}; check the disk, then restart the node")]
     Write(#[source] io::Error),
-    /// The records could not be written.
     #[error(transparent)]
     Fatal(#[from] FatalError),
-    /// The task was cancelled or panicked.
     #[error("replaying the log was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
 }

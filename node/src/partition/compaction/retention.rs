@@ -45,7 +45,6 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Returns whether all history is kept for ever.
     pub fn is_for_ever(&self) -> bool {
         *self == Self::default()
     }
@@ -88,7 +87,6 @@ impl Retention {
     }
 }
 
-/// Task that applies a [`Retention`].
 pub(in crate::partition) struct RetentionTask {
     pub(in crate::partition) raft: RaftGroup,
     pub(in crate::partition) replica: Arc<Replica>,

@@ -24,12 +24,10 @@ pub struct SnapshotEvery {
     pub interval: Duration,
 }
 
-/// Result of a requested snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotTaken {
     /// The last log index that the snapshot covers.
     pub log_index: u64,
-    /// The size of the snapshot's file.
     pub size_bytes: u64,
 }
 

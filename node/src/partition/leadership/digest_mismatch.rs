@@ -17,17 +17,14 @@ pub struct DigestMismatch {
     pub log_index: u64,
     /// This node's digest.
     pub ours: Digest,
-    /// The other replica's digest.
     pub theirs: Digest,
 }
 
-/// Error when more than half of the voters report a digest that differs from this node's.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error(
     "a quorum contradicts this node: nodes {voters:?} of partition {partition} have other digests at log index {index} (here {ours}). Keep every data directory: if nodes were started on older copies, this one may hold events that they lack. Otherwise this node's state is wrong, and the log is not: start every node again; if it stops at an entry that carries this node's digest, set raft.ignore_digests_through as its error says", index = .at.log_index, ours = .at.ours
 )]
 pub struct QuorumDisagrees {
-    /// The partition.
     pub partition: PartitionId,
     /// The voters that differ.
     pub voters: Vec<NodeId>,

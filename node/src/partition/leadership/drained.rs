@@ -14,7 +14,6 @@ pub(super) struct DrainedNodes {
 }
 
 impl DrainedNodes {
-    /// Returns whether this node is drained.
     pub(super) fn own_node(&self) -> bool {
         self.own.load(Ordering::Relaxed)
     }
@@ -23,12 +22,10 @@ impl DrainedNodes {
         self.own.store(drained, Ordering::Relaxed);
     }
 
-    /// Returns the other drained nodes.
     pub(super) fn others(&self) -> BTreeSet<NodeId> {
         self.others.lock().clone()
     }
 
-    /// Records whether another node is drained.
     pub(super) fn note(&self, node: NodeId, drained: bool) {
         let mut others = self.others.lock();
         match drained {

@@ -85,17 +85,14 @@ impl LeaderState {
         self.proposer.hold_appends().await
     }
 
-    /// Returns the tracker of this leader's contact with its quorum.
     pub fn quorum(&self) -> &QuorumContact {
         &self.quorum
     }
 
-    /// Returns whether this node is drained.
     pub fn is_drained(&self) -> bool {
         self.drained.own_node()
     }
 
-    /// Returns all drained nodes, as far as this node knows.
     pub fn drained_nodes(&self) -> BTreeSet<NodeId> {
         let mut drained = self.drained.others();
         if self.is_drained() {
@@ -104,7 +101,6 @@ impl LeaderState {
         drained
     }
 
-    /// Records whether another node is drained.
     pub fn note_drained(&self, node: NodeId, drained: bool) {
         self.drained.note(node, drained);
     }

@@ -28,9 +28,6 @@ impl LeaderState {
 
     /// Hands leadership to the most suitable voter, even a drained one if there is no
     /// other. Used when this node cannot remain the leader.
-    ///
-    /// # Errors
-    /// As [`Self::transfer`].
     pub async fn give_up(&self) -> Result<NodeId, AdminError> {
         let target = self.successor(&self.raft.state().members().voters_to_be)?;
         self.hand_to(target).await

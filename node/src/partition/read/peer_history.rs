@@ -29,12 +29,7 @@ pub(in crate::partition) struct PeerHistory {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum HistoryElsewhere {
     /// Another member has the events.
-    At {
-        /// The member's id.
-        id: NodeId,
-        /// The member's addresses.
-        node: MemberNode,
-    },
+    At { id: NodeId, node: MemberNode },
     /// No member has the events.
     Nowhere {
         /// The earliest offset that any other member has; `None` when there are no others.

@@ -12,24 +12,19 @@ use crate::limits;
 /// Error of a read that cannot be made linearizable now.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadIndexError {
-    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
     /// The leader did not respond, or does not lead any more.
     #[error("the leader gave no read index: {0}")]
     Leader(String),
-    /// The node did not apply the log up to the read index in time.
     #[error("this node has applied the log up to index {applied}, and the read needs {wanted}")]
     Behind {
         /// The last index applied here.
         applied: u64,
-        /// The read index.
         wanted: u64,
     },
-    /// Too many reads wait already.
     #[error("too many reads wait for the leader")]
     Crowded,
-    /// The node is shutting down.
     #[error("this node is stopping")]
     Stopping,
 }

@@ -15,38 +15,22 @@ use crate::limits;
 use crate::partition::replica::Replica;
 use huntlog_raft::{EntryFormatError, entry_data, warn_of_cut_record};
 
-/// Error of reading events on this node.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadEventsError {
-    /// The events are older than this node's history.
     #[error("offset {asked} is older than the retained history, which begins at offset {earliest}")]
     BeforeHistory {
-        /// The offset asked for.
         asked: u64,
         /// The first offset that this node still has.
         earliest: u64,
     },
-    /// The log could not be read.
     #[error(transparent)]
     Storage(#[from] ReadError),
-    /// The record of an entry is missing.
     #[error("this node has no apply result for log index {index} until it is restarted")]
-    NoRecord {
-        /// The log index of the entry.
-        index: u64,
-    },
-    /// An entry or its record does not decode.
+    NoRecord { index: u64 },
     #[error("log index {index} does not decode: {source}")]
-    Decode {
-        /// The log index of the entry.
-        index: u64,
-        /// The cause.
-        source: DecodeError,
-    },
-    /// An entry is of a kind this release does not know.
+    Decode { index: u64, source: DecodeError },
     #[error(transparent)]
     Format(#[from] EntryFormatError),
-    /// The read was interrupted.
     #[error("the read was interrupted: {0}; retry")]
     Interrupted(#[from] tokio::task::JoinError),
 }
@@ -139,9 +123,6 @@ impl EventReader {
     ///
     /// Reads at most [`limits::LOG_READ_BYTES_MAX`] of log, so that the caller can report
     /// progress even if few events match.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
     pub(crate) async fn next_chunk(
         &mut self,
         end: AppliedMark,

@@ -30,16 +30,13 @@ pub(in crate::partition) async fn fill_outcomes_from_log(
     }
 }
 
-/// Error of reading an outcome again.
 #[derive(Debug, thiserror::Error)]
 enum RecordedOutcomeError {
     /// This node's log does not reach back to the entry, or could not be read.
     #[error(transparent)]
     Read(#[from] ReadEventsError),
-    /// The entry or its record does not decode.
     #[error(transparent)]
     Decode(#[from] DecodeError),
-    /// The entry did not apply the batch.
     #[error("the entry did not apply the batch")]
     Elsewhere,
 }

@@ -23,14 +23,11 @@ pub struct AppliedMark {
     pub time_ms: u64,
 }
 
-/// Result of a look-up in the tail.
 #[derive(Debug)]
 pub enum TailLookup {
-    /// The entry.
     Entry(Arc<AppliedEntry>),
     /// The entry is older than the tail, and has to be read from the disk.
     Older,
-    /// The entry is not applied yet.
     NotYet,
 }
 
@@ -118,7 +115,6 @@ impl Tail {
         self.mark.subscribe()
     }
 
-    /// Returns the entry at `index`.
     pub fn get(&self, index: u64) -> TailLookup {
         let windows = self.tails.0.read();
         let window = &windows[&self.partition];

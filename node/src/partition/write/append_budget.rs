@@ -31,7 +31,6 @@ impl AppendBudget {
         reserve_units(&self.units, bytes)
     }
 
-    /// Returns the bytes in flight.
     pub(crate) fn used_bytes(&self) -> usize {
         let used = limits::IN_FLIGHT_APPENDS_MAX - self.units.available_permits();
         used * limits::IN_FLIGHT_BYTES_PER_APPEND_MIN

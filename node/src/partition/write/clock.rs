@@ -66,7 +66,6 @@ pub struct LogClock {
 struct State {
     /// The running partitions, with or without a stamp.
     partitions: BTreeSet<PartitionId>,
-    /// The cluster's voters.
     voters: BTreeSet<NodeId>,
     own_id: NodeId,
     /// The other voters' clocks: the reading in milliseconds, and when it was taken.
@@ -91,7 +90,6 @@ pub struct ClockSkew {
 }
 
 impl LogClock {
-    /// Creates the clock of the node `own_id`.
     pub fn new(own_id: NodeId) -> Self {
         Self {
             state: Mutex::new(State {

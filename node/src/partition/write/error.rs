@@ -7,37 +7,22 @@ use super::clock::TimeJump;
 /// The reason why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WriteError {
-    /// Another node leads.
     #[error("node {leader} leads, not this node")]
     NotLeader {
-        /// The leader.
         leader: NodeId,
         /// The leader's addresses, when known.
         node: Option<MemberNode>,
     },
-    /// No leader is known.
     #[error("no leader is known")]
     NoLeader,
-    /// The node's budget for appends in flight is used up.
     #[error("this node has {in_flight_bytes} bytes of appends in flight, its limit")]
-    Overloaded {
-        /// The limit that was reached.
-        in_flight_bytes: usize,
-    },
-    /// The partition's share of the node's budget for appends in flight is used up.
+    Overloaded { in_flight_bytes: usize },
     #[error("this partition's appends in flight have used up its share of the node's limit")]
     PartitionOverloaded,
-    /// The node is shutting down.
     #[error("this node is stopping")]
     Stopping,
-    /// The command needs a feature level that is not in force yet.
     #[error("the request needs feature level {need}, and level {have} is active")]
-    FeatureLevel {
-        /// The level in force.
-        have: u32,
-        /// The level that the command needs.
-        need: u32,
-    },
+    FeatureLevel { have: u32, need: u32 },
     /// The clocks are too far ahead of the log.
     #[error("{0}: the jump needs an operator's approval")]
     TimeJump(TimeJump),

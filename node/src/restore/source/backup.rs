@@ -11,7 +11,6 @@ use huntlog_storage::LogEntry;
 use super::{Chunk, Claim, Origin, SourceLog};
 use crate::restore::RestoreError;
 
-/// A backup.
 pub struct BackupSource<'a> {
     pub(super) origin: Origin,
     medium: &'a dyn Medium,

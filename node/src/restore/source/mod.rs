@@ -16,17 +16,14 @@ use super::RestoreError;
 
 /// A copy of a cluster's committed logs.
 pub enum Source<'a> {
-    /// A backup.
     Backup(BackupSource<'a>),
     /// The data directory of a stopped node.
     Directory(DirectorySource<'a>),
 }
 
-/// The description of a source.
 pub struct Origin {
     /// The source's path.
     pub name: String,
-    /// The id of its cluster.
     pub cluster_id: String,
     /// The number of partitions that the cluster was formed with.
     pub partitions: u32,

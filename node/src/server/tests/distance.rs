@@ -73,7 +73,6 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     tokio::join!(read, write);
 }
 
-/// Timers as in production.
 fn default_timers(config: &mut Config) {
     config.raft = crate::config::RaftConfig {
         heartbeat_ms: 30,

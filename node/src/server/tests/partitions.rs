@@ -24,7 +24,6 @@ impl Nodes {
         partitions.get(PartitionId(number)).expect("it runs")
     }
 
-    /// Makes the node `to` the leader of the partition.
     pub(super) async fn have_lead(&self, number: u32, to: NodeId) {
         let led = async {
             while !self.replica_of(number, to).raft().state().leads() {

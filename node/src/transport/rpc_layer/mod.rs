@@ -40,7 +40,6 @@ pub(crate) struct RpcLayer {
 type CutsOf = dyn Fn(&str) -> Option<Cuts> + Send + Sync;
 
 impl RpcLayer {
-    /// Creates the layer for the node of `context`.
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
         Self {
             peers: context.peers().clone(),

@@ -35,7 +35,6 @@ pub(crate) trait Files: Send + Sync {
     fn create_dir(&self, dir: &str) -> io::Result<()>;
     /// The names of the files in a directory, without the directory, sorted.
     fn list(&self, dir: &str) -> io::Result<Vec<String>>;
-    /// Opens an existing file.
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>>;
     /// Creates a file, or empties an existing one.
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>>;
@@ -57,7 +56,6 @@ pub(crate) trait Files: Send + Sync {
     }
     /// Makes the directory's names durable.
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
-    /// Disk space of the file system.
     fn space(&self) -> io::Result<DiskSpace>;
 }
 
@@ -73,7 +71,6 @@ impl dyn Files + '_ {
         move |error| OpenError::io(operation, &file, error)
     }
 
-    /// Creates the [`OpenError`] for a damaged file.
     pub(crate) fn damaged(&self, name: &str, position: u64, what: impl Into<String>) -> OpenError {
         OpenError::Damaged {
             file: self.path(name).display().to_string(),
@@ -91,11 +88,9 @@ pub struct DiskSpace {
     /// Additional bytes that this process may be able to use because it is root. The file
     /// system may have reserved them for another user, so disk space warnings ignore them.
     pub reserved_bytes: u64,
-    /// Bytes in total.
     pub total_bytes: u64,
 }
 
-/// An open file.
 pub(crate) trait File: Send + Sync {
     /// Reads at a position. Fills the whole buffer, except at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
@@ -108,7 +103,6 @@ pub(crate) trait File: Send + Sync {
     }
     /// Makes the file's bytes and size durable (fdatasync).
     fn sync(&self) -> io::Result<()>;
-    /// The file's size in bytes.
     fn size(&self) -> io::Result<u64>;
     /// Truncates the file, or extends it with zeros.
     fn set_size(&self, size: u64) -> io::Result<()>;

@@ -19,7 +19,6 @@ const DIR: &str = "removed";
 /// Bytes freed in one transaction.
 const STEP_BYTES: u64 = 4 << 20;
 
-/// The remover of files below one directory.
 #[derive(Debug)]
 pub(super) struct Remover {
     dir: PathBuf,

@@ -182,7 +182,6 @@ impl SimFiles {
         self.disk.lock().capacity = bytes;
     }
 
-    /// Whether the machine is down.
     pub fn crashed(&self) -> bool {
         self.disk.lock().crashed
     }
@@ -207,7 +206,6 @@ impl SimFiles {
         disk.life += 1;
     }
 
-    /// Names of all files.
     pub fn names(&self) -> Vec<String> {
         self.disk.lock().names.keys().cloned().collect()
     }

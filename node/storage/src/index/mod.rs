@@ -36,9 +36,7 @@ pub(crate) const REBUILD: &str = "rebuild-index";
 pub(crate) enum IndexFault {
     /// The index lost or mixed up keys, or cannot be read; it has to be rebuilt.
     Damage(String),
-    /// An operation on the disk failed.
     Disk {
-        /// The operation that failed.
         operation: &'static str,
         kind: io::ErrorKind,
         reason: String,
@@ -52,7 +50,6 @@ impl IndexFault {
         }
     }
 
-    /// Whether the fault is only a full disk.
     pub(crate) fn is_disk_full(&self) -> bool {
         matches!(self, Self::Disk { kind, .. } if is_full(*kind))
     }

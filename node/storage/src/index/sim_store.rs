@@ -31,7 +31,6 @@ fn change(map: &mut BTreeMap<Vec<u8>, Vec<u8>>, batch: &[Change]) {
 }
 
 impl SimIndex {
-    /// Creates an empty index.
     pub fn new() -> Self {
         Self::default()
     }

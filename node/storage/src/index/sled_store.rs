@@ -31,7 +31,6 @@ pub(crate) struct SledStore {
 }
 
 impl SledStore {
-    /// Opens or creates the database in `dir`.
     pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, IndexFault> {
         let blobs = dir.join("blobs");
         if fs::read_dir(&blobs).is_ok_and(|mut entries| entries.next().is_some()) {

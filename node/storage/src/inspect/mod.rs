@@ -35,7 +35,6 @@ const REJOIN: &str = "move this directory away and rejoin the cluster under a ne
 /// approximate.
 pub type InspectProgressHook = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
-/// Options of an inspection.
 #[derive(Clone)]
 pub struct InspectOptions {
     /// Whether to verify every checksum, and to compare the index with the segments. Otherwise
@@ -43,7 +42,6 @@ pub struct InspectOptions {
     pub verify: bool,
     /// The newest data version that can be opened; a higher one is a finding.
     pub data_version_max: u32,
-    /// Hook for the progress.
     pub on_progress: Option<InspectProgressHook>,
 }
 
@@ -65,35 +63,24 @@ impl std::fmt::Debug for InspectOptions {
     }
 }
 
-/// The reason a directory was not inspected.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// The directory is not a data directory.
     #[error(
         "{path} is not a data directory: it has neither {} nor {}",
         data_version::NAME,
         segment::DIR
     )]
-    NotADataDirectory {
-        /// The directory.
-        path: String,
-    },
-    /// A node has the directory open.
+    NotADataDirectory { path: String },
     #[error("{path} is in use by a node{}; stop it first, because concurrent writes would look like damage", holder.map(|p| format!(" (pid {p})")).unwrap_or_default())]
     InUse {
-        /// The lock file.
         path: String,
         /// The node's process id, if the lock file has it.
         holder: Option<u32>,
     },
-    /// The directory cannot be read.
     #[error("{operation} failed on {path}: {source}")]
     Io {
-        /// The operation that failed.
         operation: &'static str,
-        /// The file.
         path: String,
-        /// The operating system's error.
         #[source]
         source: io::Error,
     },

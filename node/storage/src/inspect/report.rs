@@ -8,10 +8,8 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// The result of inspecting a data directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Inspection {
-    /// The directory.
     pub dir: PathBuf,
     /// The directory's data version; `None` if it cannot be read.
     pub data_version: Option<u32>,
@@ -27,11 +25,9 @@ pub struct Inspection {
     pub synced_to: Option<FilePosition>,
     /// The segments, oldest first.
     pub segments: Vec<SegmentInspection>,
-    /// The partitions, by id.
     pub partitions: Vec<PartitionInspection>,
     /// The snapshots, by partition and index.
     pub snapshots: Vec<SnapshotInspection>,
-    /// The index.
     pub index: IndexInspection,
     /// The findings, the worst first.
     pub findings: Vec<Finding>,
@@ -48,7 +44,6 @@ impl Inspection {
     }
 }
 
-/// The consequence of a finding for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
@@ -70,25 +65,19 @@ impl fmt::Display for Severity {
     }
 }
 
-/// An observation about one file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// The consequence for a node.
     pub severity: Severity,
-    /// The file.
     pub file: String,
     /// The byte offset, if there is one.
     pub position: Option<u64>,
-    /// A description of the observation.
     pub what: String,
-    /// The action for the operator.
     pub what_to_do: String,
 }
 
-/// A place in the log's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct FilePosition {
-    /// Number of the segment.
     pub segment: u64,
     /// Byte offset in the segment's file.
     pub offset: u64,
@@ -114,9 +103,7 @@ impl fmt::Display for FilePosition {
 pub struct IdentityInspection {
     /// Id of the cluster; empty until it has been formed.
     pub cluster_id: String,
-    /// Name of the cluster, as configured.
     pub cluster_name: String,
-    /// The node's id.
     pub node_id: NodeId,
     /// The uuid minted when the directory was first used.
     pub node_uuid: String,
@@ -136,32 +123,25 @@ pub struct MarkInspection {
     pub valid_slots: usize,
 }
 
-/// One segment file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SegmentInspection {
-    /// The segment's number.
     pub number: u64,
-    /// The file.
     pub file: String,
     /// Size of the file, preallocated space included.
     pub size_bytes: u64,
     /// End of the last whole batch.
     pub used_bytes: u64,
-    /// Whether the segment ends in a footer.
     pub sealed: bool,
     /// Whether the segment is part of the log. If not, its first batch was never synced or its
     /// content was rewritten elsewhere, and the next start removes it.
     pub in_log: bool,
-    /// The segment's entries, by partition.
     pub entries: Vec<SegmentEntries>,
     /// The segment's frames, if all of it was read.
     pub frames: Option<FrameCounts>,
 }
 
-/// Entries of one partition in one segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct SegmentEntries {
-    /// The partition.
     pub partition: PartitionId,
     /// Number of entries, truncated ones included.
     pub entries: u64,
@@ -176,26 +156,17 @@ pub struct SegmentEntries {
 pub struct FrameCounts {
     /// Batches; the frames of a batch are written and synced together.
     pub batches: u64,
-    /// Log entries.
     pub entries: u64,
-    /// Votes.
     pub votes: u64,
-    /// Truncations of the log's end.
     pub truncations: u64,
-    /// Purges of the log's beginning.
     pub purges: u64,
-    /// Releases of history.
     pub releases: u64,
-    /// Checkpoints of partitions.
     pub checkpoints: u64,
 }
 
-/// One partition's log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct PartitionInspection {
-    /// The partition's id.
     pub partition: PartitionId,
-    /// The node's vote.
     pub vote: Option<Vote>,
     /// The last entry that is purged from the live log.
     pub purged: Option<LogId>,
@@ -212,24 +183,18 @@ pub struct PartitionInspection {
 /// Consecutive entries of one leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct TermRun {
-    /// Log index of the first entry.
     pub first_index: u64,
-    /// The leader's term.
     pub term: u64,
-    /// The leader.
     pub node_id: NodeId,
 }
 
-/// One snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SnapshotInspection {
-    /// The file.
     pub file: String,
     /// The partition; `None` if the header is damaged.
     pub partition: Option<PartitionId>,
     /// The last entry it contains; `None` if the header is damaged.
     pub last: Option<LogId>,
-    /// Size of the file.
     pub size_bytes: u64,
     /// Whether its checksums match: all of them if everything was verified, otherwise only
     /// the header's.
@@ -239,9 +204,7 @@ pub struct SnapshotInspection {
 /// The index, which can be rebuilt from the segments.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct IndexInspection {
-    /// Whether the index exists.
     pub present: bool,
-    /// Size of the index's files in bytes.
     pub size_bytes: u64,
     /// Whether the next start rebuilds the index, since a lookup found it damaged.
     pub rebuild_marked: bool,
@@ -257,10 +220,8 @@ pub struct IndexInspection {
 /// The derived records and the committed id that the index has for one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RecordsInspection {
-    /// The partition.
     pub partition: PartitionId,
     /// Ranges of log indexes for which derived records are kept.
     pub records: Vec<Range<u64>>,
-    /// The last entry known to be committed.
     pub committed: Option<LogId>,
 }

@@ -25,7 +25,6 @@ use std::sync::Arc;
 pub struct ClosedSegment {
     /// The segment's number. Later segments have higher numbers.
     pub number: u64,
-    /// Bytes written to the segment.
     pub bytes: u64,
     /// The highest log index among the partition's entries in the segment; `None` if there
     /// are none.
@@ -57,7 +56,6 @@ impl PartitionLog {
         &self.owner.pipeline
     }
 
-    /// The partition's id.
     pub fn id(&self) -> PartitionId {
         self.partition.id
     }
@@ -255,7 +253,6 @@ impl PartitionLog {
         self.partition.live.read().durable_vote
     }
 
-    /// The last purged entry.
     pub fn last_purged(&self) -> Option<LogId> {
         self.partition.live.read().state.purged
     }
@@ -282,7 +279,6 @@ impl PartitionLog {
             .leadership_ends(first, last)
     }
 
-    /// Log index through which the log is durable.
     pub fn durable_index(&self) -> Option<u64> {
         self.partition.live.read().durable
     }

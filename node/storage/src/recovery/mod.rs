@@ -80,11 +80,9 @@ impl Survey {
 pub(crate) struct PriorKnowledge {
     /// Whether the log was in use before, so that its absence is a loss.
     pub in_use: bool,
-    /// Whether the directory has an identity.
     pub identified: bool,
 }
 
-/// Opens the log.
 pub(crate) fn recover(
     context: &Context<'_>,
     known: PriorKnowledge,

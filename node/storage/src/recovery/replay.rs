@@ -57,7 +57,6 @@ pub(super) fn link_at(
 
 /// The reason the index was not brought up to date.
 pub(crate) enum ReplayError {
-    /// The log cannot be read.
     Log(OpenError),
     /// The index is at fault and has to be rebuilt, unless the disk is full.
     Index(IndexFault),

@@ -29,7 +29,6 @@ pub(crate) struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Start of the next batch.
     pub(crate) fn end(&self) -> Position {
         let offset = self.position.offset + HEADER_BYTES as u64 + align(u64::from(self.body_bytes));
         Position::new(self.position.segment, offset)

@@ -22,26 +22,40 @@ pub(crate) const FRAME_HEADER_BYTES: usize = 40;
 /// The contents of a frame. Each kind has a number on disk, which must never be reused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum FrameKind {
-    /// An entry of the log.
-    Entry { id: LogId, payload: Bytes },
-    /// The node's vote.
+    Entry {
+        id: LogId,
+        payload: Bytes,
+    },
     Vote(Vote),
     /// A truncation: removes every entry after `after`, or every live entry if that is
     /// `None`.
-    Truncate { after: Option<LogId> },
+    Truncate {
+        after: Option<LogId>,
+    },
     /// A purge: the live log starts after `upto`. If the log does not contain `upto`, a peer's
     /// snapshot has replaced it, and live entries from `committed_end` on are dropped instead
     /// of becoming history.
-    Purge { upto: LogId, committed_end: u64 },
-    /// A release of the history below `first_kept`.
-    Release { first_kept: u64 },
+    Purge {
+        upto: LogId,
+        committed_end: u64,
+    },
+    Release {
+        first_kept: u64,
+    },
     /// The partition's state at the start of the segment.
-    Checkpoint { state: Bytes },
+    Checkpoint {
+        state: Bytes,
+    },
     /// The first frame of a segment. It holds the previous segment's number and end offset, or
     /// 0 if there is no previous segment.
-    SegmentStart { previous: u64, previous_end: u64 },
+    SegmentStart {
+        previous: u64,
+        previous_end: u64,
+    },
     /// Counts of a sealed segment.
-    Footer { counts: Bytes },
+    Footer {
+        counts: Bytes,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,7 +87,6 @@ impl Frame {
         )
     }
 
-    /// Appends the frame to `out`.
     pub(crate) fn encode(&self, seed: Seed, out: &mut BytesMut) {
         let numbers = |term, node_id, index| LogId {
             term,

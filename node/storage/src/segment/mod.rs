@@ -24,7 +24,6 @@ pub(crate) use reader::{LastHeader, Next, SegmentReader, find_headers};
 
 use std::fmt;
 
-/// Alignment of batches in bytes.
 pub(crate) const ALIGNMENT: u64 = 8;
 
 pub(crate) const DIR: &str = "segments";
@@ -48,7 +47,6 @@ impl fmt::Display for Position {
     }
 }
 
-/// The file name of a segment.
 pub(crate) fn file_name(segment: u64) -> String {
     format!("{DIR}/{segment:020}.segment")
 }

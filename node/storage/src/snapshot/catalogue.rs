@@ -17,16 +17,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The end of the name of a snapshot's second file; see [`super::SnapshotStore::duplicate`].
 const COPY_SUFFIX: &str = "-copy.snapshot";
 
-/// One snapshot in the catalogue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotInfo {
     /// The partition whose state it holds.
     pub partition: PartitionId,
     /// The last entry it contains.
     pub log_id: LogId,
-    /// Size of the file in bytes.
     pub size_bytes: u64,
-    /// The file.
     pub path: PathBuf,
 }
 

@@ -72,7 +72,6 @@ impl Encoder {
     }
 }
 
-/// The header as decoded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Header {
     pub partition: PartitionId,

@@ -31,7 +31,6 @@ pub(crate) fn to_replay(
     }
 }
 
-/// Describes the missing entries.
 pub(crate) fn describe(missing: &Range<u64>, partition: PartitionId) -> String {
     format!(
         "entries {} to {} of partition {partition} are missing: they were deleted from the log, and no readable snapshot covers them",

@@ -29,12 +29,10 @@ impl RawSnapshot {
         Self { file, info }
     }
 
-    /// The catalogue's description of the snapshot.
     pub fn info(&self) -> &SnapshotInfo {
         &self.info
     }
 
-    /// Size in bytes.
     pub fn size_bytes(&self) -> u64 {
         self.info.size_bytes
     }
@@ -94,7 +92,6 @@ impl SnapshotReader {
         &self.meta
     }
 
-    /// The catalogue's description of the snapshot.
     pub fn info(&self) -> &SnapshotInfo {
         &self.raw.info
     }

@@ -64,7 +64,6 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Number of bytes taken so far.
     pub fn received_bytes(&self) -> u64 {
         self.file.size
     }
@@ -106,7 +105,6 @@ impl std::fmt::Debug for ReceivedSnapshot {
 }
 
 impl ReceivedSnapshot {
-    /// The size of the file.
     pub fn size_bytes(&self) -> u64 {
         self.file.size
     }

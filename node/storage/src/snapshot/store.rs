@@ -30,7 +30,6 @@ impl SnapshotStore {
         Self { owner, catalogue }
     }
 
-    /// Creates an unfinished snapshot of the partition.
     fn begin(&self, partition: PartitionId) -> Result<TemporaryFile, SnapshotError> {
         let log = PartitionLog::new(self.owner.clone(), partition);
         TemporaryFile::create(self.catalogue.clone(), log)
@@ -75,7 +74,6 @@ impl SnapshotStore {
         file.publish_as(SnapshotInfo { path, ..*info })
     }
 
-    /// The partition's newest snapshot.
     pub fn newest(&self, partition: PartitionId) -> Option<SnapshotInfo> {
         self.list(partition).pop()
     }
@@ -85,7 +83,6 @@ impl SnapshotStore {
         self.catalogue.list(partition)
     }
 
-    /// Opens a snapshot for reading its state.
     pub fn open(&self, info: &SnapshotInfo) -> Result<SnapshotReader, SnapshotError> {
         SnapshotReader::open(self.open_raw(info)?)
     }

@@ -6,7 +6,6 @@ use crate::limits::SNAPSHOT_BLOCK_BYTES;
 use huntlog_ids::{LogId, PartitionId};
 use std::io;
 
-/// The outcome for one snapshot file.
 pub(crate) struct Verdict {
     /// The partition, and the last entry that the snapshot contains; `None` if the header
     /// is damaged.

@@ -31,7 +31,6 @@ const MARK: &str = "mark";
 /// Time limit of one case. A directory of about 20 KB needs far less, even on a busy
 /// machine.
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// Memory limit of the whole process.
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 struct Sample {
@@ -202,7 +201,6 @@ fn written(number: u64) -> Vec<LogEntry> {
     }
 }
 
-/// The refusal of a directory.
 struct Refusal {
     says: String,
     /// Whether the directory opens, but no state can be rebuilt from it. A node finds that
@@ -305,7 +303,6 @@ fn look(files: &SimFiles, verify: bool) -> Inspection {
     inspect(dir.path(), &options).unwrap()
 }
 
-/// The peak memory of this process.
 fn peak_memory_bytes() -> u64 {
     let status = std::fs::read_to_string(Path::new("/proc/self/status")).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:"));

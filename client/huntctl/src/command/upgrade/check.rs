@@ -22,7 +22,6 @@ pub(super) struct Verdict {
     pub faults: Vec<String>,
     /// The nodes in the order in which they are to be taken down.
     pub order: Vec<u64>,
-    /// The nodes of each release.
     releases: BTreeMap<String, Vec<u64>>,
     leader: u64,
 }

@@ -14,7 +14,6 @@ pub(crate) struct Levels {
     /// The highest level that is active on any node. Nodes that are behind in the log report a
     /// lower one.
     pub(super) active: u32,
-    /// The highest level that any node supports.
     highest: u32,
     /// The nodes that do not support the highest level, each with its supported levels.
     below: Vec<String>,
@@ -36,7 +35,6 @@ pub(crate) fn in_words((min, max): (u32, u32)) -> String {
     }
 }
 
-/// Returns the active level in a partition, as a node reports it.
 pub(crate) fn level(partition: &proto::PartitionStatus) -> u32 {
     partition.feature_level.max(FIRST_LEVEL)
 }

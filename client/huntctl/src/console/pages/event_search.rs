@@ -12,7 +12,6 @@ use crate::console::limits::{PAGE_ROWS, SEARCH_TIME};
 
 /// The size at which an event counts as one more row, which bounds a search's memory.
 const ROW_BYTES: usize = 8 << 10;
-/// The most rows in a window.
 const WINDOW_ROWS_MAX: usize = 4 * PAGE_ROWS as usize;
 /// The most offsets in a window, unless a node can use its index of hunts.
 const SCAN_OFFSETS_MAX: u64 = 1 << 17;

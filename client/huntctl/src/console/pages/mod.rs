@@ -19,7 +19,6 @@ use super::problem::Problem;
 use super::query::Query;
 use super::routes::Page;
 
-/// The sources of a page's content.
 pub(super) struct Sources<'a> {
     pub client: Client,
     /// The client for questions about the past. It waits longer for one node, since a fold that is

@@ -396,7 +396,6 @@ pub(crate) struct DiskArguments {
 }
 
 impl BenchCommand {
-    /// Returns the figures that the benchmark gives.
     pub(crate) fn kinds(&self) -> Vec<&'static Kind> {
         match self {
             Self::Cluster(command) => command.kinds(),
@@ -423,7 +422,6 @@ impl BenchCommand {
 }
 
 impl ClusterCommand {
-    /// Returns the arguments that all benchmarks share.
     pub(crate) fn common(&self) -> &CommonArguments {
         match self {
             Self::Append(arguments) => &arguments.common,

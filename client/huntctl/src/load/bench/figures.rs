@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use crate::load::latency::Latencies;
 
-/// The unit of a figure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
     PerSecond,
@@ -26,7 +25,6 @@ impl Unit {
         }
     }
 
-    /// Formats a value for people.
     pub(crate) fn show(self, value: f64) -> String {
         match self {
             Self::PerSecond => format!("{value:.0} /s"),
@@ -41,12 +39,10 @@ impl Unit {
     }
 }
 
-/// One kind of figure.
 #[derive(Debug)]
 pub(crate) struct Kind {
     /// The name in reports and assertions.
     pub name: &'static str,
-    /// The unit of its values.
     pub unit: Unit,
     /// The meaning; empty for a further percentile of the figure before.
     pub what: &'static str,
@@ -58,7 +54,6 @@ macro_rules! kinds {
     };
 }
 
-/// Figures of appending.
 pub(super) const APPENDS: &[Kind] = kinds! {
     "rate" PerSecond "events acknowledged";
     "mean" Millis "until an append is acknowledged";
@@ -74,7 +69,6 @@ pub(super) const APPENDS: &[Kind] = kinds! {
     "duplicates" Count "requests acknowledged as duplicates";
 };
 
-/// Figures of subscribers.
 pub(super) const DELIVERIES: &[Kind] = kinds! {
     "delivered" PerSecond "events received by subscribers, all together";
     "delivery_mean" Millis "until a subscriber has an event";
@@ -86,7 +80,6 @@ pub(super) const DELIVERIES: &[Kind] = kinds! {
     "undelivered" Count "events acknowledged that a subscriber did not receive";
 };
 
-/// Figures of a group.
 pub(super) const GROUPS: &[Kind] = kinds! {
     "settled" PerSecond "events settled in the log, without failing keys";
     "delivery_p50" Millis "from when an append was due until its handler begins";
@@ -118,7 +111,6 @@ pub(super) const PAST: &[Kind] = kinds! {
     "beside_p99" Millis "";
 };
 
-/// Figures of readers.
 pub(super) const READS: &[Kind] = kinds! {
     "read" PerSecond "events read, all readers together";
 };
@@ -154,7 +146,6 @@ pub(super) const NODES: &[Kind] = kinds! {
     "append_p99" Millis "";
 };
 
-/// Figures of failovers.
 pub(super) const FAILOVERS: &[Kind] = kinds! {
     "kills" Count "leaders killed";
     "recovery_median" Millis "from the kill to the next acknowledged append";
@@ -168,7 +159,6 @@ pub(super) const FAILOVERS: &[Kind] = kinds! {
     "duplicated" Count "events that a node has twice or out of order";
 };
 
-/// Figures of restarted nodes.
 pub(super) const RESTARTS: &[Kind] = kinds! {
     "log" Bytes "log of one node";
     "filled" PerSecond "events appended to get there";
@@ -177,7 +167,6 @@ pub(super) const RESTARTS: &[Kind] = kinds! {
     "ready_max" Millis "the longest";
 };
 
-/// Figures of a storm of connections.
 pub(super) const CONNECTIONS: &[Kind] = kinds! {
     "total" Seconds "until the last connection got a response, or failed";
     "connected" Count "connections that got a response";
@@ -185,7 +174,6 @@ pub(super) const CONNECTIONS: &[Kind] = kinds! {
     "memory" Bytes "resident with all of them open, on the node that uses most";
 };
 
-/// Figures of a disk.
 pub(super) const SYNCS: &[Kind] = kinds! {
     "rate" PerSecond "writes with an fdatasync, one after the other";
     "mean" Millis "one of them";

@@ -29,7 +29,6 @@ const OVERTIME: Duration = Duration::from_secs(10);
 
 const TASK: &str = "a part of the benchmark";
 
-/// The sessions of a load.
 #[derive(Debug)]
 pub(super) struct Load {
     /// The producers, pinned to the partitions of the load in turn.
@@ -42,7 +41,6 @@ pub(super) struct Load {
     pub rate: Option<f64>,
 }
 
-/// One run of a load.
 struct LoadRun {
     /// The events for each partition of the load.
     payloads: Vec<Payloads>,

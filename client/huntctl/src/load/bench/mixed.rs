@@ -92,7 +92,6 @@ struct Counts {
     handled: Vec<[u64; 2]>,
 }
 
-/// The result of a step.
 pub(super) struct Measured {
     /// The acknowledged events per second of each kind, while resources were measured.
     pub rates: Vec<f64>,

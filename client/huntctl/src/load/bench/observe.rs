@@ -126,12 +126,10 @@ impl Observer {
 }
 
 impl Observation {
-    /// Returns the size of the largest log of any node.
     pub(super) fn largest_log(&self) -> Option<f64> {
         self.most("huntlog_storage_segments_bytes")
     }
 
-    /// Returns the largest resident memory of any node.
     pub(super) fn largest_memory(&self) -> Option<f64> {
         self.most(RESIDENT)
     }
@@ -161,7 +159,6 @@ impl Usages {
         Vec::from_iter(self.pairs().map(|(before, after)| after.since(before)))
     }
 
-    /// Returns the CPU time that this process has used.
     pub(super) fn generator_cpu_seconds(&self) -> f64 {
         self.after.generator.cpu_seconds - self.before.generator.cpu_seconds
     }
@@ -235,7 +232,6 @@ impl Usages {
         figures.extend(known.map(|(name, total)| (name, total / entries)));
     }
 
-    /// Returns the resources that each node used.
     pub(super) fn nodes(&self, observer: &Observer, events: u64) -> Vec<NodeUsage> {
         let nodes = self.pairs().zip(&observer.addresses);
         let nodes = nodes.map(|((before, after), address)| {
@@ -263,17 +259,12 @@ pub(crate) struct NodeUsage {
     pub metrics: String,
     /// Whether the node was the leader at the end.
     pub leads: bool,
-    /// CPU time during the run.
     pub cpu_seconds: f64,
     /// CPU time per million events of the load.
     pub cpu_seconds_per_million: Option<f64>,
-    /// Resident memory at the end.
     pub memory_bytes: f64,
-    /// The peak of the node's resident memory since it started.
     pub memory_peak_bytes: f64,
-    /// Bytes written to disk during the run.
     pub written_bytes: f64,
-    /// The number of events that the node applied and accepted.
     pub events: f64,
 }
 

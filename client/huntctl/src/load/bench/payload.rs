@@ -25,7 +25,6 @@ pub(super) fn players(registered: u32) -> impl Iterator<Item = String> + Clone {
     (0..count).map(|n| format!("player-{n:03}"))
 }
 
-/// The generator of a benchmark's events.
 #[derive(Debug)]
 pub(super) struct Payloads {
     hunts: Vec<String>,

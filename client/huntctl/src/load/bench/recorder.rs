@@ -56,7 +56,6 @@ impl Window {
 pub(crate) struct Interval {
     /// The end of the interval, in seconds from the beginning of the window.
     pub end_seconds: f64,
-    /// The events acknowledged per second.
     #[serde(rename = "rate_per_second")]
     pub rate: f64,
     /// The median latency of the requests that completed in the interval.
@@ -74,7 +73,6 @@ pub(crate) struct Interval {
 pub(super) struct Tally {
     /// The latencies of the requests that began within the window.
     pub times_us: Latencies,
-    /// The number of events acknowledged within the window.
     pub events: u64,
     rejected: u64,
     retries: u64,

@@ -12,23 +12,18 @@ use super::recorder::Interval;
 use crate::failure::Failure;
 use crate::output;
 
-/// The results of one run.
 #[derive(Debug, Default)]
 pub(super) struct RunReport {
-    /// The figures, by name.
     pub figures: Figures,
     /// Appends that failed, by kind.
     pub errors: BTreeMap<String, u64>,
-    /// The resources that each node used.
     pub nodes: Vec<NodeUsage>,
     /// The results of every second, if requested.
     pub timeline: Vec<Interval>,
 }
 
-/// The results of all runs.
 #[derive(Debug, Default)]
 pub(super) struct Report {
-    /// The results of each run.
     pub runs: Vec<RunReport>,
     /// The result of reading the events back, if requested.
     pub verified: Option<Findings>,

@@ -27,7 +27,6 @@ const POLL: Duration = Duration::from_millis(5);
 pub(crate) struct Cluster {
     /// The client addresses of some of its nodes.
     pub endpoints: Vec<String>,
-    /// The options of every client that the benchmark creates.
     pub options: ClientOptions,
     /// The client of the nodes' admin ports.
     pub scraper: Scraper,

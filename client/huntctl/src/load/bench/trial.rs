@@ -40,16 +40,13 @@ pub(crate) struct Compared {
     pub bottleneck: Option<Resource>,
 }
 
-/// The result of a trial.
 #[derive(Debug, Serialize)]
 pub(crate) struct Trial {
     /// The cluster that was tried, which the predictions are for.
     pub cluster: Deployment,
     /// Whether its nodes and the load shared this machine.
     pub is_shared: bool,
-    /// The predictions.
     pub predicted: Compared,
-    /// The measurements.
     pub measured: Compared,
     /// The median latency of appends, from the time at which they were due.
     pub p50_ms: f64,

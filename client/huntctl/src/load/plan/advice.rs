@@ -18,7 +18,6 @@ pub(crate) const TRACK_POOL: &str = "tracks";
 pub(crate) struct Plan {
     /// The load, in which every group has a number of workers.
     pub load: HuntLoad,
-    /// The costs.
     pub profile: Profile,
     /// The cluster: that of the load file, and the recommended one as far as the file is silent.
     pub deployment: Deployment,
@@ -92,7 +91,6 @@ fn choose(
 }
 
 impl Plan {
-    /// Plans a cluster for `load`.
     pub(crate) fn new(mut load: HuntLoad, profile: Profile) -> Self {
         let rates = load.peak_rates(HEADROOM);
         let workers = Vec::from_iter(load.groups.iter().map(|group| {

@@ -20,15 +20,11 @@ pub(crate) struct HuntLoad {
     pub duration: Option<Duration>,
     /// How long events are kept; `None` for ever.
     pub retention: Option<Duration>,
-    /// The target for the p99 of appends.
     pub p99: Option<Duration>,
     /// The number of nodes that may be down at once.
     pub failures: u32,
-    /// The kinds of events.
     pub kinds: Vec<EventKind>,
-    /// The consumer groups.
     pub groups: Vec<Group>,
-    /// The machine of each node.
     pub machine: Machine,
     /// The number of nodes, unless it is to be recommended.
     pub nodes: Option<u32>,
@@ -36,16 +32,13 @@ pub(crate) struct HuntLoad {
     pub partitions: Option<u32>,
 }
 
-/// One kind of event.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct EventKind {
-    /// The name in the load file.
     pub name: String,
     /// The average events per second, of all players.
     pub average: f64,
     /// The same at the peak.
     pub peak: f64,
-    /// The size of a payload.
     pub bytes: u32,
     /// The events in one request.
     pub batch: u16,
@@ -53,10 +46,8 @@ pub(crate) struct EventKind {
     pub subscribers: u16,
 }
 
-/// A consumer group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Group {
-    /// The name in the load file.
     pub name: String,
     /// The positions of its kinds in [`HuntLoad::kinds`].
     pub kinds: Vec<usize>,
@@ -70,18 +61,14 @@ pub(crate) struct Group {
     pub is_by_hunt: bool,
 }
 
-/// The machine of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub(crate) struct Machine {
     /// The cores.
     pub cores: f64,
-    /// The memory.
     pub memory_bytes: f64,
-    /// The size of the disk.
     pub disk_bytes: f64,
     /// The rate at which the disk writes; `None` for that of the profile.
     pub disk_bytes_per_second: Option<f64>,
-    /// The rate of the network.
     pub network_bytes_per_second: f64,
 }
 

@@ -12,12 +12,11 @@ use toml::de::DeValue;
 
 use super::load::{EventKind, Group, HuntLoad, Machine};
 use super::model::{NODES_MAX, WORKERS_MAX};
-use crate::load::bench::args::most_in_a_batch;
 use crate::failure::Failure;
+use crate::load::bench::args::most_in_a_batch;
 
 /// The most kinds of events, and the most groups.
 const SECTIONS_MAX: usize = 32;
-/// The longest name, in characters.
 const NAME_CHARS_MAX: usize = 48;
 /// The highest rate of one kind of event, per second.
 const RATE_MAX: f64 = 1e9;

@@ -9,9 +9,7 @@ use serde::Serialize;
 use super::load::{Group, HuntLoad};
 use super::profile::{Costs, Profile, Terms};
 
-/// The most members of a cluster.
 pub(super) const NODES_MAX: u32 = 14;
-/// The most workers of a group.
 pub(super) const WORKERS_MAX: u32 = 256;
 /// The size and the number of events at which a leader begins a new entry.
 const ENTRY_BYTES: f64 = 1_048_576.0;
@@ -23,14 +21,12 @@ const CORES_USABLE: f64 = 0.9;
 /// The highest multiple of a load that is told apart from no limit.
 const MULTIPLE_MAX: f64 = 1e6;
 
-/// The cluster that carries a load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(crate) struct Deployment {
     /// The nodes, including those that are down.
     pub nodes: u32,
     /// The partitions that the load is spread over evenly.
     pub partitions: u32,
-    /// The replicas of each partition.
     pub replicas: u32,
     /// The nodes that are down.
     #[serde(skip)]
@@ -52,9 +48,7 @@ pub(crate) enum Resource {
     DiskWrites,
     /// The network of the busiest machine, both directions added.
     Network,
-    /// The memory of a node.
     Memory,
-    /// The size of a node's disk.
     DiskSpace,
     /// The handlers of this group.
     Handlers(String),
@@ -74,10 +68,8 @@ impl std::fmt::Display for Resource {
     }
 }
 
-/// The use of a resource.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Use {
-    /// The resource.
     pub resource: Resource,
     /// The capacity, in cores, bytes, or bytes or events per second.
     pub capacity: f64,
@@ -88,7 +80,6 @@ pub(crate) struct Use {
 /// The multiple of the peak load at which a resource is exhausted.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Limit {
-    /// The resource.
     #[serde(flatten)]
     pub resource: Resource,
     /// The multiple; infinite, and null in JSON, if no realistic load reaches it.
@@ -100,9 +91,7 @@ pub(crate) struct Limit {
 pub(crate) struct Model<'a> {
     /// The load. A group without a number of workers counts as having one.
     pub load: &'a HuntLoad,
-    /// The costs.
     pub profile: &'a Profile,
-    /// The cluster.
     pub deployment: Deployment,
 }
 
@@ -292,7 +281,6 @@ impl Model<'_> {
         uses
     }
 
-    /// Returns the use of each resource at a `multiple` of the peak.
     pub(crate) fn at_peak(&self, multiple: f64) -> Vec<Use> {
         let rates = self.load.peak_rates(multiple);
         [
@@ -302,7 +290,6 @@ impl Model<'_> {
         .concat()
     }
 
-    /// Returns the use of each resource at the average.
     pub(crate) fn at_average(&self) -> Vec<Use> {
         let rates = Vec::from_iter(self.load.kinds.iter().map(|it| it.average));
         [self.flows(&self.work(&rates)), self.others(&rates, 1.0)].concat()

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 
-/// The version of the profile's JSON.
 pub(super) const FORMAT: u32 = 1;
 
 macro_rules! terms {
@@ -58,15 +57,11 @@ impl Terms {
 /// A value for each thing that work uses up.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Costs<T> {
-    /// CPU time of the leader.
     pub leader_cpu_seconds: T,
-    /// CPU time of one follower.
     pub follower_cpu_seconds: T,
     /// CPU time of the load generator, which counts where it shares the nodes' machine.
     pub generator_cpu_seconds: T,
-    /// Bytes that one replica writes to its disk.
     pub written_bytes: T,
-    /// Bytes by which one replica's log grows.
     pub log_bytes: T,
     /// Bytes to and from clients.
     pub client_bytes: T,
@@ -77,9 +72,7 @@ pub(crate) struct Costs<T> {
 /// Where and when a profile was measured.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// The time of the measurement.
     pub measured_at: String,
-    /// The hardware.
     pub machine: String,
     /// The versions of the nodes and of the load generator.
     pub build: String,
@@ -87,7 +80,6 @@ pub(crate) struct Origin {
     pub replicas: u32,
     /// Whether the nodes and the load generator shared one machine.
     pub is_shared: bool,
-    /// Whether the connections used TLS.
     pub has_tls: bool,
 }
 
@@ -98,7 +90,6 @@ pub(crate) struct ProfileRun {
     pub is_saturating: bool,
     /// The work that was done.
     pub work: Terms,
-    /// The resources that it took.
     pub used: Costs<f64>,
     /// The syncs of one replica.
     pub syncs: f64,
@@ -113,7 +104,6 @@ pub(crate) struct ProfileRun {
 /// The costs of work on some hardware.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Profile {
-    /// The version of this format.
     pub format: u32,
     /// Where and when it was measured.
     pub origin: Origin,

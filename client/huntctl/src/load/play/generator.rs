@@ -18,7 +18,6 @@ use crate::load::args::PlayArguments;
 /// The start of the generated hunt, in seconds since 1970: a Saturday morning in May.
 const BEGINS_AT: i64 = 1_778_918_400;
 
-/// The maximum number of players that win one treasure.
 const WINNERS_MAX: u32 = 3;
 
 const SYLLABLES: [&str; 16] = [
@@ -26,7 +25,6 @@ const SYLLABLES: [&str; 16] = [
     "oth", "per",
 ];
 
-/// The expected outcome of an event.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Expected {
     Accepted,
@@ -39,7 +37,6 @@ pub(super) enum Expected {
 }
 
 impl Expected {
-    /// Whether this outcome is the expected one.
     pub(super) fn is_met_by(self, outcome: &proto::EventOutcome) -> bool {
         let has = |wanted: fn(&Effect) -> bool| match &outcome.outcome {
             Some(Outcome::Accepted(accepted)) => accepted

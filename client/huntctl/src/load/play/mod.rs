@@ -25,7 +25,6 @@ use crate::progress;
 use crate::scoreboard;
 use generator::{Expected, World};
 
-/// The maximum number of registrations in one batch.
 const REGISTRATIONS: usize = 512;
 
 /// The maximum number of unexpected outcomes to list individually.

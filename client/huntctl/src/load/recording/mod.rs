@@ -46,24 +46,19 @@ pub(crate) struct Layout {
     timezone: Option<TimeZone>,
 }
 
-/// One guess of the file.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Guess {
     /// The line of the guess, from 1.
     pub line: usize,
-    /// The time of the guess.
     pub time: Timestamp,
     /// Index into the teams.
     pub team: usize,
     /// Index into the puzzles.
     pub puzzle: usize,
-    /// The guess as it was typed.
     pub text: String,
-    /// Whether the guess was judged right.
     pub right: bool,
 }
 
-/// A puzzle of the file.
 #[derive(Debug)]
 pub(super) struct Puzzle {
     pub named: Named,

@@ -9,7 +9,6 @@ use huntlog_json::csv;
 use huntlog_json::input::{LineColumn, line_ends};
 use huntlog_json::text::fitted;
 
-/// The columns of a guess.
 pub(super) const COLUMNS: [&str; 5] = ["time", "team", "puzzle", "guess", "verdict"];
 /// The header of a file from `huntctl hunt export`, whose fields are taken as they stand.
 pub(crate) const EXPORT_HEADER: &str = "time,team,puzzle,guess,verdict,team_name,puzzle_points";

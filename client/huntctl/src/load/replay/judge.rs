@@ -15,7 +15,6 @@ use super::plan::Part;
 use crate::failure::Failure;
 use crate::load::recording::{Guess, Recording};
 
-/// The maximum number of disagreements to list one by one.
 const TOLD: usize = 20;
 
 /// The cluster's outcome of an event.

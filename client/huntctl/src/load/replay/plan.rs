@@ -13,7 +13,6 @@ use crate::load::args::ReplayArguments;
 use crate::load::recording::{Guess, Recording, is_id};
 use crate::load::run::{PlannedBatch, session_name};
 
-/// The maximum number of registrations in one batch.
 const REGISTRATIONS: usize = 512;
 
 /// The content of a batch.
@@ -64,7 +63,6 @@ impl<'a> Plan<'a> {
         self.shares.len()
     }
 
-    /// Returns the name of a session.
     pub(super) fn session(&self, index: usize) -> String {
         session_name("replay", self.hunt, &self.fingerprint, index)
     }

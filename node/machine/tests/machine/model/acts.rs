@@ -63,9 +63,7 @@ pub(crate) enum Act {
     },
     /// Sends an earlier batch again, byte for byte.
     Resend(Index),
-    /// Raises the feature level.
     RaiseLevel,
-    /// Sets the number of partitions.
     Partitions(u32),
 }
 

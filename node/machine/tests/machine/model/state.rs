@@ -11,7 +11,6 @@ use std::collections::HashMap;
 pub(super) struct Model {
     pub sessions: HashMap<&'static str, ModelSession>,
     pub hunts: HashMap<String, ModelHunt>,
-    /// The feature level in force.
     pub level: u32,
     /// Whether feature level 8 was in force before the present entry.
     is_level_8: bool,
@@ -461,7 +460,6 @@ impl Model {
         }
     }
 
-    /// Compares the results of all queries.
     pub(super) fn compare(&self, machine: &View) {
         assert_eq!(machine.end_offset(), self.offset, "I5");
         assert_eq!(machine.time_ms(), self.time_ms);

@@ -31,12 +31,10 @@ use sizing::CommitTimes;
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
 const ALL_PLACES: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
 
-/// A command that is committed and applied.
 #[derive(Debug)]
 pub struct Committed {
     /// The state machine's result.
     pub result: CommandResult,
-    /// The log entry that carries it.
     pub log_index: u64,
     /// The log's time once that entry is applied, in milliseconds since 1970.
     pub time_ms: u64,
@@ -126,7 +124,6 @@ pub(crate) struct Proposer {
     shared: Arc<Shared>,
 }
 
-/// The parts of its partition that the proposer needs.
 pub(in crate::partition) struct ProposerParts {
     pub raft: RaftGroup,
     pub replica: Arc<Replica>,

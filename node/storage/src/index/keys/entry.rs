@@ -8,7 +8,6 @@ use huntlog_ids::{NodeId, PartitionId};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Location {
     pub position: Position,
-    /// Length of the payload.
     pub length: u32,
     pub term: u64,
     pub node_id: NodeId,

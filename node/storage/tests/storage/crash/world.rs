@@ -35,7 +35,6 @@ impl Random {
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Faults {
-    /// Whether syncs do nothing.
     pub ignore_syncs: bool,
     /// If set, this kind of crash is the only fault, and syncs never fail. `None` allows every
     /// fault.

@@ -5,7 +5,6 @@
 //! message waits for at most one packet of a large transfer, while the rest of that transfer waits
 //! in its own send buffer.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::link::Pair;

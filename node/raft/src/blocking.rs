@@ -22,6 +22,8 @@ pub fn is_single_threaded() -> bool {
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    // Boxed, so that the runtime's code is compiled once for each type of result.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     if is_single_threaded() {
         tokio::spawn(async move { work() })
     } else {

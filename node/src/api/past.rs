@@ -222,7 +222,7 @@ impl Question {
     }
 
     /// Runs `fold` within the call's deadline. Finds another node if this one lacks the history.
-    pub(super) async fn response<T: Send + 'static>(
+    pub(super) async fn run_for_call<T: Send + 'static>(
         &self,
         work: Work,
         past: Past<LogArchive>,

@@ -1,5 +1,6 @@
 //! The tasks of a node.
 
+use futures::FutureExt as _;
 use tokio::task::JoinSet;
 
 use super::error::NodeError;
@@ -28,7 +29,8 @@ impl<T, E: Into<NodeError>> Ending for Result<T, E> {
 impl Tasks {
     /// Runs `task` until it ends or the node stops.
     pub(super) fn spawn(&mut self, task: impl Future<Output: Ending> + Send + 'static) {
-        self.0.spawn(async { task.await.into_result() });
+        // Boxed, so that the runtime's code for a task is compiled once, and not for each of them.
+        self.0.spawn(task.map(Ending::into_result).boxed());
     }
 
     /// Waits until a task fails. Never returns otherwise.

@@ -15,7 +15,6 @@ use crate::console::limits::PAGE_ROWS;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
-use crate::failure::Failure;
 use crate::group::show::{differences, figures, losses, partition_of};
 
 async fn fetch(sources: &Sources<'_>, name: &str) -> Result<proto::GetGroupResponse, Problem> {
@@ -99,7 +98,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
     let default = troubled.or(group.partitions.first()).map(partition_of);
     let count = sources.client.layout().await?.total();
     let chosen = choose_partitions(count, query.parsed("partition")?.or(default));
-    let partition = chosen.map_err(Failure::from)?.start;
+    let partition = chosen?.start;
     let query = &query.with("partition", partition);
     let (keys, parked) = tokio::try_join!(
         failing_keys(sources, query, name, partition),

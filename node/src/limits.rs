@@ -1,7 +1,7 @@
 //! Every bound of a node: sizes, queues, buffers, tables, retries and
 //! deadlines, and how they depend on each other.
 //!
-//! Invariant I11: nothing grows without a limit named here. Past a limit the answer is
+//! Invariant I11: nothing grows without a limit named here. Past a limit the response is
 //! `RESOURCE_EXHAUSTED` with a retry delay (or `INVALID_ARGUMENT` when the request itself
 //! is too large), and requests that were accepted before are not affected. The limits are
 //! constants, because an operator has no reason to change them. Settings for operators are
@@ -19,7 +19,7 @@
 //!
 //! | derived | bytes at most | follows from |
 //! |---|---|---|
-//! | the answer to a batch | 4 MiB, gRPC's default | [`BATCH_EVENTS_MAX`] outcomes of [`OUTCOME_BYTES_MAX`], [`UNLOCKED_BYTES_PER_ANSWER`] |
+//! | the response to a batch | 4 MiB, gRPC's default | [`BATCH_EVENTS_MAX`] outcomes of [`OUTCOME_BYTES_MAX`], [`UNLOCKED_BYTES_PER_RESPONSE`] |
 //! | a message to a reader | [`READ_MESSAGE_BYTES_MAX`] | [`EVENT_BYTES_MAX`], one event's effects |
 //! | records read at once | [`RECORDS_READ_BYTES_MAX`] plus one record, for each of [`DISK_READS_MAX`] readers | the machine's `RECORD_BYTES_MAX` |
 
@@ -82,10 +82,10 @@ const _: () = assert!(
         <= DEFINITION_BYTES_MAX
 );
 
-// --- Answers to clients -----------------------------------------------------
+// --- Responses to clients ---------------------------------------------------
 
 /// Maximum size of a message to a client: the default limit of gRPC clients.
-pub const ANSWER_BYTES_MAX: usize = 4 * MIB;
+pub const RESPONSE_BYTES_MAX: usize = 4 * MIB;
 /// Maximum size of all items on a page together. A page ends before the item that would
 /// exceed it.
 pub const PAGE_BYTES_MAX: usize = MIB;
@@ -100,7 +100,7 @@ const NUMBER_FIELD_BYTES: usize = 11;
 /// Size of an encoded field with a time: seconds, nanoseconds, tag and length.
 const TIME_FIELD_BYTES: usize = 2 * NUMBER_FIELD_BYTES + 2;
 /// Maximum size of a response without its lists: ids, numbers, and the time it refers to.
-pub const ANSWER_HEAD_BYTES_MAX: usize = KIB;
+pub const RESPONSE_HEAD_BYTES_MAX: usize = KIB;
 pub const CLUE_STATS_BYTES_MAX: usize = 3 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
 /// Maximum size of a treasure's statistics, without its winners.
 pub const TREASURE_STATS_BYTES_MAX: usize = 4 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
@@ -126,10 +126,10 @@ pub const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
     + (huntlog_machine::limits::CLUES_MAX + huntlog_machine::limits::TREASURES_MAX)
         * ID_FIELD_BYTES;
 
-const _: () = assert!(HUNT_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
-const _: () = assert!(SCOREBOARD_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
-const _: () = assert!(PLAYER_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
-const _: () = assert!(PAGE_BYTES_MAX + ANSWER_HEAD_BYTES_MAX <= ANSWER_BYTES_MAX);
+const _: () = assert!(HUNT_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= RESPONSE_BYTES_MAX);
+const _: () = assert!(SCOREBOARD_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= RESPONSE_BYTES_MAX);
+const _: () = assert!(PLAYER_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= RESPONSE_BYTES_MAX);
+const _: () = assert!(PAGE_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= RESPONSE_BYTES_MAX);
 // A definition that predates `DEFINITION_BYTES_MAX` can exceed it because of its answer hashes.
 // It is then returned without the hashes. The rest always fits, because it was sent in one
 // event.
@@ -139,15 +139,15 @@ const _: () = assert!(EVENT_BYTES_MAX <= DEFINITION_BYTES_MAX);
 /// take no more memory than the open requests themselves.
 pub const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
 /// Maximum size of the unsent responses of one connection: those that the client has not
-/// received yet. An answer that would exceed it is refused.
+/// received yet. A response that would exceed it is refused.
 pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
-/// Maximum size of all answers that a node's clients have not read yet. Pages of events
+/// Maximum size of all responses that a node's clients have not read yet. Pages of events
 /// count towards it, but only their own budgets limit them. This total includes those
 /// budgets.
 pub const UNSENT_BYTES_MAX: usize =
     128 * MIB + READ_BUFFERS_BYTES_MAX + SUBSCRIBER_BUFFERS_BYTES_MAX;
 
-const _: () = assert!(ANSWER_BYTES_MAX <= UNSENT_BYTES_PER_CONNECTION_MAX);
+const _: () = assert!(RESPONSE_BYTES_MAX <= UNSENT_BYTES_PER_CONNECTION_MAX);
 const _: () = assert!(4 * UNSENT_BYTES_PER_CONNECTION_MAX <= UNSENT_BYTES_MAX);
 
 // --- Connections and requests -----------------------------------------------
@@ -215,13 +215,13 @@ pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(30);
 pub const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 /// Maximum deadline of a request. A later one is shortened to it.
 pub const REQUEST_DEADLINE_MAX: Duration = Duration::from_secs(300);
-/// Extra time that a forwarding node waits for the answer to a batch of an `AppendStream`. This
+/// Extra time that a forwarding node waits for the response to a batch of an `AppendStream`. This
 /// lets the leader time out first, and the leader's error is more informative.
-pub const FORWARD_ANSWER_GRACE: Duration = Duration::from_secs(1);
-/// Time allowed for a deposed leader to answer forwarded requests. A hung leader keeps its
+pub const FORWARD_RESPONSE_GRACE: Duration = Duration::from_secs(1);
+/// Time allowed for a deposed leader to respond to forwarded requests. A hung leader keeps its
 /// connections open, so without this limit callers would wait for it instead of asking the new
 /// leader.
-pub const DEPOSED_ANSWER_GRACE: Duration = Duration::from_millis(200);
+pub const DEPOSED_RESPONSE_GRACE: Duration = Duration::from_millis(200);
 
 const _: () = assert!(MIB / GIVEN_UP_REQUEST_BYTES_MIN <= RESETS_PENDING_MAX);
 const _: () = assert!(CONNECTION_IDLE_MIN.as_millis() < HANDSHAKE_TIMEOUT.as_millis());
@@ -267,24 +267,24 @@ pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 // --- Appends on their way into the log --------------------------------------
 
-/// Maximum size of all unanswered appends on a node, forwarded ones included.
+/// Maximum size of all appends in flight on a node, forwarded ones included.
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
-/// Maximum size of the unanswered appends of one connection, so that one client cannot take
+/// Maximum size of the appends in flight of one connection, so that one client cannot take
 /// the whole budget.
 pub const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
-/// Maximum size of one partition's unanswered appends on a node, if there are several
+/// Maximum size of one partition's appends in flight on a node, if there are several
 /// partitions.
 pub const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
 /// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
 /// (waiter, queue slots, spans) takes more memory than its payload.
 pub const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
-/// Maximum number of unanswered appends on a node, if each is counted with
+/// Maximum number of appends in flight on a node, if each is counted with
 /// [`IN_FLIGHT_BYTES_PER_APPEND_MIN`].
 pub const IN_FLIGHT_APPENDS_MAX: usize = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_PER_APPEND_MIN;
-/// Maximum number of unanswered batches of one `AppendStream`. At this number the node
+/// Maximum number of batches in flight of one `AppendStream`. At this number the node
 /// stops reading from the stream.
 pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
-/// Maximum number of refusals that wait for earlier answers, on a stream of several partitions.
+/// Maximum number of refusals that wait for earlier responses, on a stream of several partitions.
 /// At this number the node stops reading from the stream.
 pub const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
 /// Age at which the oldest batch of a stream's longest queue is abandoned, once the stream has
@@ -332,22 +332,22 @@ pub const ENTRY_BYTES_TARGET_PER_COMMIT_MS: usize = 32 * KIB;
 /// Time without an entry after which a partition no longer counts as active.
 pub const PARTITION_IDLE: Duration = Duration::from_secs(1);
 
-/// Maximum size of one outcome in the answer to a batch: two ids, some numbers, framing, and a
+/// Maximum size of one outcome in the response to a batch: two ids, some numbers, framing, and a
 /// fixed allowance for names of unlocked clues. Names beyond the allowance count towards
-/// [`UNLOCKED_BYTES_PER_ANSWER`].
+/// [`UNLOCKED_BYTES_PER_RESPONSE`].
 pub const OUTCOME_BYTES_MAX: usize =
     2 * ID_BYTES_MAX + 64 + huntlog_machine::limits::UNLOCKED_BYTES_PER_EVENT_MIN;
-/// Extra room for names of unlocked clues in the answer to a batch. It is shared by all
+/// Extra room for names of unlocked clues in the response to a batch. It is shared by all
 /// outcomes that exceed their own allowance.
-pub const UNLOCKED_BYTES_PER_ANSWER: usize = MIB;
+pub const UNLOCKED_BYTES_PER_RESPONSE: usize = MIB;
 
-// The answer to the largest batch fits gRPC's default limit.
+// The response to the largest batch fits gRPC's default limit.
 const _: () = assert!(
-    BATCH_EVENTS_MAX * OUTCOME_BYTES_MAX + UNLOCKED_BYTES_PER_ANSWER + 4 * ID_BYTES_MAX < 4 * MIB
+    BATCH_EVENTS_MAX * OUTCOME_BYTES_MAX + UNLOCKED_BYTES_PER_RESPONSE + 4 * ID_BYTES_MAX < 4 * MIB
 );
-// An answer has room for all names of unlocked clues that the machine keeps for an entry.
+// A response has room for all names of unlocked clues that the machine keeps for an entry.
 const _: () = assert!(
-    huntlog_machine::Limits::DEFAULT.unlocked_bytes_per_entry <= UNLOCKED_BYTES_PER_ANSWER as u64
+    huntlog_machine::Limits::DEFAULT.unlocked_bytes_per_entry <= UNLOCKED_BYTES_PER_RESPONSE as u64
 );
 // The largest record fits the storage's limit.
 const _: () =
@@ -461,13 +461,13 @@ const _: () =
     assert!(READS_MAX * FORWARDED_READ_WINDOW_BYTES as usize <= READ_BUFFERS_BYTES_MAX / 2);
 // A message has room for one event and all of its effects.
 const _: () = assert!(
-    EVENT_BYTES_MAX + UNLOCKED_BYTES_PER_ANSWER
+    EVENT_BYTES_MAX + UNLOCKED_BYTES_PER_RESPONSE
         <= READ_MESSAGE_BYTES_MAX - READ_MESSAGE_BYTES_TARGET
 );
-const _: () = assert!(READ_MESSAGE_BYTES_MAX <= ANSWER_BYTES_MAX);
+const _: () = assert!(READ_MESSAGE_BYTES_MAX <= RESPONSE_BYTES_MAX);
 // The event that creates the largest hunt fits into a message to a reader.
 const _: () = assert!(
-    READ_MESSAGE_BYTES_TARGET + DEFINITION_BYTES_MAX + 2 * ANSWER_HEAD_BYTES_MAX
+    READ_MESSAGE_BYTES_TARGET + DEFINITION_BYTES_MAX + 2 * RESPONSE_HEAD_BYTES_MAX
         <= READ_MESSAGE_BYTES_MAX
 );
 
@@ -484,7 +484,7 @@ pub const RETIRED_IDS_MAX: usize = 1024;
 /// Maximum number of entries by which a learner may lag when it is promoted. A voter that lags
 /// further would hold up commits.
 pub const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
-/// Deadline for the answer to a membership change. The change itself can finish later.
+/// Deadline for the response to a membership change. The change itself can finish later.
 pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which a call waits for the other partitions to follow a change of the members.
 pub const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
@@ -595,7 +595,7 @@ pub const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
 pub const HELD_APPENDS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time for another node to take over leadership, once appends in flight are applied.
 pub const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for requests in flight to be answered when the node stops.
+/// Time for requests in flight to get their responses when the node stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for an orderly stop. It is limited because a disk or a peer can hang.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(12);
@@ -609,7 +609,7 @@ const _: () = assert!(
         + DRAIN_TIMEOUT.as_millis()
         < STOP_TIMEOUT.as_millis()
 );
-// Appends that are held back during a leadership transfer are answered before the default
+// Appends that are held back during a leadership transfer get a response before the default
 // deadline, whichever node takes over.
 const _: () = assert!(
     HELD_APPENDS_WAIT_MAX.as_millis() + LEADER_TRANSFER_TIMEOUT.as_millis()
@@ -656,8 +656,8 @@ pub const EARLIER_METRICS_INTERVAL: Duration = Duration::from_mins(5);
 pub const DESCRIBED_FILES_MAX: usize = 4_096;
 
 const _: () = assert!(RING_LINE_BYTES_MAX <= PAGE_BYTES_MAX);
-// Both lists of files fit into one answer. A file's name has at most 255 bytes.
-const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= ANSWER_BYTES_MAX);
+// Both lists of files fit into one response. A file's name has at most 255 bytes.
+const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= RESPONSE_BYTES_MAX);
 
 // --- The disk ---------------------------------------------------------------
 
@@ -710,7 +710,7 @@ pub const FRAME_SOLVES_MAX: usize = 256;
 pub const WHAT_IF_RANKS_MAX: usize = 2_000;
 pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
-// A what-if's events fit into a batch, and its answer into a message. A listed outcome has two ids
+// A what-if's events fit into a batch, and its response into a message. A listed outcome has two ids
 // and the beginning of an answer. The matrix has at most 28 by 28 outcomes of each kind of event.
 const _: () = {
     use huntlog_machine::limits::{AMENDMENT_EVENTS_MAX, WHAT_IF_ANSWER_BYTES_MAX};
@@ -719,7 +719,7 @@ const _: () = {
     );
     let outcomes = PAGE_ITEMS_MAX * (2 * ID_FIELD_BYTES + WHAT_IF_ANSWER_BYTES_MAX + 64);
     let (ranks, matrix) = (WHAT_IF_RANKS_MAX * (ID_FIELD_BYTES + 64), 25 * 28 * 28 * 32);
-    assert!(WHAT_IF_EVENTS_BYTES_MAX + outcomes + ranks + matrix + 64 * KIB <= ANSWER_BYTES_MAX);
+    assert!(WHAT_IF_EVENTS_BYTES_MAX + outcomes + ranks + matrix + 64 * KIB <= RESPONSE_BYTES_MAX);
 };
 
 // --- Configuration ----------------------------------------------------------

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The maximum size of an answer, in bytes.
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
 /// A node's metrics at one moment.
 #[derive(Debug, Clone, Default)]
@@ -197,7 +197,7 @@ impl Scraper {
         stream.write_all((request + "\r\n").as_bytes()).await?;
         stream.flush().await?;
         let mut answer = String::new();
-        let mut limited = stream.take(ANSWER_BYTES_MAX);
+        let mut limited = stream.take(RESPONSE_BYTES_MAX);
         limited.read_to_string(&mut answer).await?;
         let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
         match (status, answer.split_once("\r\n\r\n")) {

@@ -183,15 +183,20 @@ async fn give_directory_back(old: &Path, level: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finalize_raises_every_partition_of_the_release_before() {
-    let Some(old) = old_release("v0.4.0") else {
-        return eprintln!("skipped: no binary of v0.4.0, which scripts/upgrade v0.4.0 builds");
+    let previous = LATEST_LEVEL - 1;
+    let name = format!(
+        "v{}",
+        huntlog_machine::release_of(previous).expect("a release")
+    );
+    let Some(old) = old_release(&name) else {
+        return eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds");
     };
     let mut cluster = prepare(3, 4, CALM);
     cluster
         .nodes_mut()
         .iter_mut()
         .for_each(|node| node.set_program(&old));
-    assert_eq!(start(&mut cluster).await, 4);
+    assert_eq!(start(&mut cluster).await, previous);
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");
         cluster
@@ -199,11 +204,19 @@ async fn finalize_raises_every_partition_of_the_release_before() {
             .set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
         bring_up(&mut cluster, id).await;
     }
-    run(&cluster, "group create g")
-        .await
-        .refused("FEATURE_LEVEL");
+    let all_at = async |level| {
+        let partitions = cluster.status(1).await?.partitions;
+        (partitions
+            .iter()
+            .filter(|it| it.feature_level == level)
+            .count()
+            == 4)
+            .then_some(())
+    };
+    assert!(all_at(previous).await.is_some());
     run(&cluster, "cluster finalize").await.done();
-    assert_eq!(run(&cluster, "group create g").await.done()["changed"], 4);
+    let raised = cluster.wait_for("the new level", async || all_at(LATEST_LEVEL).await);
+    raised.await.expect("in every partition");
 }
 
 /// 0.10.0 runs another version of openraft. With the third voter down, a transfer needs the old

@@ -9,7 +9,7 @@ use huntlog_ids::{PARTITIONS_MAX, PartitionId};
 use crate::limits;
 use crate::status::{ApiError, Resource};
 
-/// The unanswered appends of one connection, and its watchers of the cluster.
+/// The appends in flight of one connection, and its watchers of the cluster.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ConnectionAppends {
     in_flight: Arc<InFlight>,

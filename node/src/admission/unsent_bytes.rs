@@ -4,7 +4,7 @@
 //! frame or drops the response's body. Neither step shows that the client has the bytes. So a
 //! frame counts until h2 drops its bytes, which happens once they are sent or the stream has
 //! ended. A response is made, encoded and counted without yielding, so at most one uncounted
-//! answer exists per thread.
+//! response exists per thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -66,8 +66,8 @@ impl UnsentBytes {
 
     /// Whether a client may append over this connection. The check comes before the append,
     /// because the response to an applied append cannot be refused. A client cannot append if its
-    /// unread answers have reached the connection's limit. While the node is at its limit, a
-    /// single large unread answer is enough to block the client.
+    /// unread responses have reached the connection's limit. While the node is at its limit, a
+    /// single large unread response is enough to block the client.
     pub(crate) fn may_append(&self, connection: &Arc<Usage>) -> bool {
         let held = self.held(connection);
         if held.on_connection == 0 {
@@ -83,7 +83,7 @@ impl UnsentBytes {
     /// Makes room for the response to an append, which cannot be refused any more. If the response
     /// would exceed this connection's limit, closes this connection. Otherwise, if it would
     /// exceed the node's limit, closes the connection with the most unread bytes. Closing is
-    /// safe because a client may retry an unanswered append.
+    /// safe because a client may retry an append without a response.
     pub(crate) fn make_room(&self, connection: &Arc<Usage>, bytes: usize) {
         let held = self.held(connection);
         if held.on_connection + bytes > limits::UNSENT_BYTES_PER_CONNECTION_MAX {
@@ -91,13 +91,13 @@ impl UnsentBytes {
         } else if held.on_node + bytes > limits::UNSENT_BYTES_MAX {
             let frames = self.0.lock();
             let mut unread = BTreeMap::new();
-            let answers = frames.by_number.values().filter(|frame| !frame.is_page);
-            for frame in answers.clone() {
+            let responses = frames.by_number.values().filter(|frame| !frame.is_page);
+            for frame in responses.clone() {
                 *unread.entry(Arc::as_ptr(&frame.connection)).or_insert(0) += frame.bytes;
             }
             // The frames' order breaks ties, because pointer values would make the simulation
             // non-deterministic.
-            let most = answers.max_by_key(|frame| unread[&Arc::as_ptr(&frame.connection)]);
+            let most = responses.max_by_key(|frame| unread[&Arc::as_ptr(&frame.connection)]);
             if let Some(Frame { connection, .. }) = most {
                 connection.close();
             }
@@ -178,17 +178,17 @@ mod tests {
         let unsent = UnsentBytes::default();
         let bystander = slots.take_slot().await;
         // All frames share one buffer.
-        let answer = Bytes::from(vec![0; MAX]);
+        let response = Bytes::from(vec![0; MAX]);
         let mut unread = Vec::new();
         while unsent.has_room(&bystander.usage, 1) {
             let greedy = slots.take_slot().await;
             assert!(unsent.may_append(&greedy.usage));
-            let frame = unsent.count(&greedy.usage, answer.clone(), None);
+            let frame = unsent.count(&greedy.usage, response.clone(), None);
             assert!(!unsent.may_append(&greedy.usage));
             unread.push((greedy, frame));
         }
         assert!(unsent.may_append(&bystander.usage));
-        let own = unsent.count(&bystander.usage, answer.slice(..1), None);
+        let own = unsent.count(&bystander.usage, response.slice(..1), None);
         assert!(!unsent.may_append(&bystander.usage), "the node is full");
         // The node is full, but the response to an applied append cannot be refused. To make
         // room, the node closes the connection with the most unread bytes.

@@ -114,13 +114,13 @@ impl Partition {
     }
 
     /// Waits until a node other than `leader` leads. Then waits another
-    /// [`limits::DEPOSED_ANSWER_GRACE`], so that the old leader's last responses can arrive.
+    /// [`limits::DEPOSED_RESPONSE_GRACE`], so that the old leader's last responses can arrive.
     pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
         let mut leaders = self.watch_leader();
         Box::pin(async move {
             loop {
                 leaders.other_than(Some(leader)).await;
-                tokio::time::sleep(limits::DEPOSED_ANSWER_GRACE).await;
+                tokio::time::sleep(limits::DEPOSED_RESPONSE_GRACE).await;
                 // The old leader may have been elected again.
                 if leaders.leader().is_some_and(|next| next != leader) {
                     return;

@@ -250,7 +250,7 @@ proptest! {
         // append's answer.
         let player = player_to_proto(replica.machine.view().player("h", "0").expect("registered"), 0);
         prop_assert_eq!(player.open_clues.len(), fan.clues - fan.gates);
-        let head = limits::ANSWER_HEAD_BYTES_MAX;
+        let head = limits::RESPONSE_HEAD_BYTES_MAX;
         prop_assert!(player.encoded_len() <= limits::PLAYER_BYTES_MAX + head);
         let hunt = hunt_to_proto(replica.machine.view().hunt("h").expect("created"));
         prop_assert!(hunt.encoded_len() <= limits::HUNT_BYTES_MAX + head);

@@ -6,7 +6,7 @@ use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 
 use super::time::{deadline_of_ms, timestamp_of_ms};
-use crate::limits::UNLOCKED_BYTES_PER_ANSWER;
+use crate::limits::UNLOCKED_BYTES_PER_RESPONSE;
 
 /// Builds the answer to a batch that is in the log, appended by this request or by an earlier
 /// one. `outcome` is `None` if the batch is so old that its outcomes are no longer kept.
@@ -21,7 +21,7 @@ pub fn append_response(
     duplicate: bool,
     outcome: Option<&BatchOutcome>,
 ) -> v1::AppendResponse {
-    let mut unlocked_left = UNLOCKED_BYTES_PER_ANSWER;
+    let mut unlocked_left = UNLOCKED_BYTES_PER_RESPONSE;
     let outcomes: Vec<_> = outcome
         .into_iter()
         .flat_map(BatchOutcome::iter)

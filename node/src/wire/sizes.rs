@@ -145,8 +145,8 @@ proptest! {
         let view = machine.view();
         let hunt = hunt_to_proto(view.hunts(None, 1).next().expect("it is created"));
         prop_assert!(!hunt.definition.as_ref().expect("it has one").answers_cut);
-        prop_assert!(hunt.encoded_len() <= limits::HUNT_BYTES_MAX + limits::ANSWER_HEAD_BYTES_MAX);
-        let event_bytes = limits::DEFINITION_BYTES_MAX + 2 * limits::ANSWER_HEAD_BYTES_MAX;
+        prop_assert!(hunt.encoded_len() <= limits::HUNT_BYTES_MAX + limits::RESPONSE_HEAD_BYTES_MAX);
+        let event_bytes = limits::DEFINITION_BYTES_MAX + 2 * limits::RESPONSE_HEAD_BYTES_MAX;
         prop_assert!(page.events.size_bytes() <= event_bytes);
     }
 }
@@ -182,7 +182,7 @@ fn hunt_pages_are_bounded_and_link_to_the_next_page() {
             next_page_token,
             ..Default::default()
         };
-        let bytes_max = limits::PAGE_BYTES_MAX + limits::ANSWER_HEAD_BYTES_MAX;
+        let bytes_max = limits::PAGE_BYTES_MAX + limits::RESPONSE_HEAD_BYTES_MAX;
         assert!(answer.encoded_len() <= bytes_max);
         if page_token.is_empty() {
             break;
@@ -317,7 +317,7 @@ fn the_largest_responses_are_within_their_bounds() {
             limits::PLAYER_BYTES_MAX - limits::DEFINITION_BYTES_MAX,
         ),
     ] {
-        assert!(bytes <= bytes_max + limits::ANSWER_HEAD_BYTES_MAX);
+        assert!(bytes <= bytes_max + limits::RESPONSE_HEAD_BYTES_MAX);
         // The bound must be tight: the largest answer takes over 90% of it.
         assert!(bytes > bytes_max / 10 * 9, "{bytes} of {bytes_max}");
     }

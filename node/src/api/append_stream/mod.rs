@@ -224,7 +224,7 @@ where
                     taken.due = received + limits::REQUEST_DEADLINE_MAX;
                 }
                 if matches!(pending, Pending::Forwarded { .. }) {
-                    taken.due += limits::FORWARD_ANSWER_GRACE;
+                    taken.due += limits::FORWARD_RESPONSE_GRACE;
                 }
                 taken.pending = pending;
                 taken.bytes = bytes;

@@ -126,7 +126,7 @@ async fn a_follower_sees_that_its_leader_was_deposed() {
     let mut nodes = Nodes::start(3).await;
     let leader = nodes.leader();
     let mut deposed = nodes.partition(nodes.followers()[0]).deposed(leader);
-    let early = tokio::time::timeout(2 * limits::DEPOSED_ANSWER_GRACE, &mut deposed).await;
+    let early = tokio::time::timeout(2 * limits::DEPOSED_RESPONSE_GRACE, &mut deposed).await;
     assert!(early.is_err(), "it leads");
     nodes.stop(leader).await;
     let seen = tokio::time::timeout(PATIENCE, deposed).await;

@@ -34,7 +34,7 @@ pub(super) async fn with_groups<T>(
             partitions: Vec::new(),
         };
         let deleted = client.delete_group(request).await;
-        let is_down = matches!(deleted, Err(huntlog_client::CallError::Unavailable { .. }));
+        let is_down = matches!(deleted, Err(CallError::Unavailable { .. }));
         result = result.and_then(|value| Ok(deleted.map(|_| value)?));
         if is_down {
             break;

@@ -362,7 +362,10 @@ mod tests {
             let file = File::create(disk.mount_point().join("probe")).expect("made");
             let all = rustix::fs::FallocateFlags::empty();
             let fits = rustix::fs::fallocate(&file, all, 0, bytes).is_ok();
-            fs::remove_file(disk.mount_point().join("probe")).expect("removed");
+            // Removing the file would not do: a process that another test is starting can still
+            // have it open. ext4 also frees blocks only when it commits its journal.
+            file.set_len(0).expect("emptied");
+            rustix::fs::syncfs(&file).expect("synced");
             fits
         };
         for free in [4 << 20, 1 << 20, 8 << 20] {

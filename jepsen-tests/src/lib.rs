@@ -14,6 +14,7 @@ pub mod history;
 mod http;
 mod injection;
 mod interrupt;
+mod keyed;
 pub mod liveness;
 mod lock;
 pub mod memory;

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use huntlog_machine::{
     LATEST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS,
-    LEVEL_POOLS, LEVEL_RULINGS,
+    LEVEL_KEYS, LEVEL_POOLS, LEVEL_RULINGS,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -52,8 +52,9 @@ const OLD_EVENTS: [&str; 4] = [
     r#"{"hunt":"old","player":"ada","player_registered":{}}"#,
     r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
 ];
-/// Events with the feature level that each needs.
-const NEW_EVENTS: [(u32, &str); 3] = [
+/// Arguments of `huntctl event append`, with the feature level that each needs. They are split at
+/// spaces.
+const NEW_EVENTS: [(u32, &str); 4] = [
     (
         LEVEL_CASE_FOLDING,
         r#"{"hunt":"new","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}],"answer_rule":2}}}"#,
@@ -66,9 +67,13 @@ const NEW_EVENTS: [(u32, &str); 3] = [
         LEVEL_CORRECTIONS,
         r#"{"hunt":"old","player":"ada","player_reinstated":{}}"#,
     ),
+    (
+        LEVEL_KEYS,
+        r#"--key new {"hunt":"old","player":"bob","player_registered":{}}"#,
+    ),
 ];
 /// Commands of huntctl with the feature level that each needs. They would change the cluster under
-/// the load, so only their refusal is checked. Level 11 adds nothing that a client can ask for.
+/// the load, so only their refusal is checked.
 const NEW_COMMANDS: [(u32, &str); 3] = [
     (LEVEL_GROUPS, "group create new"),
     (LEVEL_GROUP_CONTROLS, "group create new --on-rejected park"),
@@ -241,6 +246,11 @@ fn longest_stall(batches: &[Acknowledged], from_ns: u64) -> Duration {
             batch.acked_ns.saturating_sub(before_ns.unwrap_or(from_ns))
         });
     Duration::from_nanos(stalls.max().unwrap_or_default())
+}
+
+fn append_command(arguments: &str) -> Vec<&str> {
+    let command = ["event", "append"].into_iter();
+    command.chain(arguments.split(' ')).collect()
 }
 
 fn wrong(what: impl Into<String>) -> UpgradeError {
@@ -472,7 +482,7 @@ impl Upgrade {
     /// Checks that every feature above the active level is refused.
     async fn refuse_new(&self) -> Result<(), UpgradeError> {
         let active = self.active_level().await?;
-        let events = NEW_EVENTS.map(|(level, event)| (level, vec!["event", "append", event]));
+        let events = NEW_EVENTS.map(|(level, event)| (level, append_command(event)));
         let commands = NEW_COMMANDS.map(|(level, line)| (level, line.split(' ').collect()));
         for (level, arguments) in events.into_iter().chain(commands) {
             if level > active {
@@ -500,7 +510,7 @@ impl Upgrade {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }
         for (_, event) in NEW_EVENTS {
-            self.ask_patiently(&["event", "append", event]).await?;
+            self.ask_patiently(&append_command(event)).await?;
         }
         self.steps.push(("finalized".to_owned(), took));
         Ok(())

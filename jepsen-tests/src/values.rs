@@ -116,6 +116,14 @@ impl<'a> PendingBatch<'a> {
         }
     }
 
+    /// Adds to each answer whether the response is marked as a duplicate.
+    pub(crate) fn with_duplicate(mut self, duplicate: bool) -> Self {
+        for (_, append) in &mut self.open {
+            append.duplicate = Some(duplicate);
+        }
+        self
+    }
+
     /// Completes the operations with the outcomes of their events. Returns the appends with
     /// their offsets, and the position of the last append. Returns `None` unless all were
     /// accepted.

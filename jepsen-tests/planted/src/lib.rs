@@ -184,6 +184,10 @@ bugs! {
     CopyIgnoresRoom "copy-ignores-room" => "I35",
     /// A node that responds keeps its replicas, although they make no progress.
     StallIgnored "stall-ignored" => "I28, under `disk-hung`",
+    /// A snapshot omits the idempotency keys.
+    SnapshotWithoutKeys "snapshot-without-keys" => "I3, I7",
+    /// A full table of idempotency keys forgets its oldest key instead of refusing a new one.
+    KeyEvictedWhenFull "key-evicted-when-full" => "I3",
 }
 
 /// The error for a name that no bug has.

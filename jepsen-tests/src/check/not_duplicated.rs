@@ -2,17 +2,19 @@
 //!
 //! Source: the Raft dissertation, section 6.3 (linearizable semantics through
 //! sessions). Unlike in the dissertation, a repeated batch never counts as new, however
-//! late it comes.
+//! late it comes. An idempotency key counts as a session with one batch. Keys do expire, but not
+//! within a history.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::index::{Index, Key, violation};
+use super::index::{Acknowledgement, Index, Key, violation};
 use super::invariant::{Invariant, Violation};
-use crate::history::Append;
+use crate::history::{Append, KEYED_PREFIX};
 
 pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
     for (name, key) in &index.keys {
         values(name, key, violations);
+        keyed_repeats(name, key, violations);
     }
     sequences(index, violations);
 }
@@ -41,6 +43,36 @@ fn values(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
                 answer.op.v, answer.offset
             );
             violations.push(violation(Invariant::I3, [answer.ok, event], what));
+        }
+    }
+}
+
+/// Checks that only the first response to a keyed batch can lack the mark of a duplicate, and that
+/// no repeat of an applied batch is refused.
+fn keyed_repeats(name: &str, key: &Key<'_>, violations: &mut Vec<Violation>) {
+    let mut by_value: BTreeMap<u64, Vec<Acknowledgement<'_>>> = BTreeMap::new();
+    for answer in key.acknowledgements() {
+        if answer.op.producer.starts_with(KEYED_PREFIX) {
+            by_value.entry(answer.op.v).or_default().push(answer);
+        }
+    }
+    let is_new = |answer: &Acknowledgement<'_>| answer.op.duplicate == Some(false);
+    for (value, answers) in &by_value {
+        for new in answers.iter().filter(|answer| is_new(answer)) {
+            let earlier = answers
+                .iter()
+                .find(|other| other.ok < new.invoked || (other.ok < new.ok && is_new(other)));
+            if let Some(earlier) = earlier {
+                let what = format!("a repeat of value {value} of {name} is not marked as one");
+                violations.push(violation(Invariant::I3, [earlier.ok, new.ok], what));
+            }
+        }
+    }
+    for resend in &key.resends {
+        let value = resend.op.v;
+        if let (Some(failed), Some(answers)) = (resend.failed(), by_value.get(&value)) {
+            let what = format!("value {value} of {name} was applied, and a repeat is refused");
+            violations.push(violation(Invariant::I3, [answers[0].ok, failed], what));
         }
     }
 }
@@ -82,7 +114,7 @@ fn sequences(index: &Index<'_>, violations: &mut Vec<Violation>) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::assert_violates;
+    use super::super::script::{assert_violates, judged};
     use super::Invariant::I3;
 
     #[test]
@@ -132,6 +164,62 @@ mod tests {
              2 > read h 0
              2 ok read h 0 = 0:17",
         );
+    }
+
+    #[test]
+    fn a_keyed_batch_with_one_outcome_is_valid() {
+        let judgement = judged(
+            "0 > append h key/k 0 17
+             1 > resend h key/k 0 17
+             0 ok append h key/k 0 17 @0 duplicate
+             1 ok resend h key/k 0 17 @0 new
+             1 > append h key/k 0 18
+             1 fail append h key/k 0 18
+             1 > resend h key/k 0 17
+             1 ok resend h key/k 0 17 @0 duplicate",
+        );
+        assert_eq!(judgement.violations, []);
+    }
+
+    #[test]
+    fn a_keyed_repeat_with_another_outcome_or_without_the_mark_is_a_violation() {
+        for (first, repeat) in [
+            ("new", "ok resend h key/k 0 17 @1 duplicate"),
+            ("new", "fail resend h key/k 0 17"),
+            ("duplicate", "ok resend h key/k 0 17 @0 new"),
+        ] {
+            let script = format!(
+                "0 > append h key/k 0 17
+                 0 ok append h key/k 0 17 @0 {first}
+                 1 > resend h key/k 0 17
+                 1 {repeat}"
+            );
+            assert_violates(I3, &script);
+        }
+    }
+
+    #[test]
+    fn two_concurrent_keyed_responses_without_the_mark_are_a_violation() {
+        assert_violates(
+            I3,
+            "0 > append h key/k 0 17
+             1 > resend h key/k 0 17
+             0 ok append h key/k 0 17 @0 new
+             1 ok resend h key/k 0 17 @0 new",
+        );
+    }
+
+    #[test]
+    fn other_events_accepted_under_a_used_key_are_a_violation() {
+        for answer in ["@1 new", "@0 duplicate"] {
+            let script = format!(
+                "0 > append h key/k 0 17
+                 0 ok append h key/k 0 17 @0 new
+                 1 > append h key/k 0 18
+                 1 ok append h key/k 0 18 {answer}"
+            );
+            assert_violates(I3, &script);
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! ```text
 //! 0 > append h p0 1 17 e5         0 ok append h p0 1 17 e5 @0
 //! 0 > append h p0 1 17 b2         0 ok append h p0 1 17 b2 @0
+//! 0 > resend h key/k 0 17         0 ok resend h key/k 0 17 @0 duplicate
 //! 1 > read h 0                    1 ok read h 0 = 0:17 1:18 end=2
 //! 1 > read h 7 given-up           1 ok read h 7 given-up = 7:24
 //! 1 > stale h 0 1                 1 ok stale h 0 1 = 0:17
@@ -105,6 +106,7 @@ fn op(f: &str, words: &[&str], answer: Option<&str>) -> Op {
                     .find_map(|word| word.strip_prefix('b'))
                     .map(number),
                 offset: with("@").map(number),
+                duplicate: (is("new") || is("duplicate")).then(|| is("duplicate")),
             };
             if f == "append" {
                 Op::Append(append)

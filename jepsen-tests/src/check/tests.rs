@@ -96,9 +96,7 @@ impl World {
                     producer: format!("p{}", client.producer),
                     seq: client.seq,
                     v: self.next_value,
-                    epoch: None,
-                    batch: None,
-                    offset: None,
+                    ..Append::default()
                 })
             }
             4 => Op::StaleRead(StaleRead {

@@ -11,7 +11,9 @@ mod tests;
 
 pub use edn::EdnForm;
 pub use format::{HistoryError, LineFault};
-pub use op::{Append, Claim, Fault, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name};
+pub use op::{
+    Append, Claim, Fault, KEYED_PREFIX, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name,
+};
 pub use recorder::{Client, OpenOp, Recorder};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -34,15 +34,19 @@ pub fn producer_name(session: &str, partition: u32) -> String {
     }
 }
 
+/// The prefix of a producer's name that stands for an idempotency key. Such a producer has one
+/// batch, with the sequence 0.
+pub const KEYED_PREFIX: &str = "key/";
+
 /// An append of one value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Append {
     /// The hunt.
     pub key: String,
-    /// The session, by its [`producer_name`].
+    /// The session, by its [`producer_name`], or the idempotency key after [`KEYED_PREFIX`].
     pub producer: String,
-    /// The batch's sequence in its session, from 1.
+    /// The batch's sequence in its session, from 1; 0 with an idempotency key.
     pub seq: u64,
     /// The value, unique in its key.
     pub v: u64,
@@ -56,6 +60,9 @@ pub struct Append {
     /// Answer: the position among the key's entries, from 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offset: Option<u64>,
+    /// Answer, only with an idempotency key: whether the response is marked as a duplicate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duplicate: Option<bool>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -219,7 +226,7 @@ impl Op {
     pub fn invocation(&self) -> Self {
         let mut op = self.clone();
         match &mut op {
-            Self::Append(op) | Self::Resend(op) => op.offset = None,
+            Self::Append(op) | Self::Resend(op) => (op.offset, op.duplicate) = (None, None),
             Self::Read(Read { entries, end, .. })
             | Self::StaleRead(StaleRead { entries, end, .. }) => {
                 (*entries, *end) = (None, None);

@@ -184,7 +184,8 @@ impl Stage {
         answer.inspect_err(|error| self.note(fault_of_call(error)))
     }
 
-    fn note(&self, fault: Option<String>) {
+    /// Records a contract violation, if there is one.
+    pub(crate) fn note(&self, fault: Option<String>) {
         let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
         if faults.len() < FAULTS {
             faults.extend(fault);

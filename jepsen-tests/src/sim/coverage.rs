@@ -25,6 +25,15 @@ pub(super) struct Coverage {
     pub(super) sessions_forgotten: u64,
     /// Session openings refused because there were too many sessions.
     pub(super) sessions_full: u64,
+    /// Acknowledged batches with an idempotency key.
+    pub(super) keyed_appends: u64,
+    pub(super) keyed_duplicates: u64,
+    /// Batches refused because their key was used for other events.
+    pub(super) keys_reused: u64,
+    /// Batches refused because there were too many keys.
+    pub(super) keys_full: u64,
+    /// Keys that were applied again after their window.
+    pub(super) keys_expired: u64,
     /// Checks of acknowledged entries against the disks.
     pub(super) disks_judged: u64,
     /// Checks of a node against its limits.
@@ -182,6 +191,11 @@ impl Coverage {
             ("sessions_opened", self.sessions_opened),
             ("sessions_forgotten", self.sessions_forgotten),
             ("sessions_full", self.sessions_full),
+            ("keyed_appends", self.keyed_appends),
+            ("keyed_duplicates", self.keyed_duplicates),
+            ("keys_reused", self.keys_reused),
+            ("keys_full", self.keys_full),
+            ("keys_expired", self.keys_expired),
             ("disks_judged", self.disks_judged),
             ("bounds_judged", self.bounds_judged),
             ("states_compared", self.states_compared),

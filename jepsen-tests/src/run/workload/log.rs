@@ -1,5 +1,6 @@
 //! Workload `log`: producers append through the client library, some batches are sent
-//! again without the library's knowledge, and every node is read.
+//! again without the library's knowledge, and every node is read. Other appenders use idempotency
+//! keys.
 //!
 //! Each worker writes to one partition. In `log` it has a session of its own, pinned there. In
 //! `spread` a group of workers, one per partition, shares a routing producer, so that one session
@@ -22,7 +23,7 @@ use super::answers::is_not_applied;
 use super::clients::{Clients, LIBRARYS, patience, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
-use super::reading;
+use super::{keyed, reading};
 use crate::history::{Append, Client, Op, producer_name};
 use crate::values::{PendingBatch, value_event};
 
@@ -75,6 +76,15 @@ impl Log {
             let pace = Pace::new(self.rate, workers);
             let name = worker.name.clone();
             clients.spawn(name, worker.run(lane, pace));
+        }
+        let appenders = LANES.next_multiple_of(stage.plan.partitions);
+        for number in 0..appenders {
+            let (name, lane) = (format!("keyed-{number}"), self.keys.lane(number));
+            let pace = Pace::new(self.rate / 10, appenders);
+            clients.spawn(
+                name.clone(),
+                keyed::run(Arc::clone(stage), name, lane, pace),
+            );
         }
         Ok(())
     }
@@ -196,7 +206,7 @@ impl Worker {
             v: self.stage.value(),
             epoch: None,
             batch: (count > 1).then_some(count as u64),
-            offset: None,
+            ..Append::default()
         };
         let appends: Vec<Append> = (0..count).map(append).collect();
         let events = events(&appends);
@@ -264,8 +274,7 @@ impl Worker {
                 epoch: session.producer.epoch(),
                 sequence: appends[0].seq,
                 events: events(&appends),
-                expected_revisions: Vec::new(),
-                acks: Vec::new(),
+                ..proto::Batch::default()
             }),
         };
         let node = self.stage.node(&mut self.random);

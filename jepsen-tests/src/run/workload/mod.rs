@@ -6,6 +6,7 @@ mod clients;
 mod drain;
 mod group;
 mod key;
+mod keyed;
 mod keys;
 mod log;
 mod reading;

@@ -163,15 +163,14 @@ impl Program {
             v: self.stage.value(),
             epoch: Some(epoch),
             batch: None,
-            offset: None,
+            ..Append::default()
         };
         let batch = Batch {
             session: self.session.clone(),
             epoch,
             sequence: seq,
             events: vec![value_event(&append, PADDING_BYTES)],
-            expected_revisions: Vec::new(),
-            acks: Vec::new(),
+            ..Batch::default()
         };
         let patience = patience(&mut self.random, PATIENCE);
         let open = self.client.invoke(Op::Append(append.clone()));

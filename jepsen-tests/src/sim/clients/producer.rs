@@ -276,7 +276,7 @@ impl Producer {
             v,
             epoch: Some(epoch),
             batch: (count > 1).then_some(count),
-            offset: None,
+            ..Append::default()
         };
         Sent {
             appends: (first..first + count).map(append).collect(),

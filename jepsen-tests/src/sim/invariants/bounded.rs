@@ -25,6 +25,7 @@ pub(in crate::sim) fn bounded(node: u64, metrics: &str, limits: &Limits) -> Resu
     }
     let limits = [
         ("huntlog_sessions", u64::from(limits.max_sessions)),
+        ("huntlog_idempotency_keys", u64::from(limits.keys_max())),
         ("huntlog_hunts", u64::from(limits.hunts_max)),
         ("huntlog_in_flight_bytes", IN_FLIGHT_BYTES_MAX as u64),
         ("huntlog_client_connections", CLIENT_CONNECTIONS_MAX as u64),
@@ -54,6 +55,7 @@ mod tests {
 huntlog_ready 1
 huntlog_sessions{partition=\"0\"} 7
 huntlog_sessions_other 9999999
+huntlog_idempotency_keys{partition=\"0\"} 10
 huntlog_hunts{partition=\"0\"} 1
 huntlog_in_flight_bytes 0
 huntlog_client_connections 3
@@ -73,6 +75,12 @@ huntlog_proposer_queue_batches{partition=\"0\"} 0
     fn a_table_above_its_limit_is_detected() {
         assert_eq!(bounded(1, METRICS, &limits(7)), Ok(true));
         assert!(bounded(1, METRICS, &limits(6)).is_err());
+        let with_keys = |keys_per_identity_max| Limits {
+            keys_per_identity_max,
+            ..Limits::default()
+        };
+        assert_eq!(bounded(1, METRICS, &with_keys(8)), Ok(true));
+        assert!(bounded(1, METRICS, &with_keys(7)).is_err());
     }
 
     #[test]

@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::clients::{
-    self, Archiver, Claimer, Collector, Frozen, GroupRole, Grouped, Liveness, Operator, Phase,
-    Prober, Producer, Program, Reader, Router, Straggler, Stray, Subscriber, Unlocker, Watcher,
+    self, Archiver, Claimer, Collector, Frozen, GroupRole, Grouped, Keyed, Liveness, Operator,
+    Phase, Prober, Producer, Program, Reader, Router, Straggler, Stray, Subscriber, Unlocker,
+    Watcher,
 };
 use super::coverage::Coverage;
 use super::faults::Fault;
@@ -110,6 +111,11 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     if kind != WorldKind::Plain {
         nodes = scaled::draw(&mut setup, &mut Random::new(plan.seed, 8));
     }
+    let mut of_keys = Random::new(plan.seed, 10);
+    let has_keys = of_keys.one_in(2);
+    if has_keys {
+        lower_key_limits(&mut setup, &mut of_keys);
+    }
     let (original, partitions) = (setup.layout.original, setup.layout.total());
     let usual = LinkQuality {
         latency: Duration::from_micros(100)..Duration::from_micros(300 + random.below(3_000)),
@@ -200,6 +206,9 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         }
         stages.add_group(&mut of_groups);
         archiver = stages.add_archiver(&mut of_backups);
+        if has_keys {
+            stages.add_keyed(of_keys);
+        }
         stages.world.add_operators(original..partitions);
         if kind.is_placed() {
             stages.run_placed(plan.chaos);
@@ -332,6 +341,16 @@ fn limits(random: &mut Random) -> Limits {
     // This limit is low enough for a batch of the simulation to exceed it.
     limits.unlocked_bytes_per_entry = 100_000;
     limits
+}
+
+/// Lowers the limits of idempotency keys in some worlds, so that the table fills or keys expire.
+fn lower_key_limits(setup: &mut Setup, random: &mut Random) {
+    if random.one_in(2) {
+        setup.limits.keys_per_identity_max = *random.pick(&[4, 8, 12]);
+    }
+    if setup.expires_sessions() && random.one_in(2) {
+        setup.limits.key_kept_ms = 1_000 + random.below(3_000);
+    }
 }
 
 /// Returns one partition's share of `count` clients or hunts, so that the cost of a world grows
@@ -497,6 +516,13 @@ impl Stages {
             has_ended: false.into(),
         };
         Some((self.world.add_client(0, Arc::new(archiver)), recovery))
+    }
+
+    /// Adds the client that appends with idempotency keys, to one of the partitions.
+    fn add_keyed(&mut self, mut random: Random) {
+        let group = usize::try_from(random.below(self.world.groups.len() as u64)).expect("a few");
+        let keyed = Keyed::new(&self.world.setup.limits, random);
+        self.world.add_client(group, Arc::new(keyed));
     }
 
     /// Adds the clients of a partition.

@@ -42,7 +42,13 @@ impl Tls {
         ca: impl Into<PathBuf>,
         own: Option<(PathBuf, PathBuf)>,
     ) -> Result<Self, ConfigError> {
-        let ca = ca.into();
+        let ca: PathBuf = ca.into();
+        // An error names its path, so it would show a private key that was given as one.
+        let is_pem = |path: &Path| path.to_string_lossy().contains("-----BEGIN");
+        if is_pem(&ca) || own.iter().any(|(cert, key)| is_pem(cert) || is_pem(key)) {
+            let fault = "the path of a file is needed, not its content";
+            return Err(FileError::new(Path::new("(PEM text)"), fault).into());
+        }
         let last_sound = Mutex::new((read_connector(&ca, own.as_ref())?, Instant::now()));
         Ok(Self(Arc::new(Files {
             ca,

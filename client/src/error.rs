@@ -266,6 +266,7 @@ pub enum AppendError {
     /// The batch may have been applied, or may yet be. Submitting its events again could
     /// apply them twice. To find out, reopen the session and check its last sequence
     /// ([`Producer::last_sequence`](crate::Producer::last_sequence)), or read the log back.
+    /// A batch with an idempotency key can simply be repeated with that key.
     #[error("unknown whether applied: {cause}; read the log back before you submit it again")]
     Unknown {
         /// The cause of the missing response.

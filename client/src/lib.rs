@@ -19,6 +19,8 @@
 //! - **Exactly once.** Each batch has a number in its session and keeps it through every
 //!   retry, over leader changes, restarts of the cluster, and streams that break. The
 //!   cluster applies each number once. See [`sequencer`].
+//! - **Idempotency keys.** [`Client::append_keyed`] needs no session, and any process can repeat
+//!   it for a day.
 //! - **Honest errors.** A failed append says NOT_APPLIED or UNKNOWN ([`AppendError`]).
 //!   UNKNOWN means that the client could not find out whether the events were applied.
 //! - **Throughput.** Single events are gathered into batches, up to 32 batches of a session

@@ -21,6 +21,9 @@ pub const EVENT_BYTES: usize = 1 << 20;
 /// The maximum length of the name of a session, hunt or player, in bytes.
 pub const NAME_BYTES: usize = huntlog_ids::ID_BYTES_MAX;
 
+/// The maximum length of an idempotency key, in bytes.
+pub const KEY_BYTES: usize = 255;
+
 /// The maximum length of a title, or of a player's display name, in bytes.
 pub const TEXT_BYTES: usize = 1_024;
 
@@ -53,6 +56,10 @@ pub const SLOW_START_DELAY_MAX: Duration = Duration::from_millis(100);
 
 /// The maximum number of requests that wait for the transport of one stream.
 pub const STREAM_QUEUE_REQUESTS: usize = 256;
+
+/// The largest keyed batch that shares a stream with others, in bytes. A larger one could hold them
+/// up on a slow link.
+pub(crate) const STREAMED_KEYED_BATCH_BYTES: usize = 16 << 10;
 
 /// No longer used; kept for programs written against releases 0.1.0 and 0.2.0.
 pub const COMMAND_QUEUE: usize = 1_024;
@@ -135,6 +142,8 @@ const _: () = assert!(SUSPECT.1.as_millis() < FOREIGN.as_millis());
 const _: () = assert!(EVENT_BYTES <= BATCH_BYTES);
 const _: () = assert!(BATCH_BYTES < IN_FLIGHT_BYTES_PER_CONNECTION);
 const _: () = assert!(BATCH_BYTES < MESSAGE_BYTES);
+const _: () =
+    assert!(STREAM_QUEUE_REQUESTS * STREAMED_KEYED_BATCH_BYTES < IN_FLIGHT_BYTES_PER_CONNECTION);
 
 /// The longest timeout that a batch can have. It is well below the hour for which the cluster
 /// remembers a session, so a session outlives every batch in progress.

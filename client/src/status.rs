@@ -30,7 +30,7 @@ pub(crate) enum Handling {
     SessionForgotten,
     /// The state machine refused the batch, and that used up its sequence.
     Decided,
-    /// The sequence has already been used for other events.
+    /// The sequence or the idempotency key has already been used for other events.
     Taken,
     /// The request cannot succeed, and has not used up its sequence.
     Invalid,
@@ -64,7 +64,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         Known::HistoryForked => Handling::Forked,
         Known::SessionUnknown => Handling::SessionForgotten,
         Known::RevisionMismatch | Known::NotHere | Known::AckStale => Handling::Decided,
-        Known::PayloadMismatch => Handling::Taken,
+        Known::PayloadMismatch | Known::KeyReused => Handling::Taken,
         Known::Invalid
         | Known::Unauthenticated
         | Known::Forbidden
@@ -72,6 +72,8 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::NotFound
         | Known::UnknownPartition
         | Known::HuntTooLarge
+        // Room for keys can take hours to appear.
+        | Known::KeysFull
         | Known::FeatureLevel => Handling::Invalid,
         // The change of members or of the feature level may still be in progress, and a retry
         // would then be refused. So the call is not repeated.

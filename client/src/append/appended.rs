@@ -16,7 +16,7 @@ use crate::error::{AppendError, Cause};
 pub struct Appended {
     /// The partition to which the sequence, the log index and offsets belong.
     pub partition: u32,
-    /// The batch's sequence in the session.
+    /// The batch's sequence in the session; 0 with an idempotency key.
     pub sequence: u64,
     /// Whether an earlier attempt had already applied the batch.
     pub duplicate: bool,
@@ -61,7 +61,8 @@ impl EventAppended {
     }
 }
 
-/// A future of the result of a submission. Dropping it does not cancel the submission.
+/// A future of the result of a submission. Dropping it does not cancel the submission, whose
+/// failure is then logged as a warning.
 #[derive(Debug)]
 #[must_use = "the submission's result is only known by awaiting this"]
 pub struct Ticket<T>(oneshot::Receiver<Result<T, AppendError>>);
@@ -102,8 +103,16 @@ pub(super) enum Callers {
 }
 
 impl Callers {
-    /// Resolves the callers, except those that have gone away.
+    /// Resolves the callers. A failure is logged if one of them has gone away.
     pub(super) fn respond(self, result: Result<Appended, AppendError>) {
+        if let Err(error) = &result
+            && match &self {
+                Self::Batch(caller) => caller.is_closed(),
+                Self::Events(callers) => callers.iter().any(Caller::is_closed),
+            }
+        {
+            tracing::warn!(%error, "an append has failed, and its ticket was dropped");
+        }
         match (self, result) {
             (Self::Batch(caller), result) => drop(caller.send(result)),
             (Self::Events(callers), Ok(batch)) => {
@@ -125,5 +134,49 @@ impl Callers {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use tracing::{Event, Level, Metadata, Subscriber, span};
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Warnings(AtomicUsize);
+
+    impl Subscriber for Warnings {
+        fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+            *metadata.level() == Level::WARN
+        }
+        fn event(&self, _: &Event<'_>) {
+            self.0.fetch_add(1, Relaxed);
+        }
+        fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+            span::Id::from_u64(1)
+        }
+        fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+        fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+        fn enter(&self, _: &span::Id) {}
+        fn exit(&self, _: &span::Id) {}
+    }
+
+    #[test]
+    fn a_failure_is_logged_only_if_its_ticket_was_dropped() {
+        let warnings = Arc::new(Warnings::default());
+        let _default = tracing::subscriber::set_default(Arc::clone(&warnings));
+        let cause = Cause::Fenced;
+        let failure = Err(AppendError::NotApplied { cause });
+        let (caller, _kept) = Ticket::new();
+        Callers::Batch(caller).respond(failure.clone());
+        assert_eq!(warnings.0.load(Relaxed), 0);
+        let (caller, dropped) = Ticket::new();
+        drop(dropped);
+        Callers::Events(vec![caller]).respond(failure);
+        assert_eq!(warnings.0.load(Relaxed), 1);
     }
 }

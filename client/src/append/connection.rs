@@ -99,7 +99,7 @@ struct Connection {
 }
 
 /// The maximum number of times that the task yields to collect more commands before it sends.
-const GATHERINGS_MAX: usize = 4;
+pub(super) const GATHERINGS_MAX: usize = 4;
 
 impl Connection {
     /// Runs until all producers and the client are gone, and everything they submitted is

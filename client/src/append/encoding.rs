@@ -86,7 +86,7 @@ mod tests {
                     sequence: 12,
                     events,
                     expected_revisions: expected,
-                    acks: Vec::new(),
+                    ..Default::default()
                 }),
             }
         );

@@ -299,10 +299,7 @@ impl Producer {
         acks: Vec<v1::Receipt>,
     ) -> Result<Ticket<Appended>, AppendError> {
         let count = events.len();
-        check_count(count)?;
-        for (index, event) in events.iter().enumerate() {
-            check_event(index, event.encoded_len())?;
-        }
+        check_events(&events)?;
         let hunts = || hunts_of(&events, &expected);
         let partition = match (self.fixed_partition(hunts()), numbering) {
             (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
@@ -538,13 +535,15 @@ fn checked_body(
     acks: Vec<v1::Receipt>,
 ) -> Result<Bytes, AppendError> {
     let body = encode_body(events, expected, acks);
-    if body.len() > limits::BATCH_BYTES {
-        return Err(invalid(InvalidBatch::TooLarge {
-            bytes: body.len(),
-            max: limits::BATCH_BYTES,
-        }));
+    check_batch_bytes(body.len()).map(|()| body)
+}
+
+pub(super) fn check_batch_bytes(bytes: usize) -> Result<(), AppendError> {
+    let max = limits::BATCH_BYTES;
+    if bytes > max {
+        return Err(invalid(InvalidBatch::TooLarge { bytes, max }));
     }
-    Ok(body)
+    Ok(())
 }
 
 fn closed() -> AppendError {
@@ -559,11 +558,12 @@ fn invalid(fault: InvalidBatch) -> AppendError {
     }
 }
 
-fn check_count(events: usize) -> Result<(), AppendError> {
-    match events {
+pub(super) fn check_events(events: &[v1::Event]) -> Result<(), AppendError> {
+    let mut sizes = events.iter().map(Message::encoded_len).enumerate();
+    match events.len() {
         0 => Err(invalid(InvalidBatch::Empty)),
-        1..=limits::BATCH_EVENTS => Ok(()),
-        _ => Err(invalid(InvalidBatch::TooManyEvents {
+        1..=limits::BATCH_EVENTS => sizes.try_for_each(|(index, bytes)| check_event(index, bytes)),
+        events => Err(invalid(InvalidBatch::TooManyEvents {
             events,
             max: limits::BATCH_EVENTS,
         })),

@@ -13,7 +13,7 @@ use huntlog_ids::Layout;
 use huntlog_proto::v1;
 use tonic::{Request, Response, Status};
 
-use crate::append::{self, Buffer, Commands, Producer};
+use crate::append::{self, Buffer, Commands, KeyedStreams, Producer};
 use crate::cluster::{Attempt, Cluster, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
@@ -25,6 +25,7 @@ pub struct Client {
     pub(crate) cluster: Arc<Cluster>,
     connections: Arc<[Commands]>,
     buffer: Arc<Buffer>,
+    pub(crate) keyed: Arc<KeyedStreams>,
     /// The partition given to [`Self::at`].
     pin: Option<u32>,
     /// The consistency of the reads whose requests name none.
@@ -53,6 +54,7 @@ impl Client {
             cluster,
             connections,
             buffer,
+            keyed: Arc::default(),
             pin: None,
             consistency: None,
         })
@@ -207,7 +209,8 @@ impl Client {
 
     /// Reads history from `request.from_offset` on. If a node fails, the read continues at
     /// another. Unless the client is from [`Self::at`], a filter's hunts choose the partition;
-    /// hunts of several partitions are refused as SPANS_PARTITIONS.
+    /// hunts of several partitions are refused as SPANS_PARTITIONS. An empty list in a filter
+    /// matches every event, so check a computed list before you use it.
     #[must_use]
     pub fn read(&self, mut request: v1::ReadRequest) -> Reader {
         self.fill_consistency(&mut request.consistency);

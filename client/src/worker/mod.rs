@@ -7,12 +7,14 @@
 //! | module | content |
 //! |---|---|
 //! | `handler` | what a handler gets and returns, and running one |
+//! | `blocking` | calls of a handler that blocks |
 //! | `partition_worker` | the task of one partition |
 //! | `starts` | announcing the handlers that start |
 //! | `stream` | one stream, and the lease that it renews |
 //! | `effects` | appending the handlers' events together with their acknowledgements |
 //! | `warning` | the warnings for an operator |
 
+mod blocking;
 mod effects;
 mod handler;
 mod partition_worker;
@@ -30,12 +32,15 @@ use futures::{FutureExt as _, TryFutureExt as _};
 use huntlog_proto::v1;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
+use tonic::Code;
 
 pub use handler::{Delivery, Done, HandlerError, NotDone};
 pub use warning::Warning;
 
 use crate::Client;
 use crate::error::CallError;
+use crate::status::own_refusal;
+use blocking::call_on_thread;
 use handler::Handler;
 use partition_worker::PartitionWorker;
 
@@ -50,7 +55,7 @@ pub struct WorkerOptions {
     /// The most deliveries to have in flight in each partition, 1 to 4,096; by default twice
     /// `concurrency`. Those that wait for a handler do not time out.
     pub credit: Option<u32>,
-    /// The time after which a handler is cancelled, and its attempt has failed.
+    /// The time after which a handler is cancelled, and its attempt has failed; above 0.
     pub handler_timeout: Duration,
 }
 
@@ -218,6 +223,11 @@ impl Worker {
             warn,
             stop,
         } = self;
+        if options.handler_timeout.is_zero() {
+            let message = "handler_timeout is 0, so every attempt would fail";
+            let refusal = own_refusal(Code::InvalidArgument, v1::ErrorReason::Invalid, message);
+            return Err(CallError::Refused(refusal.into()));
+        }
         client.partitions().await?;
         let (cluster, pin) = (Arc::clone(client.cluster()), client.pin());
         let mut covered = cluster.total();
@@ -277,7 +287,8 @@ impl Worker {
     }
 
     /// Runs a `handler` that blocks, each call on a thread of its own. Such a call cannot be
-    /// cancelled. While one runs on after its time-out, the next call for its key waits.
+    /// cancelled. While one runs on after its time-out, the next call for its key waits. A call
+    /// that gets none of the runtime's blocking threads within half of that time is unavailable.
     ///
     /// # Errors
     /// As [`Self::run`].
@@ -286,19 +297,12 @@ impl Worker {
         handler: impl Fn(Delivery) -> Result<Done, NotDone> + Send + Sync + 'static,
     ) -> Result<(), CallError> {
         let (handler, turns) = (Arc::new(handler), Turns::default());
-        self.run(move |delivery: Delivery| {
+        let patience = self.options.handler_timeout / 2;
+        self.run_with_reasons(move |delivery: Delivery| {
             let (handler, turn) = (handler.clone(), turns.of(&delivery.receipt));
             async move {
                 let turn = turn.lock_owned().await;
-                // A call that is cancelled while it waits for a thread is never made.
-                let mut calls = JoinSet::new();
-                calls.spawn_blocking(move || (handler(delivery), turn).0);
-                match calls.join_next().await.expect("one was spawned") {
-                    Ok(result) => result,
-                    Err(error) => Err(error
-                        .try_into_panic()
-                        .map_or_else(NotDone::retry, |panic| NotDone::of_panic(&*panic))),
-                }
+                call_on_thread(patience, move || (handler(delivery), turn).0).await
             }
         })
         .await

@@ -1,8 +1,10 @@
 //! Tests of the library against a fake cluster that injects faults.
 
+mod keyed;
 mod partitions;
 mod peer;
 mod pools;
 mod producing;
 mod reading;
 mod released;
+mod setup;

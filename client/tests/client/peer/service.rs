@@ -24,6 +24,12 @@ pub(super) struct Service {
     pub index: usize,
 }
 
+/// Returns the field that a scripted failure calls invalid.
+fn invalid_field(failure: &Failure) -> Option<String> {
+    let field = failure.metadata.iter().find(|(key, _)| *key == "field");
+    field.map(|(_, field)| field.clone())
+}
+
 fn status(failure: &Failure) -> Status {
     let mut metadata: HashMap<String, String> = failure
         .metadata
@@ -38,6 +44,9 @@ fn status(failure: &Failure) -> Status {
     metadata.insert("disposition".to_owned(), disposition.to_owned());
     let mut details = ErrorDetails::new();
     details.set_error_info(failure.reason, "huntlog", metadata);
+    if let Some(field) = invalid_field(failure) {
+        details.add_bad_request_violation(field, "an id is needed");
+    }
     if failure.retry_after.is_some() {
         details.set_retry_info(failure.retry_after);
     }
@@ -50,6 +59,10 @@ fn in_band(failure: Failure) -> InBand {
     } else {
         proto::Disposition::Unknown
     };
+    let violation = invalid_field(&failure).map(|field| proto::FieldViolation {
+        field,
+        description: "an id is needed".to_owned(),
+    });
     InBand::Failure(proto::Failure {
         code: failure.code as i32,
         message: failure.reason.to_owned(),
@@ -63,7 +76,7 @@ fn in_band(failure: Failure) -> InBand {
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
             .collect(),
-        field_violations: Vec::new(),
+        field_violations: Vec::from_iter(violation),
     })
 }
 
@@ -96,7 +109,9 @@ impl Service {
 }
 
 enum Next {
-    Answer(proto::AppendStreamResponse),
+    Answer(Result<proto::AppendResponse, Failure>),
+    /// An answer with a sequence or a key that was never sent.
+    Misnumbered(Result<proto::AppendResponse, Failure>),
     Nothing,
     Break,
 }
@@ -104,6 +119,11 @@ enum Next {
 impl Service {
     fn take(&self, partition: u32, batch: &proto::Batch) -> Next {
         let mut state = self.shared.state();
+        if state.predates_keys && batch.session.is_empty() {
+            let mut invalid = failure(Code::InvalidArgument, "INVALID", true);
+            invalid.metadata.push(("field", "batch.session".to_owned()));
+            return Next::Misnumbered(Err(invalid));
+        }
         let verdict = state.check_homes(partition, batch.events.iter().map(|it| &it.hunt));
         let state = state.at(partition);
         *state.received.entry(self.index).or_default() += 1;
@@ -111,23 +131,11 @@ impl Service {
         *unanswered += 1;
         state.unanswered_max = (*unanswered).max(state.unanswered_max);
         state.unanswered_total_max = state.unanswered_total().max(state.unanswered_total_max);
-        let answer = |result| {
-            Next::Answer(proto::AppendStreamResponse {
-                partition,
-                session: batch.session.clone(),
-                epoch: batch.epoch,
-                sequence: batch.sequence,
-                result: Some(result),
-            })
-        };
         if state.leader.is_none() {
-            return answer(in_band(Self::no_leader()));
+            return Next::Answer(Err(Self::no_leader()));
         }
         let next = match state.next_fault() {
-            None => {
-                let result = state.append_if(verdict, batch);
-                answer(result.map_or_else(in_band, InBand::Appended))
-            }
+            None => Next::Answer(state.append_if(verdict, batch)),
             Some(Fault::LoseRequest) => Next::Break,
             Some(Fault::LoseAnswer { breaks }) => {
                 let _ = state.append(batch);
@@ -136,21 +144,12 @@ impl Service {
                     false => Next::Nothing,
                 }
             }
-            Some(Fault::Misnumber) => {
-                let result = state.append(batch);
-                Next::Answer(proto::AppendStreamResponse {
-                    partition,
-                    session: batch.session.clone(),
-                    epoch: batch.epoch,
-                    sequence: batch.sequence + 1_000,
-                    result: Some(result.map_or_else(in_band, InBand::Appended)),
-                })
-            }
+            Some(Fault::Misnumber) => Next::Misnumbered(state.append(batch)),
             Some(Fault::Refuse { failure, applied }) => {
                 if applied {
                     let _ = state.append(batch);
                 }
-                answer(in_band(failure))
+                Next::Answer(Err(failure))
             }
         };
         if matches!(next, Next::Break) {
@@ -188,8 +187,22 @@ impl Service {
             let batch = request.batch.unwrap_or_default();
             let next = self.take(request.partition, &batch);
             self.shared.touch();
+            let answer =
+                |result: Result<proto::AppendResponse, Failure>| proto::AppendStreamResponse {
+                    partition: request.partition,
+                    session: batch.session.clone(),
+                    epoch: batch.epoch,
+                    sequence: batch.sequence,
+                    idempotency_key: batch.idempotency_key.clone(),
+                    result: Some(result.map_or_else(in_band, InBand::Appended)),
+                };
             match next {
-                Next::Answer(answer) => drop(held_sender.send(answer)),
+                Next::Answer(result) => drop(held_sender.send(answer(result))),
+                Next::Misnumbered(result) => drop(held_sender.send(proto::AppendStreamResponse {
+                    sequence: batch.sequence + 1_000,
+                    idempotency_key: String::new(),
+                    ..answer(result)
+                })),
                 Next::Nothing => {}
                 Next::Break => {
                     let _ = answers.send(Err(Status::unavailable("broken"))).await;
@@ -281,9 +294,17 @@ impl proto::event_service_server::EventService for Service {
 
     async fn append(
         &self,
-        _: Request<proto::AppendRequest>,
+        request: Request<proto::AppendRequest>,
     ) -> Result<Response<proto::AppendResponse>, Status> {
-        Err(Status::unimplemented("the library streams"))
+        let proto::AppendRequest { partition, batch } = request.into_inner();
+        self.shared.state().unary_appends += 1;
+        match self.take(partition, &batch.unwrap_or_default()) {
+            Next::Answer(result) | Next::Misnumbered(result) => result
+                .map(|appended| self.respond(partition, appended))
+                .map_err(|refused| status(&refused)),
+            Next::Nothing => std::future::pending().await,
+            Next::Break => Err(Status::unavailable("broken")),
+        }
     }
 
     type AppendStreamStream = Answers<proto::AppendStreamResponse>;

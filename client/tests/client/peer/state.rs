@@ -109,6 +109,11 @@ pub(crate) struct State {
     pub asked: HashMap<usize, u64>,
     pub connections: usize,
     pub sessions: BTreeMap<String, Session>,
+    /// The first batch of each idempotency key, with its result.
+    keys: HashMap<String, (proto::Batch, Result<proto::AppendResponse, Failure>)>,
+    /// Whether the nodes ignore idempotency keys, as release 0.10.0 does.
+    pub predates_keys: bool,
+    pub unary_appends: u64,
     index: u64,
 }
 
@@ -141,6 +146,9 @@ impl State {
             asked: HashMap::new(),
             connections: 0,
             sessions: BTreeMap::new(),
+            keys: HashMap::new(),
+            predates_keys: false,
+            unary_appends: 0,
             index: 0,
         }
     }
@@ -284,6 +292,9 @@ impl State {
     ) -> Result<proto::AppendResponse, Failure> {
         self.index += 1;
         let precondition = |reason| failure(Code::FailedPrecondition, reason, true);
+        if !batch.idempotency_key.is_empty() {
+            return self.append_keyed(batch);
+        }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
             return Err(precondition("SESSION_UNKNOWN"));
         };
@@ -330,6 +341,24 @@ impl State {
             session.results.pop_first();
         }
         result
+    }
+
+    fn append_keyed(&mut self, batch: &proto::Batch) -> Result<proto::AppendResponse, Failure> {
+        match self.keys.get(&batch.idempotency_key) {
+            Some((first, _)) if first != batch => {
+                Err(failure(Code::FailedPrecondition, "KEY_REUSED", true))
+            }
+            Some((_, result)) => result.clone().map(|answer| proto::AppendResponse {
+                duplicate: true,
+                ..answer
+            }),
+            None => {
+                let result = self.apply(batch);
+                let first = (batch.clone(), result.clone());
+                self.keys.insert(batch.idempotency_key.clone(), first);
+                result
+            }
+        }
     }
 
     fn apply(&mut self, batch: &proto::Batch) -> Result<proto::AppendResponse, Failure> {

@@ -1,0 +1,190 @@
+//! Appends that carry an idempotency key in place of a session.
+//!
+//! The first attempt goes over a stream that all callers share, which costs less than a call for
+//! each. Retries are unary calls: the key makes them safe in any order and on any node.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use huntlog_proto::v1::{self, ErrorReason};
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+use tonic::Code;
+
+use super::appended::Appended;
+use super::producer::{check_batch_bytes, check_events};
+use crate::Client;
+use crate::cluster::Repeat;
+use crate::error::{AppendError, CallError, Cause, Disposition, Refusal};
+use crate::limits;
+use crate::status::{is_transient, own_refusal, refusal_of_status};
+
+/// The attempts at one batch. Any that is not known to be refused may have been applied.
+#[derive(Default)]
+struct Attempts {
+    sent: AtomicU32,
+    not_applied: AtomicU32,
+}
+
+impl Attempts {
+    fn note_refusal(&self, refusal: &Refusal) {
+        if refusal.disposition == Disposition::NotApplied {
+            self.not_applied.fetch_add(1, Relaxed);
+        }
+    }
+
+    fn into_error(self, error: CallError) -> AppendError {
+        let cause = match error {
+            CallError::Refused(refusal) if predates_keys(&refusal) => {
+                let message = "the node is too old for idempotency keys, which need release 0.11.0";
+                let reason = ErrorReason::FeatureLevel;
+                Cause::Refused(own_refusal(Code::FailedPrecondition, reason, message).into())
+            }
+            CallError::Refused(refusal) => Cause::Refused(refusal),
+            CallError::Unavailable { last, .. } => Cause::DeadlineExceeded { last: Some(last) },
+            _ => Cause::Closed,
+        };
+        // After these refusals the key is used up, so every earlier attempt is refused as well.
+        let is_decided = matches!(&cause, Cause::Refused(it)
+            if it.reason == ErrorReason::RevisionMismatch || it.reason == ErrorReason::KeyReused);
+        match is_decided || self.sent.into_inner() == self.not_applied.into_inner() {
+            true => AppendError::NotApplied { cause },
+            false => AppendError::Unknown { cause },
+        }
+    }
+}
+
+impl Client {
+    /// Appends events atomically under an idempotency key, without a session. For at least 24 hours,
+    /// a repeat from any process of the same identity gets the first outcome, marked as a
+    /// [`duplicate`](Appended::duplicate). Concurrent calls have no order. The batch goes to the
+    /// partition of its hunts, even if the client is from [`Self::at`].
+    ///
+    /// # Errors
+    /// INVALID for a key that is empty, has control characters or exceeds [`limits::KEY_BYTES`], and
+    /// for hunts of several partitions; KEY_REUSED; KEYS_FULL; FEATURE_LEVEL; a batch that is empty
+    /// or too large; no response in time. After [`AppendError::Unknown`], repeat the call.
+    pub async fn append_keyed(
+        &self,
+        key: &str,
+        events: Vec<v1::Event>,
+    ) -> Result<Appended, AppendError> {
+        self.append_keyed_expecting(key, events, Vec::new()).await
+    }
+
+    /// Appends as [`Self::append_keyed`] does, on condition that the hunts in `expected` have the
+    /// expected revisions.
+    ///
+    /// # Errors
+    /// As [`Self::append_keyed`]; REVISION_MISMATCH, which uses the key up.
+    pub async fn append_keyed_expecting(
+        &self,
+        key: &str,
+        events: Vec<v1::Event>,
+        expected: Vec<v1::ExpectedRevision>,
+    ) -> Result<Appended, AppendError> {
+        check_key(key)?;
+        check_events(&events)?;
+        let count = events.len();
+        let mut batch = v1::Batch {
+            events,
+            expected_revisions: expected,
+            ..Default::default()
+        };
+        check_batch_bytes(batch.encoded_len())?;
+        batch.idempotency_key = key.to_owned();
+
+        let attempts = Attempts::default();
+        let (response, sent_at) = match self.send_keyed(batch, &attempts).await {
+            Ok(sent) => sent,
+            Err(error) => return Err(attempts.into_error(error)),
+        };
+        let are_kept = !response.outcomes_dropped && response.outcomes.len() == count;
+        Ok(Appended {
+            partition: response.partition,
+            sequence: response.sequence,
+            duplicate: response.duplicate,
+            log_index: response.log_index,
+            committed_at: response.committed_at,
+            outcomes: are_kept.then_some(response.outcomes),
+            attempts: attempts.sent.into_inner(),
+            sent_at: sent_at.into_std(),
+        })
+    }
+
+    /// Returns the response, and the time at which its attempt was sent.
+    async fn send_keyed(
+        &self,
+        batch: v1::Batch,
+        attempts: &Attempts,
+    ) -> Result<(v1::AppendResponse, Instant), CallError> {
+        let (cluster, timeout) = (&self.cluster, self.timeout());
+        let deadline = Instant::now() + timeout;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        // The partition only chooses the node. Any node routes the batch by its hunts.
+        let partition = self.likely_partition(&batch.events[0].hunt).await?;
+        cluster.watch_leaders();
+
+        // Try the shared stream.
+        let (sent_at, patience) = (Instant::now(), left().min(cluster.options.answer_timeout));
+        let streamed = self.keyed.append(cluster, partition, &batch, patience);
+        if let Some(result) = streamed.await {
+            attempts.sent.fetch_add(1, Relaxed);
+            let refusal = match result {
+                Ok(response) => return Ok((response, sent_at)),
+                Err(refusal) => refusal,
+            };
+            attempts.note_refusal(&refusal);
+            if !is_transient(&refusal) {
+                return Err(CallError::Refused(Arc::new(refusal)));
+            }
+            let delay = refusal.retry_after.unwrap_or_default();
+            if delay >= left() {
+                return Err(CallError::Unavailable {
+                    timeout,
+                    attempts: 1,
+                    last: cluster.last_word(refusal),
+                });
+            }
+            sleep(delay).await;
+        }
+
+        // Go on with unary calls.
+        let request = &v1::AppendRequest {
+            partition,
+            batch: Some(batch),
+        };
+        let calls = cluster.call(
+            partition,
+            left(),
+            Repeat::Idempotent,
+            |attempt| async move {
+                attempts.sent.fetch_add(1, Relaxed);
+                let (sent_at, request) = (Instant::now(), attempt.request(request.clone()));
+                let result = attempt.events().append(request).await;
+                let result = result.inspect_err(|it| attempts.note_refusal(&refusal_of_status(it)));
+                result.map(|response| response.map(|appended| (appended, sent_at)))
+            },
+        );
+        // The box keeps these rare calls out of the futures of all callers.
+        Box::pin(calls).await
+    }
+}
+
+/// Returns whether a node has ignored the key, and so misses the batch's session.
+pub(super) fn predates_keys(refusal: &Refusal) -> bool {
+    let mut faults = refusal.violations.iter();
+    refusal.reason == ErrorReason::Invalid && faults.any(|(field, _)| field == "batch.session")
+}
+
+fn check_key(key: &str) -> Result<(), AppendError> {
+    let max = limits::KEY_BYTES;
+    if (1..=max).contains(&key.len()) && !key.contains(char::is_control) {
+        return Ok(());
+    }
+    let message = format!("an idempotency key has 1 to {max} bytes, and no control characters");
+    let refusal = own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message);
+    Err(AppendError::NotApplied {
+        cause: Cause::Refused(refusal.into()),
+    })
+}

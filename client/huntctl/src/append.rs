@@ -1,7 +1,7 @@
 //! Appending events, and printing their outcomes.
 
 use huntlog_client::proto::event_outcome::Outcome;
-use huntlog_client::{Appended, CallError, Client, Producer, proto};
+use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
 use huntlog_json::time::format_time;
 use serde_json::{Value, json};
 
@@ -21,6 +21,28 @@ pub(crate) async fn append_one(
     let total = events.len();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
+    check_none_rejected(print_outcomes(format, &appended, count)?, total)
+}
+
+/// Appends a batch under an idempotency key and prints the outcomes.
+pub(crate) async fn append_keyed(
+    client: &Client,
+    format: Format,
+    key: &str,
+    events: Vec<proto::Event>,
+) -> Result<(), Failure> {
+    let count = client.layout().await?.total();
+    let total = events.len();
+    let appended = client.append_keyed(key, events).await;
+    let appended = appended.map_err(|error| match error {
+        AppendError::Unknown { cause } => Failure::Unavailable(format!(
+            "unknown whether applied: {cause}; to find out, repeat the command with the same key"
+        )),
+        other => other.into(),
+    })?;
+    if appended.duplicate && format == Format::Table {
+        output::print_message("duplicate: the events were appended under this key before");
+    }
     check_none_rejected(print_outcomes(format, &appended, count)?, total)
 }
 
@@ -61,6 +83,11 @@ pub(crate) fn print_outcomes(
     appended: &Appended,
     partition_count: u32,
 ) -> Result<usize, Failure> {
+    if appended.outcomes.is_none() {
+        output::print_message(
+            "the batch is applied, but its outcomes are no longer kept; events may have been rejected",
+        );
+    }
     let outcomes = appended.outcomes.as_deref().unwrap_or_default();
     match format {
         Format::Json => output::json(&json!({

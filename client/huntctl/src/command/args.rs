@@ -27,6 +27,10 @@ pub(crate) enum EventCommand {
         /// Append all events as one batch. Their hunts must be in one partition.
         #[arg(long)]
         atomic: bool,
+        /// An idempotency key, in place of a session. All events are one batch, and for at least
+        /// 24 hours a repeat of the command appends nothing and prints the first outcomes.
+        #[arg(long, conflicts_with = "session", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        key: Option<String>,
     },
     /// Read committed events, one partition after the other.
     #[command(arg = stale())]

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::args::{EventCommand, Position};
 use super::selection::{Selection, read_partition, skip_to_earliest};
 use super::{export, partitions};
-use crate::append::{check_none_rejected, describe_effect, open, print_outcomes};
+use crate::append::{append_keyed, check_none_rejected, describe_effect, open, print_outcomes};
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::interrupt::interruptible;
@@ -28,11 +28,18 @@ pub(crate) async fn run(
             file,
             session,
             atomic,
+            key,
         } => {
             let events = match event {
                 Some(text) => parse_events(text.as_bytes())?,
                 None => read_events(&file)?,
             };
+            if events.is_empty() {
+                return Err(Failure::Usage("no event given".to_owned()));
+            }
+            if let Some(key) = key {
+                return append_keyed(client, format, &key, events).await;
+            }
             let session = session.unwrap_or_else(|| destination.throwaway_session());
             append(client, format, events, session, atomic).await
         }
@@ -198,9 +205,6 @@ async fn append(
     session: String,
     atomic: bool,
 ) -> Result<(), Failure> {
-    if events.is_empty() {
-        return Err(Failure::Usage("no event given".to_owned()));
-    }
     let producer = open(client, &session, &events[0].hunt).await?;
     let count = client.layout().await?.total();
     let total = events.len();

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::RangedU64ValueParser;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use huntlog_client::limits;
 use huntlog_json::time::parse_duration;
 
@@ -212,6 +212,18 @@ pub(crate) struct LoadArguments {
     /// order, or duplicated.
     #[arg(long)]
     pub verify: bool,
+    /// Send each request with a new idempotency key, over this protocol. No session is opened, and
+    /// --sessions x --in-flight is the number of callers. The keys stay in the cluster for a day.
+    #[arg(long, value_enum, value_name = "PROTOCOL", conflicts_with_all = ["rate", "verify", "connections"])]
+    pub keys: Option<Protocol>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Protocol {
+    /// The client library, with one stream to each leader.
+    Grpc,
+    /// JSON over HTTP/1.1 without TLS, with one connection for each caller.
+    Http,
 }
 
 #[derive(Debug, Args)]

@@ -1,15 +1,16 @@
-//! Appending in a closed or an open loop, over any number of sessions.
+//! Appending in a closed or an open loop, over any number of sessions or with idempotency keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
-use huntlog_client::{Appended, Producer, Ticket, proto};
+use huntlog_client::{AppendError, Appended, Client, Producer, Ticket, proto};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use super::args::LoadArguments;
+use super::args::{LoadArguments, Protocol};
+use super::http::HttpCaller;
 use super::payload::Payloads;
 use super::recorder::Recorder;
 use super::schedule::Schedule;
@@ -31,7 +32,7 @@ const TASK: &str = "a part of the benchmark";
 
 #[derive(Debug)]
 pub(super) struct Load {
-    /// The producers, pinned to the partitions of the load in turn.
+    /// The producers, pinned to the partitions of the load in turn; none with keys.
     pub producers: Arc<[Producer]>,
     /// The number of producers per session. A session's producers share one in-flight limit, so
     /// the total in flight does not depend on the number of partitions.
@@ -39,6 +40,31 @@ pub(super) struct Load {
     arguments: LoadArguments,
     /// The events per second of an open loop.
     pub rate: Option<f64>,
+    client: Client,
+    /// The leader of each partition of the load, if it goes over HTTP.
+    leaders: Vec<String>,
+}
+
+/// The way in which one caller of a closed loop appends.
+enum Caller {
+    Sessions(Arc<[Producer]>),
+    Keyed(Client),
+    Http(HttpCaller),
+}
+
+impl Caller {
+    async fn append(
+        &mut self,
+        session: usize,
+        events: Vec<proto::Event>,
+    ) -> Result<Appended, AppendError> {
+        let key = || format!("{:032x}", rand::random::<u128>());
+        match self {
+            Self::Sessions(producers) => producers[session].append_batch(events).await?.await,
+            Self::Keyed(client) => client.append_keyed(&key(), events).await,
+            Self::Http(caller) => caller.append(&key(), events).await,
+        }
+    }
 }
 
 struct LoadRun {
@@ -64,7 +90,8 @@ impl Load {
         let client = target.client()?;
         let (sessions, partitions) = (arguments.sessions as usize, target.partitions.len());
         let spread = if sessions < partitions { partitions } else { 1 };
-        let places = (0..sessions * spread).zip(target.partitions.iter().copied().cycle());
+        let count = arguments.keys.map_or(sessions * spread, |_| 0);
+        let places = (0..count).zip(target.partitions.iter().copied().cycle());
         let openings = places.map(|(session, partition)| {
             let (client, name) = (client.at(partition), format!("{prefix}-{session}"));
             async move { client.session(&name).await }
@@ -73,11 +100,17 @@ impl Load {
             .buffered(OPENINGS)
             .try_collect()
             .await?;
+        let leaders = match arguments.keys {
+            Some(Protocol::Http) => target.leaders().await?,
+            _ => Vec::new(),
+        };
         Ok(Self {
             producers: producers.into(),
             spread,
             arguments: arguments.clone(),
             rate: arguments.rate.map(|it| it as f64),
+            client,
+            leaders,
         })
     }
 
@@ -102,14 +135,21 @@ impl Load {
     fn start_callers(&self, run: &Arc<LoadRun>) -> JoinSet<()> {
         let mut callers = JoinSet::new();
         let spread = self.spread;
-        for first in (0..self.producers.len()).step_by(spread) {
+        for first in (0..self.arguments.sessions as usize * spread).step_by(spread) {
             for _ in 0..self.arguments.in_flight() {
                 // Callers begin in different partitions.
                 let turns = (first as u64..)
                     .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
                     .skip(callers.len() % spread);
-                let caller = call_in_turn(Arc::clone(&self.producers), turns, Arc::clone(run));
-                callers.spawn(caller);
+                let caller = match self.arguments.keys {
+                    None => Caller::Sessions(Arc::clone(&self.producers)),
+                    Some(Protocol::Grpc) => Caller::Keyed(self.client.clone()),
+                    Some(Protocol::Http) => {
+                        let leader = self.leaders[first % self.leaders.len()].clone();
+                        Caller::Http(HttpCaller::new(leader, self.client.timeout()))
+                    }
+                };
+                callers.spawn(call_in_turn(caller, turns, Arc::clone(run)));
             }
         }
         callers
@@ -130,7 +170,7 @@ impl Load {
 /// Runs one caller of a closed loop, which sends the next request when the last is
 /// answered. Each of its `turns` is a request's number and its session.
 async fn call_in_turn(
-    producers: Arc<[Producer]>,
+    mut caller: Caller,
     turns: impl Iterator<Item = (u64, usize)>,
     run: Arc<LoadRun>,
 ) {
@@ -140,7 +180,7 @@ async fn call_in_turn(
             return;
         }
         let events = run.batch(request, session, began);
-        let result = async { producers[session].append_batch(events).await?.await }.await;
+        let result = caller.append(session, events).await;
         run.recorder.answered(session, began, &result);
         if result.is_err() {
             tokio::time::sleep(AFTER_FAILURE).await;

@@ -15,6 +15,7 @@ mod failover;
 mod figures;
 mod group;
 mod history;
+mod http;
 mod load;
 mod mixed;
 mod observe;

@@ -6,12 +6,12 @@ use std::sync::LazyLock;
 use huntlog_client::{Client, ClientOptions, Layout, Producer, StartAll, Track, event, proto};
 use tokio::runtime::Runtime;
 
-use super::args::{CommonArguments, LoadArguments};
+use super::args::{CommonArguments, LoadArguments, Protocol};
 use super::observe::Observer;
 use super::payload;
 use super::recorder::Offsets;
 use super::spawn::{Cluster, Spawned};
-use crate::failure::Failure;
+use crate::failure::{Failure, usage};
 use crate::load::ledger::offset;
 use crate::nodes::{choose_partitions, survey};
 
@@ -95,6 +95,10 @@ impl Target {
 
     /// Chooses the partitions that receive `load`, and creates its track if it has one.
     pub(super) async fn aim(&mut self, load: &LoadArguments) -> Result<(), Failure> {
+        let has_credentials = self.options.tls.is_some() || self.options.token.is_some();
+        if load.keys == Some(Protocol::Http) && has_credentials {
+            return usage("--keys http supports neither TLS nor tokens; use --keys grpc");
+        }
         let Some(name) = &load.pool else {
             if load.only_partition.is_some() {
                 self.partitions =
@@ -147,6 +151,20 @@ impl Target {
     /// Creates a client with connections of its own.
     pub(super) fn client(&self) -> Result<Client, Failure> {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
+    }
+
+    /// Returns the client address of the leader of each partition of the load. The first endpoint
+    /// stands in for a leader that no node reports.
+    pub(super) async fn leaders(&self) -> Result<Vec<String>, Failure> {
+        let reports = survey(&self.client()?, &self.options).await?;
+        let leader = |partition: &u32| {
+            let leader = reports.iter().find(|report| {
+                let view = report.partition(*partition);
+                view.is_some_and(|it| it.role() == proto::Role::Leader)
+            });
+            leader.map_or(&self.endpoints[0], |it| &it.address).clone()
+        };
+        Ok(self.partitions.iter().map(leader).collect())
     }
 
     /// Creates a client whose connections run on [`NEIGHBOURS`].

@@ -21,28 +21,27 @@ const LOCAL_PAGE: &str = "docs/developing/local-cluster.md";
 const STATUSES_PAGE: &str = "docs/reference/exit-statuses.md";
 const ACCESS_PAGE: &str = "docs/operating/access.md";
 
-/// A test program for the producer in docs/developing/clients.md. The producer must survive a lost
-/// answer, and a batch that breaks a rule.
-const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:7650 <<'PYTHON'
+/// A test program for the producer in docs/developing/clients.md. Threads share the producer, whose
+/// first node is down, and it must survive a batch that breaks a rule.
+const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:1 127.0.0.1:7650 <<'PYTHON'
+from concurrent.futures import ThreadPoolExecutor
+
 import grpc
-from producer import event_pb2, events, producer
-
-call, lost = producer.call, []
-
-def lose_answer(*request):
-    lost.append(call(*request))
-    raise TimeoutError
+from producer import append, event_pb2, note
 
 try:
-    producer.append(event_pb2.Event(hunt='pier'))
+    append('invalid', event_pb2.Event(hunt='pier'))
+    raise AssertionError('an event without a kind was accepted')
 except grpc.RpcError as error:
     assert error.code() == grpc.StatusCode.INVALID_ARGUMENT, error
-try:
-    producer.call = lose_answer
-    producer.append(events[0])
-except TimeoutError:
-    producer.call = call
-assert producer.append(events[0]) == lost[0].outcomes
+
+event = event_pb2.Event(hunt='pier', player='ada', custom=note)
+keys = [f'key-{number // 2}' for number in range(80)]
+with ThreadPoolExecutor(8) as threads:
+    responses = list(threads.map(lambda key: append(key, event), keys))
+offsets = [response.outcomes[0].accepted.offset for response in responses]
+assert len(set(offsets)) == 40 and offsets[::2] == offsets[1::2], offsets
+assert sum(response.duplicate for response in responses) == 40
 PYTHON
 ";
 

@@ -1,6 +1,8 @@
 """Generates the package huntlog.v1 from the protos, in each build or when run as a program."""
 
+import re
 import shutil
+from importlib import metadata
 from importlib.resources import files
 from pathlib import Path
 
@@ -24,12 +26,20 @@ def generate_stubs():
     (package / "__init__.py").touch()
 
 
+def stub_requirements():
+    """Returns the runtime that the stubs need, which is at least as new as their generator."""
+    header = (HERE / "src/huntlog/v1/event_pb2.py").read_text()
+    protobuf = re.search(r"Protobuf Python Version: (\S+)", header)[1]
+    return [f"grpcio>={metadata.version('grpcio-tools')}", f"protobuf>={protobuf}"]
+
+
 class StubsHook(BuildHookInterface):
     def initialize(self, version, build_data):
         if self.target_name == "sdist":
             build_data["force_include"] |= {str(ROOT / it): it for it in (PROTOS, "LICENSE")}
         else:
             generate_stubs()
+            build_data["dependencies"] += stub_requirements()
             build_data["extra_metadata"][str(ROOT / "LICENSE")] = "LICENSE"
 
 

@@ -8,7 +8,7 @@ import pytest
 from nodes import Nodes
 
 import huntlog
-from huntlog import events
+from huntlog import _cluster, events
 
 _numbers = itertools.count()
 
@@ -19,7 +19,7 @@ def _private_environment(tmp_path_factory):
     with pytest.MonkeyPatch.context() as patch:
         for name in [name for name in os.environ if name.startswith("HUNTLOG_")]:
             patch.delenv(name)
-        patch.delenv("GRPC_ENABLE_FORK_SUPPORT")  # A program's own import has to set it.
+        patch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
         yield
 
@@ -77,15 +77,36 @@ def payloads(client):
 
 
 @pytest.fixture
+def intercept(monkeypatch):
+    """Passes each Append through `hook(attempt, send)`. Returns the requests as they were sent."""
+    original, sent = _cluster.Cluster.send, []
+
+    def intercept(hook):
+        async def send(cluster, node, partition, method, request, *rest):
+            def forward():
+                return original(cluster, node, partition, method, request, *rest)
+
+            if method != "EventService/Append":
+                return await forward()
+            sent.append(request.SerializeToString())
+            return await hook(len(sent), forward)
+
+        monkeypatch.setattr(_cluster.Cluster, "send", send)
+        return sent
+
+    return intercept
+
+
+@pytest.fixture
 def python(nodes):
     """Starts a program that uses the library, with the cluster's endpoints in its environment."""
     started = []
     library = str(Path(huntlog.__file__).parents[1])
     environment = os.environ | {"HUNTLOG_ENDPOINTS": nodes.endpoints, "PYTHONPATH": library}
 
-    def python(code, *arguments):
+    def python(code, *arguments, **options):
         command = [sys.executable, "-u", "-c", code, *arguments]
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE} | options
         started.append(subprocess.Popen(command, env=environment, text=True, **pipes))
         return started[-1]
 

@@ -1,12 +1,16 @@
+import asyncio
 import shutil
+import signal
 import socket
 import textwrap
+from contextlib import ExitStack, closing, suppress
 
 import pytest
-from nodes import Nodes
+from nodes import Nodes, until
+from relay import Relay
 
 import huntlog
-from huntlog import events
+from huntlog import _cluster, _limits, events
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +60,103 @@ def test_failed_handshake_names_its_cause(secure, nodes, monkeypatch):
         client = huntlog.Client(endpoints, tls_ca=ca, tls_cert=cert, tls_key=key)
         with client, pytest.raises(huntlog.Error, match=f"^TLS_REFUSED: .*{advice}"):
             client.hunt("pier")
+
+
+def test_pem_text_is_accepted_and_never_shown(secure):
+    names = {"tls_ca": "ca.pem", "tls_cert": "admin.pem", "tls_key": "admin.key"}
+    pems = {key: (secure.directory / "certs" / it).read_text() for key, it in names.items()}
+    with huntlog.Client(secure.endpoints, **pems | {"tls_ca": pems["tls_ca"].encode()}) as client:
+        assert client.locate("pier") == 0
+        key = pems["tls_key"]
+        secret = key.split()[3]
+        assert secret not in repr(client._async._cluster.config)
+    for setting in ("tls_key", "tls_cert", "token_file"):
+        for damaged in (key[:-20], secret, key.replace("\n", "\\n")):
+            with pytest.raises(ValueError, match=setting) as raised:
+                huntlog.Client(secure.endpoints, **pems | {setting: damaged})
+            assert secret not in str(raised.value)
+
+
+@pytest.fixture
+def relays(nodes):
+    with ExitStack() as stack:
+        yield [stack.enter_context(closing(Relay(it))) for it in nodes.addresses.values()]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [1, 2 * _limits.LARGE_REQUEST_BYTES])
+def test_dead_connections_to_healthy_nodes_cost_one_attempt(relays, hunt, monkeypatch, size):
+    send, attempts = _cluster.Cluster.send, []
+
+    def count(*arguments):
+        attempts.append(arguments[3])
+        return send(*arguments)
+
+    with huntlog.Client([it.address for it in relays], follow_leader=False) as client:
+        cluster = client._async._cluster
+        for node in cluster._nodes.values():
+            huntlog._loop.run(cluster.connect, 0, 10, node)
+        producer, event = client.producer(), events.custom(hunt, "note", "x" * size)
+        producer.append(event)
+        subscription = client.subscribe(hunt)
+        monkeypatch.setattr(_cluster.Cluster, "send", count)
+        for _ in range(2):  # The first loss must not make the link pass for a slow one.
+            for relay in relays:
+                relay.lose_connections()
+            attempts.clear()
+            (outcome,) = producer.append(event)
+            assert len(attempts) == 2
+            assert next(subscription).offset == outcome.offset
+
+
+@pytest.mark.slow
+def test_short_timeouts_also_leave_a_dead_connection(relays, hunt):
+    def succeeds():
+        with suppress(huntlog.Error):
+            return client.hunt(hunt, timeout=0.5)
+
+    with huntlog.Client(relays[0].address, follow_leader=False) as client:
+        client.hunt(hunt)
+        relays[0].lose_connections()
+        assert any(succeeds() for _ in range(20))
+
+
+@pytest.mark.slow
+def test_silent_advertised_addresses_get_no_call_during_an_election(nodes, hunt, monkeypatch):
+    leader, tried = nodes.leaders()[0], set()
+    follower = nodes.addresses[min(nodes.addresses.keys() - {leader})]
+    reconnect, find = _cluster.Cluster._reconnect, _cluster.Cluster._find
+
+    async def hang_unless_relayed(cluster, node):
+        await (reconnect(cluster, node) if node.address == relay.address else asyncio.Future())
+
+    async def note_choice(cluster, partition):
+        tried.add((node := await find(cluster, partition)).address)
+        return node
+
+    monkeypatch.setattr(_cluster.Cluster, "_reconnect", hang_unless_relayed)
+    monkeypatch.setattr(_cluster.Cluster, "_find", note_choice)
+    with closing(Relay(follower)) as relay, huntlog.Client(relay.address, timeout=30) as client:
+        producer = client.producer()
+        producer.append(events.custom(hunt, "note"))
+        nodes.signal(signal.SIGSTOP, leader)
+        producer.append(events.custom(hunt, "note"))
+        assert tried == {relay.address} and len(client._async._cluster._nodes) == 4
+
+
+def test_calls_move_to_the_leader_unless_that_is_turned_off(nodes, hunt):
+    leader = nodes.addresses[nodes.leaders()[0]]
+    follower = min(set(nodes.addresses.values()) - {leader})
+    for follow_leader, expected in [(True, leader), (False, follower)]:
+        with huntlog.Client(follower, follow_leader=follow_leader) as client:
+            producer, cluster = client.producer(), client._async._cluster
+
+            def chosen(producer=producer, cluster=cluster):
+                producer.append(events.custom(hunt, "note"))
+                return cluster._choose(0).address
+
+            until(lambda expected=expected: chosen() == expected)
+            assert len(cluster._nodes) == (3 if follow_leader else 1)
 
 
 def test_node_of_another_cluster_gets_no_write(tmp_path):

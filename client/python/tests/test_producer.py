@@ -1,11 +1,14 @@
 import asyncio
+import pickle
 import signal
+import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import huntlog
-from huntlog import ExpectedRevision, NotApplied, OutcomeUnknown, _cluster, _limits, events
+from huntlog import ExpectedRevision, NotApplied, OutcomeUnknown, _limits, events
 
 
 def note(hunt, text):
@@ -16,27 +19,6 @@ def refusal(call, *arguments, **options):
     with pytest.raises(NotApplied) as raised:
         call(*arguments, **options)
     return raised.value.reason
-
-
-@pytest.fixture
-def intercept(monkeypatch):
-    """Passes each Append through `hook(attempt, send)`. Returns the requests as they were sent."""
-    original, sent = _cluster.Cluster.send, []
-
-    def intercept(hook):
-        async def send(cluster, node, partition, method, request, *rest):
-            def forward():
-                return original(cluster, node, partition, method, request, *rest)
-
-            if method != "EventService/Append":
-                return await forward()
-            sent.append(request.SerializeToString())
-            return await hook(len(sent), forward)
-
-        monkeypatch.setattr(_cluster.Cluster, "send", send)
-        return sent
-
-    return intercept
 
 
 def test_outcomes(client, hunt):
@@ -122,6 +104,7 @@ def test_timeout_keeps_the_batch_and_bounds_the_buffer(nodes, client, hunt, payl
     nodes.signal(signal.SIGSTOP, *nodes.processes)
     with pytest.raises(OutcomeUnknown) as raised:
         producer.append(note(hunt, "in flight"), timeout=0.5)
+    assert pickle.loads(pickle.dumps(raised.value)).reason == "DEADLINE"
     assert refusal(producer.append, note(hunt, "queued"), timeout=0.05) == "DEADLINE"
     with monkeypatch.context() as patch, pytest.raises(NotApplied, match="buffer stayed full"):
         patch.setattr(_limits, "BUFFER_BYTES", 0)
@@ -200,8 +183,73 @@ def test_bad_input(client, hunt):
         producer.append([note(hunt, 0)])
     with pytest.raises(ValueError, match="no kind"):
         events.event(hunt, "clue_guessed")
+    with pytest.raises(TypeError, match="None"):
+        events.clue_attempted(hunt, "ada", "bollard", None)
     producer.close()
     assert refusal(producer.append, note(hunt, 0)) == "CLOSED"
+
+
+def test_every_failed_submit_is_logged(client, hunt, caplog):
+    producer = client.producer()
+    for _ in range(5):
+        producer.submit(events.custom(hunt, "")).exception()
+    assert refusal(producer.flush) == "INVALID"
+    assert caplog.text.count(f"events for {hunt!r} has failed") == 5
+
+
+def test_loss_after_an_unknown_outcome_is_logged(client, hunt, intercept, caplog):
+    producer = client.producer()
+    producer.append(note(hunt, 1))
+    intercept(lambda *_: asyncio.Future())
+    with pytest.raises(OutcomeUnknown):
+        producer.append(note(hunt, 2), timeout=0.1)
+    producer.close()
+    assert "closed before a node responded" in caplog.text
+
+
+def test_callback_can_block_and_call_and_is_done_after_flush(client, hunt, payloads, intercept):
+    producer, may_send, may_return = client.producer(), threading.Event(), threading.Event()
+
+    async def hold(_, send):
+        await asyncio.to_thread(may_send.wait)
+        return await send()
+
+    def callback(_):
+        may_return.wait(30)
+        producer.append(note(hunt, "callback"))
+
+    intercept(hold)
+    producer.submit(note(hunt, "first")).add_done_callback(callback)
+    may_send.set()
+    producer.append(note(hunt, "second"))
+    may_return.set()
+    producer.flush()
+    assert payloads(hunt) == ["first", "second", "callback"]
+
+
+OTHER_LIBRARY = """
+import os, signal, sys, huntlog
+assert "GRPC_ENABLE_FORK_SUPPORT" not in os.environ
+client = huntlog.Client()
+import grpc
+
+def check():
+    channel = grpc.insecure_channel(os.environ["HUNTLOG_ENDPOINTS"].split(",")[0])
+    channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=10)
+    return channel
+
+kept = check()
+if os.fork() == 0:
+    signal.alarm(20)
+    check()
+    print(client.hunt(sys.argv[1]).id)
+    os._exit(0)
+os.wait()
+"""
+
+
+def test_import_leaves_other_users_of_grpc_able_to_fork(python, hunt):
+    assert python(OTHER_LIBRARY, hunt).communicate(timeout=30)[0].split() == [hunt]
 
 
 FORKS = """
@@ -227,7 +275,7 @@ producer.submit(huntlog.events.custom(sys.argv[1], "note", "at exit"))
 
 
 def test_forks_and_exit(python, hunt, client, payloads):
-    process = python(FORKS, hunt)
+    process = python(FORKS, hunt, stderr=subprocess.STDOUT)  # The fork handlers would print.
     assert process.communicate(timeout=30)[0].split() == ["0", "0"] + 16 * ["FORKED", "0"]
     assert process.returncode == 0
     assert payloads(hunt) == ["child", "child", "parent", "at exit"]

@@ -1,15 +1,16 @@
 import asyncio
 import signal
 import threading
+import tomllib
 from contextlib import suppress
 from datetime import UTC, datetime
 from itertools import islice
 
 import pytest
-from nodes import until
+from nodes import REPOSITORY, until
 
 import huntlog
-from huntlog import Moment, events
+from huntlog import Moment, Stale, _limits, events
 
 
 def attempt(call, *arguments):
@@ -31,6 +32,66 @@ def test_queries_and_moments(client, new_hunt):
     assert raised.value.metadata["missing"] == "player"
     with pytest.raises(ValueError, match="time zone"):
         client.hunt(hunt, at=datetime(2026, 1, 1))
+
+
+def test_public_view_stays_frozen(client, hunt):
+    solve = events.clue_attempted(hunt, "ada", "bollard", "seven")
+    _, solved = client.producer().append(events.event(hunt, "scoreboard_frozen"), solve)
+    own_write = Stale(min_offset=solved.offset + 1)
+    assert client.scoreboard(hunt, stale=own_write).rows[0].points == 5
+    assert client.get_player(hunt, "ada").as_of.revision == solved.revision
+    assert client.scoreboard(hunt, public_view=True).rows[0].points == 0
+    assert client.get_hunt(hunt, public_view=True).as_of.frozen
+
+
+def test_lists_and_history(client, new_hunt, monkeypatch):
+    hunt, other = new_hunt(0), new_hunt(1)
+    client.producer().append(
+        *(events.player_registered(hunt, it) for it in ("bob", "cy")),
+        events.clue_attempted(hunt, "cy", "bollard", "seven"),
+    )
+    monkeypatch.setattr(_limits, "PAGE_ITEMS", 2)
+    assert [it.id for it in client.players(hunt).players] == ["ada", "bob", "cy"]
+    token = client.players(hunt, limit=1).next_page_token
+    assert [it.id for it in client.players(hunt, limit=1, page_token=token).players] == ["bob"]
+    assert {hunt, other} <= {it.id for it in client.hunts().hunts}
+    assert {it.partition for it in client.hunts(partition=1).hunts} == {1}
+    rows = [row for it in client.history(hunt, frames="changes", top=1) for row in it.rows]
+    assert [(it.player, it.points) for it in rows] == [("ada", 0), ("cy", 5)]
+
+
+def test_limited_and_stale_read(client, new_hunt):
+    hunts = [new_hunt(0), new_hunt(1)]
+    reader = client.read(hunts, max_events=2, stale=True)
+    assert len(list(reader)) == 2 and reader.staleness and reader.end_offsets
+    assert len(list(client.read(hunts, start=reader.cursor))) == 4
+    with pytest.raises(ValueError, match="at least 1"):
+        client.read(hunts, max_events=0)
+    with pytest.raises(ValueError, match="one partition"):
+        client.read(hunts, stale=Stale(min_offset=1))
+
+
+def test_empty_filter_selects_all_with_a_warning(client, hunt):
+    assert len(list(client.read(hunt, players=None))) == 3
+    with pytest.warns(UserWarning, match="empty `players`"):
+        assert len(list(client.read(hunt, players=[]))) == 3
+
+
+def test_lazy_argument_is_evaluated_on_the_callers_thread(client, hunt):
+    players = (
+        "ada" if threading.current_thread() is threading.main_thread() else "bob" for _ in "x"
+    )
+    assert len(list(client.read(hunt, players=players))) == 1
+
+
+def test_hunt_file_creates_the_same_hunt_as_in_huntctl(nodes, client):
+    file = REPOSITORY / "docs/organising/orchard.toml"
+    nodes.ctl("hunt", "create", "orchard-a", "--file", file)
+    client.producer().append(events.hunt_created("orchard-b", tomllib.loads(file.read_text())))
+    a, b = (client.hunt(it).definition for it in ("orchard-a", "orchard-b"))
+    for clue in (*a.clues, *b.clues):
+        clue.ClearField("answer_salt"), clue.ClearField("answer_hashes")
+    assert a == b
 
 
 def test_cursor_resumes_within_a_page(client, new_hunt):

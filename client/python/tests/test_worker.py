@@ -9,7 +9,7 @@ import pytest
 from nodes import until
 
 import huntlog
-from huntlog import _cluster, events
+from huntlog import _cluster, _limits, events
 
 
 @pytest.fixture
@@ -197,3 +197,70 @@ def test_permanent_refusals_end_the_worker(client, group, hunt):
         assert handled.wait(30)
         with running(client.worker(name, name="twin"), lambda _: None):
             assert first.exception(30).reason == "WORKER_FENCED"
+
+
+def test_hung_handlers_hold_only_their_keys_up_to_a_limit(nodes, client, group, hunt, monkeypatch):
+    monkeypatch.setattr(_limits, "OVERDUE_HANDLERS", 1)
+    name, finish, handled = group([hunt], ["hung-1", "hung-2"]), threading.Event(), queue.Queue()
+
+    def handler(delivery):
+        handled.put(player := delivery.events[0].event.player)
+        finish.wait(30 if player.startswith("hung") else 0)
+
+    with running(client.worker(name, concurrency=1, handler_timeout=0.2), handler) as result:
+        assert {handled.get(timeout=10) for _ in range(2)} == {"hung-1", "hung-2"}
+        client.producer().append(events.custom(hunt, "job", player="fine"))
+        assert handled.get(timeout=10) == "fine"
+        client.producer().append(events.custom(hunt, "job", player="hung-3"))
+        assert result.exception(10).reason == "HANDLERS_HUNG"
+    finish.set()
+    assert nodes.query("group", "get", name)["workers"] == 0
+
+
+def test_faults_of_the_worker_use_up_no_attempt(nodes, client, group, hunt, monkeypatch):
+    name = group([hunt], ["ada"], "--max-deliveries", "1", "--on-exhausted", "park")
+
+    async def generator():
+        yield
+
+    async def run_blocking_handler():
+        async with huntlog.AsyncClient(nodes.endpoints) as client:
+            await client.worker(name).run(lambda _: None)
+
+    for handler in (None, lambda: None, lambda _: generator()):
+        with pytest.raises(TypeError, match="handler"):
+            client.worker(name).run(handler)
+    with pytest.raises(TypeError, match="blocking handler"):
+        asyncio.run(run_blocking_handler())
+    with monkeypatch.context() as patch, pytest.raises(ZeroDivisionError):
+        patch.setattr(huntlog._threads.Threads, "submit", lambda *_: 1 / 0)
+        client.worker(name).run(print)
+
+    send, refusals = _cluster.Cluster.send, [huntlog.NotApplied("no right", "FORBIDDEN")]
+
+    async def refuse_once(cluster, node, partition, method, *rest):
+        if method == "EventService/Append" and refusals:
+            raise refusals.pop()
+        return await send(cluster, node, partition, method, *rest)
+
+    monkeypatch.setattr(_cluster.Cluster, "send", refuse_once)
+    with running(client.worker(name), lambda it: events.announced(hunt, str(it.attempt))):
+        assert settled(nodes, name)["parked_events"] == 0
+    assert announcements(client, hunt) == ["1"]
+
+
+IN_A_THREAD = """
+import sys, threading, huntlog
+worker = huntlog.Client().worker(sys.argv[1], handler_timeout=0.1)
+
+def hang(delivery):
+    print(delivery.attempt)
+    worker.stop()
+    threading.Event().wait()
+
+threading.Thread(target=worker.run, args=[hang]).start()
+"""
+
+
+def test_worker_outlives_the_main_thread_and_exits_despite_a_hung_handler(python, group, hunt):
+    assert python(IN_A_THREAD, group([hunt], ["ada"])).communicate(timeout=30)[0] == "1\n"

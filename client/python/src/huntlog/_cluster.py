@@ -1,42 +1,38 @@
 """Connections to the nodes: discovery, the choice of a node, and retries."""
 
 import asyncio
+import math
 import random
 import re
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-import grpc
 from google.protobuf.message import Message
 
 from . import _limits as limits
-from ._config import Config
+from ._config import Config, check_timeout
+from ._connection import Connection
 from .errors import Cut, Error, NotApplied, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
 
+if TYPE_CHECKING:
+    import grpc
+else:
+    from . import _grpc as grpc
+
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
-_Headers = tuple[tuple[str, str], ...]
 
 _ID_HEADER = "huntlog-cluster-id"
 # Tells the node that a reader or a worker covers the partitions of pools.
-_KNOWS_POOLS = ("huntlog-knows-pools", "1")
+_KNOWS_POOLS = {"huntlog-knows-pools": "1"}
 # Asks the node for signs of life during an upload, behind which a keepalive ping would queue.
-_RECEIPTS = ("huntlog-receipts", "1")
+_RECEIPTS = {"huntlog-receipts": "1"}
 _POOL_PREFIX = re.compile(r"@([a-z0-9_-]{1,32})/")
-_CHANNEL_OPTIONS = [
-    ("grpc.max_receive_message_length", limits.MESSAGE_BYTES),
-    # Otherwise a new channel inherits the reconnect backoff of the one that it replaces.
-    ("grpc.use_local_subchannel_pool", 1),
-    # Otherwise `http_proxy` could take a token that is meant for loopback onto the network.
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.keepalive_time_ms", 10_000),
-    ("grpc.keepalive_timeout_ms", 5_000),
-]
 # gRPC has no status code for a failed handshake, so its messages tell the causes apart.
 _TLS_FAILURES = {
     "Failed parsing HTTP/2": "check the port, and give tls_ca if the node requires TLS",
@@ -73,9 +69,11 @@ class Backoff:
 @dataclass
 class Node:
     address: str
-    channel: grpc.aio.Channel | None = None
-    headers: _Headers = ()
+    connection: Connection | None = None
     connecting: asyncio.Lock = field(default_factory=asyncio.Lock)
+    # Whether it has ever accepted a connection, and whether it has not been silent since.
+    has_responded: bool = False
+    is_reachable: bool = False
     # After failures, nodes take turns in the order of this time.
     turn: float = 0.0
     # Until this time, a hint that this node leads is ignored.
@@ -100,7 +98,13 @@ class Cluster:
         self._is_placed = False
         self._addresses: dict[int, str] = {}
         self._polling: asyncio.Task[None] | None = None
+        self._tasks: set[asyncio.Task[None]] = set()
         self._slow_until = 0.0
+        # The time at which silent connections were last given up.
+        self._retired_at = -math.inf
+
+    def timeout_or(self, given: float | None) -> float:
+        return self.timeout if given is None else check_timeout("timeout", given)
 
     async def partitions(self) -> range:
         """Returns the partitions that are known so far, those of pools included."""
@@ -111,7 +115,7 @@ class Cluster:
     async def refresh(self, timeout: float | None = None) -> None:
         """Learns the pools that have been added."""
         method, request = "AdminService/GetStatus", admin.GetStatusRequest()
-        self._learn_layout(await self._call(method, request, admin.GetStatusResponse, timeout))
+        self._learn_layout(await self.call(method, request, admin.GetStatusResponse, timeout))
 
     def poll_pools(self) -> None:
         """Starts a `refresh` in the background, unless this has done so just now."""
@@ -128,11 +132,12 @@ class Cluster:
         """Finds the leaders under placement, where another node may have to relay a stream."""
         if self._is_placed and set(partitions) - self._preferred.keys():
             method, request = "AdminService/GetPlacement", admin.GetPlacementRequest()
-            placement = await self._call(method, request, admin.GetPlacementResponse, None)
+            placement = await self.call(method, request, admin.GetPlacementResponse, None)
             for it in placement.partitions:
                 node = self._nodes.get(self._addresses.get(it.leader_id, ""))
                 if node and node.avoided_until <= time.monotonic():
                     self._preferred.setdefault(it.partition, node)
+            await asyncio.gather(*self._explore(self._preferred.values()), return_exceptions=True)
 
     async def locate(self, hunt: str, timeout: float | None = None) -> int:
         """Asks the cluster: the hash depends on its Unicode tables, which may not be Python's."""
@@ -170,13 +175,11 @@ class Cluster:
         async def ask(timeout: float, node: Node | None = None) -> Error:
             """Returns the refusal of a request for that cluster, which says how it is related."""
             node = await self.connect(0, timeout, node)
-            headers = tuple((dict(node.headers) | {_ID_HEADER: cluster_id}).items())
-            method = _method("AdminService/GetStatus", admin.GetStatusResponse)
-            assert node.channel
-            with self.observe(node):
+            assert node.connection
+            with self.observe(node, node.connection):
                 try:
-                    stub = node.channel.unary_unary(*method)
-                    await stub(admin.GetStatusRequest(), timeout=timeout, metadata=headers)
+                    async with asyncio.timeout(timeout):
+                        await node.connection.status({_ID_HEADER: cluster_id})
                 except grpc.aio.AioRpcError as status:
                     refusal = from_status(node.address, status)
                     if refusal.reason not in ("HISTORY_FORKED", "WRONG_CLUSTER"):
@@ -198,15 +201,11 @@ class Cluster:
             if offset > refusal.cuts.get(partition, Cut(0, 0)).offset:
                 raise refusal
 
-    async def query(
+    async def call(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
     ) -> M:
-        """Calls the HuntService. Any node responds for all partitions, so this needs no routing."""
-        return await self._call(f"HuntService/{method}", request, response, timeout)
+        """Makes an idempotent call that any node takes for all partitions."""
 
-    async def _call(
-        self, method: str, request: Message, response: type[M], timeout: float | None
-    ) -> M:
         async def attempt(timeout: float) -> M:
             node = await self.connect(0, timeout)
             return await self.send(node, 0, method, request, response, timeout)
@@ -233,7 +232,48 @@ class Cluster:
         raise timed_out(timeout, last)
 
     def _choose(self, partition: int) -> Node:
-        return self._preferred.get(partition) or min(self._nodes.values(), key=lambda it: it.turn)
+        """Prefers nodes that have responded, since an advertised address may never do so."""
+        if (preferred := self._preferred.get(partition)) and preferred.is_reachable:
+            return preferred
+        nodes = self._nodes.values()
+        return min(nodes, key=lambda it: (not it.is_reachable, not it.has_responded, it.turn))
+
+    async def _find(self, partition: int) -> Node:
+        """Chooses a node. A leader that is new, and all others after a failure, are explored."""
+        node = self._choose(partition)
+        if preferred := self._preferred.get(partition):
+            self._explore([preferred])
+        elif node.has_responded and node.turn:
+            tasks = self._explore(it for it in self._nodes.values() if it is not node)
+            if tasks and not node.is_reachable:
+                wait = limits.EXPLORATION_WAIT
+                await asyncio.wait(tasks, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
+                return self._choose(partition)
+        return node
+
+    def _explore(self, nodes: Iterable[Node]) -> list[asyncio.Task[None]]:
+        """Connects in the background to those that may have become reachable."""
+
+        async def reach(node: Node) -> None:
+            try:
+                await self.connect(0, max(limits.ATTEMPT_TIMEOUT[0], node.penalty), node)
+            except Error:
+                self._avoid(node, is_silent=True)
+
+        now = time.monotonic()
+        due = {it.address: it for it in nodes if not it.is_reachable and it.turn <= now}
+        return [self._spawn(reach(it)) for it in due.values() if not it.connecting.locked()]
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.remove)
+        return task
+
+    def _retire(self, node: Node) -> None:
+        if node.connection:
+            self._spawn(node.connection.drain())
+            node.connection = None
 
     async def connect(self, partition: int, timeout: float, node: Node | None = None) -> Node:
         """Returns a connected node, the leader if it is known. Raises only `NotApplied`.
@@ -241,14 +281,18 @@ class Cluster:
         Connecting is a step of its own because a write that fails on a connection has an unknown
         outcome, while one that found no connection was certainly not applied.
         """
-        node = node or self._choose(partition)
+        # A NAT or a balancer that has lost one connection has usually lost the idle ones too.
+        if any(it.connection and it.connection.is_silent() for it in self._nodes.values()):
+            self._retired_at = time.monotonic()
+            for it in self._nodes.values():
+                self._retire(it)
+        node = node or await self._find(partition)
         try:
             with self.observe(node):
                 async with asyncio.timeout(timeout), node.connecting:
                     if self.closed:
                         raise Error("the client is closed", "CLOSED")
-                    ready = grpc.ChannelConnectivity.READY
-                    if node.channel is None or node.channel.get_state() != ready:
+                    if not (node.connection and node.connection.is_ready()):
                         await self._reconnect(node)
         except Error as error:
             failure = NotApplied._from(error)
@@ -261,54 +305,51 @@ class Cluster:
                 failure.transient = any(it.refusal != node.refusal for it in self._nodes.values())
             raise failure from None
         node.refusal = ""
+        node.has_responded = node.is_reachable = True
         return node
 
     async def _reconnect(self, node: Node) -> None:
-        if old := node.channel:
-            node.channel = None
-            await old.close()
-        channel, node.headers = self._open_channel(node)
+        self._retire(node)
+        connection = Connection(self.config, node.address)
         # With the id, a cluster that was restored from this one says so.
-        headers = (*node.headers, (_ID_HEADER, self.id)) if self.id else node.headers
+        known = {_ID_HEADER: self.id} if self.id else {}
         try:
-            self._learn(node, await _get_status(channel, (*headers, _RECEIPTS)))
+            self._learn(node, await connection.status(known | _RECEIPTS))
         except BaseException:
-            await channel.close()
+            await connection.aclose()
             raise
-        node.channel = channel
-
-    def _open_channel(self, node: Node) -> tuple[grpc.aio.Channel, _Headers]:
-        # Each connection reads the files again, so renewed credentials need no restart.
-        try:
-            tls, token = self.config.read_tls(), self.config.read_token()
-        except ValueError as error:
-            raise Error(f"cannot read the credentials: {error}", transient=True) from error
-        if tls:
-            channel = grpc.aio.secure_channel(node.address, tls, _CHANNEL_OPTIONS)
-        else:
-            channel = grpc.aio.insecure_channel(node.address, _CHANNEL_OPTIONS)
-        return channel, (("authorization", f"Bearer {token}"),) if token else ()
+        connection.headers[_ID_HEADER] = self.id
+        node.connection = connection
 
     @asynccontextmanager
-    async def limit(self, node: Node, timeout: float, size: int = 0) -> AsyncIterator[float]:
-        """Limits an attempt whose request has `size` bytes. Yields the longest time it can take."""
+    async def limit(
+        self, node: Node, timeout: float, size: int = 0, connection: Connection | None = None
+    ) -> AsyncIterator[float]:
+        """Limits an attempt whose request has `size` bytes. Yields the longest time it can take.
+
+        With a `connection`, a ping goes ahead of the request, to tell a dead one from a slow one.
+        """
         async with asyncio.timeout(timeout) as limit:
             if size < limits.LARGE_REQUEST_BYTES and self._slow_until <= time.monotonic():
                 yield timeout
                 return
-            probing = asyncio.create_task(self._probe(node, limit, timeout))
+            ping = connection and connection.ping()
+            probing = asyncio.create_task(self._probe(node, limit, timeout, ping))
             try:
                 yield limits.CALL_TIMEOUT
             finally:
                 probing.cancel()
+                if ping:
+                    ping.cancel()
 
-    async def _probe(self, node: Node, limit: asyncio.Timeout, timeout: float) -> None:
+    async def _probe(self, node: Node, limit: asyncio.Timeout, timeout: float, ping: Any) -> None:
         """Extends `limit` while the node responds, on a connection that has no queue."""
         await asyncio.sleep(timeout / 2)
+        if ping:
+            await ping.code()
         with suppress(Error, grpc.aio.AioRpcError):
-            channel, headers = self._open_channel(node)
-            async with channel:
-                while await _get_status(channel, headers) and not limit.expired():
+            async with aclosing(Connection(self.config, node.address)) as spare:
+                while await spare.status() and not limit.expired():
                     limit.reschedule(asyncio.get_running_loop().time() + timeout)
                     self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
                     await asyncio.sleep(timeout / 2)
@@ -321,7 +362,6 @@ class Cluster:
         if status.cluster_id != self.id:
             message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"
             raise Error(message, "WRONG_CLUSTER", transient=True)
-        node.headers += ((_ID_HEADER, self.id),)
         self._learn_layout(status)
 
     def _learn_layout(self, status: admin.GetStatusResponse) -> None:
@@ -338,7 +378,8 @@ class Cluster:
 
     def _discover(self, address: str) -> Node | None:
         has_room = len(self._nodes) < len(self.config.endpoints) + limits.DISCOVERED_NODES
-        if address and address not in self._nodes and has_room and self.config.allows(address):
+        is_new = address and address not in self._nodes
+        if is_new and has_room and self.config.follow_leader and self.config.allows(address):
             self._nodes[address] = Node(address)
         return self._nodes.get(address)
 
@@ -352,11 +393,11 @@ class Cluster:
         timeout: float,
     ) -> M:
         """Makes one attempt at the node that `connect` has just returned."""
-        assert node.channel
-        with self.observe(node):
-            stub = node.channel.unary_unary(*_method(method, response))
-            async with self.limit(node, timeout, request.ByteSize()) as longest:
-                call = stub(request, timeout=longest, metadata=node.headers)
+        connection = node.connection
+        assert connection
+        with self.observe(node, connection):
+            async with self.limit(node, timeout, request.ByteSize(), connection) as longest:
+                call = connection.call(method, request, response, timeout=longest)
                 result: M = await call
             self.note_success(node, partition, await call.initial_metadata())
         return result
@@ -369,10 +410,15 @@ class Cluster:
         node.penalty = 0.0
 
     @contextmanager
-    def observe(self, node: Node) -> Iterator[None]:
+    def observe(self, node: Node, connection: Connection | None = None) -> Iterator[None]:
         """Turns each way in which a call can fail into an `Error`, and avoids a failing node."""
+        started = time.monotonic()
+        if connection:
+            connection.waiting_since = connection.waiting_since or started
         try:
             yield
+            if connection:
+                connection.waiting_since = None
             return
         except Error as raised:
             error = raised
@@ -389,9 +435,15 @@ class Cluster:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
             raise Error(f"the call to {node.address} was aborted", transient=True) from None
-        if error.reason == "DEADLINE":
-            self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
-        if error.transient and error.reason not in ("OVERLOADED", "QUOTA"):
+        if connection and error.reason == "DEADLINE":
+            connection.waiting_since = -math.inf
+            # One connection may have died. If its replacement is silent too, the link is slow.
+            is_replacement = connection.opened_at >= self._retired_at
+            if is_replacement and started < self._retired_at + limits.STREAM_SILENCE:
+                self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
+        elif connection:
+            connection.waiting_since = None
+        if error.transient and error.reason not in ("OVERLOADED", "QUOTA", "KEYS_FULL"):
             self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
         raise error from None
 
@@ -399,6 +451,7 @@ class Cluster:
         self._preferred = {key: it for key, it in self._preferred.items() if it is not node}
         node.turn = now = time.monotonic()
         if is_silent:
+            node.is_reachable = False
             shortest, longest = limits.AVOID_SILENT
             growth = 2 if node.avoided_until <= now else 1  # Calls that fail together count once.
             node.penalty = min(max(growth * node.penalty, shortest), longest)
@@ -408,10 +461,15 @@ class Cluster:
         self.closed = True
         if self._polling:
             self._polling.cancel()
+        await asyncio.sleep(0)  # A task that is cancelled before its start does not clean up.
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
         for node in list(self._nodes.values()):
             async with node.connecting:
-                if node.channel:
-                    await node.channel.close()
+                if connection := node.connection:
+                    node.connection = None
+                    await connection.aclose()
 
 
 class Stream(Generic[M]):
@@ -426,20 +484,14 @@ class Stream(Generic[M]):
         response: type[M],
         request: Message | None = None,
     ) -> None:
-        assert node.channel
+        assert node.connection
         self._cluster, self._node, self._partition = cluster, node, partition
-        self._is_new = True
-        channel, codec = node.channel, _method(method, response)
-        headers = (*node.headers, _KNOWS_POOLS)
-        self._call: Any = (
-            channel.stream_stream(*codec)(metadata=headers)
-            if request is None
-            else channel.unary_stream(*codec)(request, metadata=headers)
-        )
+        self._connection, self._is_new = node.connection, True
+        self._call = node.connection.call(method, request, response, _KNOWS_POOLS, streams=True)
 
     async def read(self, timeout: float) -> M | None:
         """Returns the next message, or None if the node has ended the stream without an error."""
-        with self._cluster.observe(self._node):
+        with self._cluster.observe(self._node, self._connection):
             async with self._cluster.limit(self._node, timeout):
                 message = await self._call.read()
                 if self._is_new:
@@ -455,13 +507,3 @@ class Stream(Generic[M]):
 
     def cancel(self) -> None:
         self._call.cancel()
-
-
-async def _get_status(channel: grpc.aio.Channel, headers: _Headers) -> admin.GetStatusResponse:
-    stub = channel.unary_unary(*_method("AdminService/GetStatus", admin.GetStatusResponse))
-    status: admin.GetStatusResponse = await stub(admin.GetStatusRequest(), metadata=headers)
-    return status
-
-
-def _method(name: str, response: type[M]) -> tuple[str, Callable[[Any], bytes], Callable[..., M]]:
-    return f"/huntlog.v1.{name}", lambda request: request.SerializeToString(), response.FromString

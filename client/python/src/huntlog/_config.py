@@ -11,11 +11,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypedDict
 
-import grpc
-
 from . import _limits as limits
 
 File = str | os.PathLike[str]
+# The path of a file in PEM format, or such text itself.
+Pem = File | bytes
 
 _IDENTITY = ("tls_cert", "tls_key", "token_file", "token")
 _CONTEXT_KEYS = ("endpoints", "tls_ca", "tls_cert", "tls_key", "token_file", "session_prefix")
@@ -25,12 +25,13 @@ class Options(TypedDict, total=False):
     """The keyword arguments of a client."""
 
     context: str | None
-    tls_ca: File | None
-    tls_cert: File | None
-    tls_key: File | None
+    tls_ca: Pem | None
+    tls_cert: Pem | None
+    tls_key: Pem | None
     token: str | None
     token_file: File | None
     timeout: float
+    follow_leader: bool
 
 
 def check_timeout(name: str, seconds: float) -> float:
@@ -42,13 +43,14 @@ def check_timeout(name: str, seconds: float) -> float:
 @dataclass(frozen=True)
 class Config:
     endpoints: Sequence[str]
-    tls_ca: File | None = None
-    tls_cert: File | None = None
-    tls_key: File | None = None
+    tls_ca: Pem | None = None
+    tls_cert: Pem | None = None
+    tls_key: Pem | None = field(default=None, repr=False)
     token_file: File | None = None
     token: str | None = field(default=None, repr=False)
     session_prefix: str = ""
     timeout: float = 10.0
+    follow_leader: bool = True
 
     def __post_init__(self) -> None:
         check_timeout("timeout", self.timeout)
@@ -78,34 +80,39 @@ class Config:
     def read_token(self) -> str | None:
         if str(self.token_file).startswith("hlt_") and not Path(str(self.token_file)).exists():
             raise ValueError("token_file takes a path; pass the token itself as token")
-        token = _read_text(self.token_file) if self.token_file else self.token
+        token = _read_text(self.token_file, "token_file") if self.token_file else self.token
         if token is not None and not re.fullmatch(r"[!-~]+", token.strip()):
             raise ValueError(f"{self.token_file or 'token'} must hold one word of ASCII")
         return token and token.strip()
 
-    def read_tls(self) -> grpc.ChannelCredentials | None:
-        files = {"ca": self.tls_ca, "key": self.tls_key, "cert": self.tls_cert}
-        ca, key, cert = (_read_pem(it, name == "key") if it else None for name, it in files.items())
-        return grpc.ssl_channel_credentials(ca, key, cert) if ca else None
+    def read_tls(self) -> list[bytes | None]:
+        """Returns the CA, the key and the certificate."""
+        sources = {"tls_ca": self.tls_ca, "tls_key": self.tls_key, "tls_cert": self.tls_cert}
+        return [_read_pem(it, setting) if it else None for setting, it in sources.items()]
 
 
-def _read_text(file: File) -> str:
+def _read_text(file: File | bytes, setting: str) -> str:
+    # A value that names no file may be the secret itself.
+    name = os.fsdecode(file) if os.path.exists(file) else f"the file given as {setting}"
     try:
         with open(file, "rb") as opened:
             data = opened.read(limits.FILE_BYTES + 1)
         if len(data) > limits.FILE_BYTES:
-            raise ValueError(f"{file} is too large; check the path")
+            raise ValueError(f"{name} is too large; check the path")
         return data.decode("utf-8-sig")
     except OSError as error:
-        raise ValueError(f"{file} cannot be read: {error.strerror}") from None
+        raise ValueError(f"{name} cannot be read: {error.strerror}") from None
     except UnicodeDecodeError:
-        raise ValueError(f"{file} is not text in UTF-8; save it as that") from None
+        raise ValueError(f"{name} is not text in UTF-8; save it as that") from None
 
 
-def _read_pem(file: File, is_key: bool) -> bytes:
+def _read_pem(source: Pem, setting: str) -> bytes:
     """Undoes what editors and `cat` do to PEM, and checks it: gRPC would only fail to connect."""
+    is_key = setting == "tls_key"
     label = "(?:EC |RSA )?PRIVATE KEY" if is_key else "CERTIFICATE"
-    text = _read_text(file)
+    file, text = setting, os.fsdecode(source)
+    if "-----BEGIN" not in text:
+        file, text = text, _read_text(source, setting)
     blocks = re.findall(rf"-----BEGIN ({label})-----([\w+/=\s]+)-----END \1-----", text, re.ASCII)
     if not blocks or len(blocks) != len(re.findall(f"-----BEGIN {label}", text)):
         kind = "one unencrypted private key" if is_key else "whole certificates"
@@ -145,7 +152,7 @@ def _read_context(name: str | None) -> dict[str, Any]:
     base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     path = Path(base, "huntlog/contexts.toml")
     try:
-        file = tomllib.loads(_read_text(path)) if path.exists() else {}
+        file = tomllib.loads(_read_text(path, "contexts")) if path.exists() else {}
     except tomllib.TOMLDecodeError as error:
         raise ValueError(f"{path}: {error}") from None
     current, contexts = file.pop("current", None), file.pop("contexts", {})

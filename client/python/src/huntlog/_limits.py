@@ -1,10 +1,12 @@
-"""Every bound of the library. Times are in seconds."""
+"""The library's bounds, with times in seconds. gRPC sizes its own buffer for each stream."""
 
 # The cluster's limits.
 BATCH_EVENTS = 4096
 BATCH_BYTES = 4 << 20
 BATCH_ACKS = 256
 NAME_BYTES = 128
+KEY_BYTES = 255
+PAGE_ITEMS = 1000
 CREDIT = 4096
 REASON_BYTES = 200
 DELAY = 86_400.0
@@ -19,10 +21,15 @@ MESSAGE_BYTES = 32 << 20
 LOCATED_HUNTS = 65_536
 DISCOVERED_NODES = 32
 FILE_BYTES = 1 << 20
+# The handlers beyond its concurrency that a worker lets run on after their timeout.
+OVERDUE_HANDLERS = 128
 
 # A hung node keeps its connections, so only a timeout detects it. The timeout doubles every second
 # time that it expires, for links on which even a probe is slow.
 ATTEMPT_TIMEOUT = (2.0, 30.0)
+# After this time without a response, new calls use a new connection. It is longer than the pauses
+# of an idle stream, and shorter than an attempt.
+CONNECTION_SILENCE = 1.5
 # gRPC does not show whether a message is making progress. So an attempt goes on while its node
 # responds to probes, if its request has this size, or if another attempt was slow not long ago.
 LARGE_REQUEST_BYTES = 16 << 10
@@ -33,6 +40,8 @@ BACKOFF = (0.01, 0.25)
 # The time for which a node that does not respond is avoided. It doubles, since a client may
 # never be able to reach the address that a leader advertises.
 AVOID_SILENT = (2.0, 60.0)
+# The longest wait for other nodes to connect, before a call returns to one that was silent.
+EXPLORATION_WAIT = 0.25
 RENEWAL_INTERVAL = 1.0
 # An idle subscription or worker hears from its node every second.
 STREAM_SILENCE = 3.0

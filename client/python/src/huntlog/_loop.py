@@ -7,17 +7,24 @@ retries nor lease renewals. It also keeps grpc.aio on one loop, which is all tha
 
 import asyncio
 import functools
+import logging
 import os
+import sys
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import Future
 from typing import Any, ParamSpec, TypeVar
 
+from . import _grpc
+from ._threads import Threads
 from .errors import NotApplied
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
+log = logging.getLogger("huntlog")
+
+_callbacks = Threads("huntlog-callbacks", limit=1)
 _lock = threading.RLock()  # A signal handler or a finalizer can interrupt its holder.
 _pid: int | None = None
 _loop: asyncio.AbstractEventLoop | None = None
@@ -38,23 +45,45 @@ def get() -> asyncio.AbstractEventLoop:
             "not survive; make the first call after the fork, or start processes with `spawn`",
             "FORKED",
         )
+    if library := _green_threads():
+        # gRPC's polling thread would block all others, and with them every timeout.
+        raise NotApplied(
+            f"{library} has patched `threading`, but grpc.aio needs real threads; use a server "
+            "with threads, such as `gunicorn --threads 8`, or the nodes' HTTP API",
+            "GREEN_THREADS",
+        )
     _pid = os.getpid()
     with _lock:
         if _loop is None:
+            _grpc.load()
             _loop = asyncio.new_event_loop()
             threading.Thread(target=_loop.run_forever, name="huntlog", daemon=True).start()
         return _loop
 
 
+def _green_threads() -> str | None:
+    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+    if gevent and gevent.is_module_patched("threading"):
+        return "gevent"
+    return "eventlet" if eventlet and eventlet.is_monkey_patched("thread") else None
+
+
+def _evaluated(argument: Any) -> Any:
+    """Runs a lazy collection, such as a database query, on the caller's thread."""
+    is_plain = isinstance(argument, str | bytes | tuple | Mapping)
+    return argument if is_plain or not isinstance(argument, Iterable) else list(argument)
+
+
 def submit(call: Callable[P, Coroutine[Any, Any, T]], /, *a: P.args, **k: P.kwargs) -> Future[T]:
     loop = get()
-    return asyncio.run_coroutine_threadsafe(call(*a, **k), loop)
+    coroutine = call(*map(_evaluated, a), **{name: _evaluated(it) for name, it in k.items()})
+    return asyncio.run_coroutine_threadsafe(coroutine, loop)
 
 
 def run(call: Callable[P, Coroutine[Any, Any, T]], /, *a: P.args, **k: P.kwargs) -> T:
     """Runs a coroutine function on the loop, and blocks until it returns."""
     if asyncio._get_running_loop() is get():
-        raise RuntimeError("a blocking call in a future's callback would block the I/O thread")
+        raise RuntimeError("a blocking call on the I/O thread, as from a log handler, cannot end")
     future = submit(call, *a, **k)
     try:
         return future.result()
@@ -72,3 +101,28 @@ def threadsafe(call: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Corouti
         return await asyncio.wrap_future(submit(call, *a, **k))
 
     return wrapper
+
+
+class SharedFuture(Future[T]):
+    """A future that the application gets too. Its callbacks run in order, on their own thread."""
+
+    def add_done_callback(self, fn: Callable[[Future[T]], object]) -> None:
+        def call() -> None:
+            try:
+                fn(self)
+            except Exception:
+                log.exception("a future's callback has failed")
+
+        def dispatch(_: Future[T]) -> None:
+            if asyncio._get_running_loop() is _loop:
+                _callbacks.submit(call)
+            else:
+                fn(self)  # The future was already done.
+
+        super().add_done_callback(fn if asyncio._get_running_loop() is _loop else dispatch)
+
+
+def wait_for_callbacks() -> None:
+    """Blocks until the futures that are done have run their callbacks, unless this is one."""
+    if is_started() and _callbacks.started and threading.current_thread() not in _callbacks.started:
+        _callbacks.submit(lambda: None).result()

@@ -10,6 +10,7 @@
 """
 
 import asyncio
+import logging
 import os
 import time
 from collections import deque
@@ -19,9 +20,12 @@ from dataclasses import dataclass, field
 
 from . import _limits as limits
 from ._cluster import Backoff, Cluster, Node, pool_named_by
+from ._loop import SharedFuture
 from .errors import Error, NotApplied, OutcomeUnknown, timed_out
 from .events import Outcome
 from .v1 import event_service_pb2 as pb
+
+log = logging.getLogger("huntlog")
 
 # These refusals are the batch's recorded result: they use up its sequence, and they hold for
 # all of its attempts.
@@ -32,7 +36,7 @@ _FATAL = ("FENCED", "SEQUENCE_GAP", "HISTORY_FORKED")
 
 
 def _new_future() -> Future[list[Outcome]]:
-    future: Future[list[Outcome]] = Future()
+    future: Future[list[Outcome]] = SharedFuture()
     future.set_running_or_notify_cancel()  # A caller that gives up cannot cancel the write.
     return future
 
@@ -84,6 +88,12 @@ class Append:
         places = ", ".join(f"{hunt!r} is in {partition}" for partition, hunt in homes.items())
         raise NotApplied(f"a batch must stay in one partition, but {places}", "SPANS_PARTITIONS")
 
+    def report(self, future: Future[list[Outcome]]) -> None:
+        """Logs a failure that no caller may be waiting for."""
+        if error := future.exception():
+            what = f"{len(self.batch.events)} events for {min(self.hunts)!r}"
+            log.warning("an append of %s has failed (%s): %s", what, type(error).__name__, error)
+
     def resolve(self, result: list[Outcome] | Error) -> None:
         if self.timer:
             self.timer.cancel()
@@ -134,6 +144,7 @@ class Session:
         if append.may_be_applied:
             error, future = OutcomeUnknown._from(cause), append.future
             error.pending = append.future = _new_future()
+            append.future.add_done_callback(append.report)
             future.set_exception(error)
         else:
             self._queue.remove(append)
@@ -255,7 +266,7 @@ class Session:
         self._last_sequence += 1
         self._combine_max = min(2 * self._combine_max, limits.BATCH_EVENTS)
         # The cluster always keeps the outcomes of a session's last batch, even for a duplicate.
-        outcomes = [Outcome(self._partition, outcome) for outcome in response.outcomes]
+        outcomes = [Outcome(self._partition, it, response) for it in response.outcomes]
         is_whole = len(outcomes) == sum(len(append.batch.events) for append in appends)
         start = 0
         for append in appends:

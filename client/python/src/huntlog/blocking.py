@@ -2,20 +2,21 @@
 
 import functools
 import inspect
-from collections.abc import Callable, Coroutine, Iterable
-from concurrent.futures import Future, ThreadPoolExecutor
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
 
 from . import _loop
 from ._config import Options
+from ._threads import Threads
 from .client import AsyncClient
 from .events import Outcome
-from .handler import Delivery, Output, output_events
+from .handler import Delivery, Output, WrongHandler, check_handler, output_events
 from .producer import AsyncProducer
-from .reader import AsyncReader, Names
+from .reader import AsyncReader
 from .v1.event_pb2 import CommittedEvent, Event
-from .v1.event_service_pb2 import ExpectedRevision
+from .v1.event_service_pb2 import ExpectedRevision, Staleness
 from .worker import AsyncWorker
 
 P = ParamSpec("P")
@@ -40,6 +41,7 @@ def _wrapping(
     def call(self: Any, /, *a: P.args, **k: P.kwargs) -> W:
         return wrap(method(self, *a, **k))
 
+    vars(call)["__signature__"] = inspect.signature(method).replace(return_annotation=wrap)
     return call
 
 
@@ -57,7 +59,10 @@ class _Closing:
     def close(self) -> None:
         """Flushes and closes. In a forked child, it leaves the parent's work alone."""
         if _loop.is_started():
-            _loop.run(self._async.close)
+            try:
+                _loop.run(self._async.close)
+            finally:
+                _loop.wait_for_callbacks()
         else:
             # Without the I/O thread, the coroutine has nothing to wait for.
             with suppress(StopIteration):
@@ -77,7 +82,13 @@ class Producer(_Closing):
         self._async: AsyncProducer = producer
 
     append = _blocking(AsyncProducer.append)
-    flush = _blocking(AsyncProducer.flush)
+
+    def flush(self) -> None:
+        """Waits for all appends so far. Raises the first failure of a `submit` since last time."""
+        try:
+            _loop.run(self._async.flush)
+        finally:
+            _loop.wait_for_callbacks()
 
     def submit(
         self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
@@ -104,6 +115,14 @@ class Reader(_Closing):
         """The cursor as in "0:12,1:7@ID". Only this form can be checked after a restore."""
         return self._async.cursor_with_cluster_id
 
+    @property
+    def end_offsets(self) -> dict[int, int]:
+        return self._async.end_offsets
+
+    @property
+    def staleness(self) -> dict[int, Staleness]:
+        return self._async.staleness
+
     def __iter__(self) -> Self:
         return self
 
@@ -127,18 +146,23 @@ class Worker:
 
         KeyboardInterrupt acts like `stop`; a second one does not wait for the handlers.
         """
+        check_handler(handler)
+        misfit = WrongHandler("an async handler needs the worker of an AsyncClient")
         if inspect.iscoroutinefunction(handler) or inspect.isasyncgenfunction(handler):
-            raise TypeError("an async handler needs the worker of an AsyncClient")
-        pool = ThreadPoolExecutor(self._async._concurrency, "huntlog-handler")
+            raise misfit
+        pool = Threads("huntlog-handler")
 
         def call(delivery: Delivery) -> list[Event]:
             try:
-                return output_events(handler(delivery))
+                output = handler(delivery)
+                if inspect.isawaitable(output) or inspect.isasyncgen(output):
+                    raise misfit
+                return output_events(output)
             except StopIteration as error:  # An asyncio future cannot hold it.
                 raise RuntimeError("the handler raised StopIteration") from error
 
         def launch(delivery: Delivery) -> tuple[Future[list[Event]], Callable[[], object]]:
-            future = pool.submit(call, delivery)
+            future = pool.submit(lambda: call(delivery))
             return future, future.cancel
 
         work = _loop.submit(self._async._work, launch)
@@ -150,21 +174,30 @@ class Worker:
             raise
         finally:
             work.cancel()
-            pool.shutdown(wait=False)
+            pool.close()
 
 
 class Client(_Closing):
     """A client of one cluster, safe to share among threads. See `AsyncClient` for its settings."""
 
-    def __init__(self, endpoints: Names | None = None, **options: Unpack[Options]) -> None:
+    def __init__(
+        self, endpoints: str | Sequence[str] | None = None, **options: Unpack[Options]
+    ) -> None:
         self._async = AsyncClient(endpoints, **options)
 
     producer = _wrapping(_direct(AsyncClient.producer), Producer)
     worker = _wrapping(_direct(AsyncClient.worker), Worker)
     read = _wrapping(_blocking(AsyncClient.read), Reader)
     subscribe = _wrapping(_blocking(AsyncClient.subscribe), Reader)
+    append = _blocking(AsyncClient.append)
     locate = _blocking(AsyncClient.locate)
     track = _blocking(AsyncClient.track)
     hunt = _blocking(AsyncClient.hunt)
     player = _blocking(AsyncClient.player)
     scoreboard = _blocking(AsyncClient.scoreboard)
+    get_hunt = _blocking(AsyncClient.get_hunt)
+    get_player = _blocking(AsyncClient.get_player)
+    hunts = _blocking(AsyncClient.hunts)
+    players = _blocking(AsyncClient.players)
+    history = _blocking(AsyncClient.history)
+    create_group = _blocking(AsyncClient.create_group)

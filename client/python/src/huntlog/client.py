@@ -1,21 +1,29 @@
 """The asyncio client."""
 
-from datetime import datetime
-from typing import Self, TypeVar, Unpack
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+from typing import Any, Literal, Self, TypeVar, Unpack, cast
 
 from google.protobuf.message import Message
 
-from . import _loop
-from ._cluster import Cluster, pool_named_by
+from . import _keyed, _loop
+from . import _limits as limits
+from ._cluster import Cluster, Stream, pool_named_by
 from ._config import Options, resolve
-from .producer import AsyncProducer, close_all
-from .reader import AsyncReader, Names, build_filter
+from ._fields import check_zone, convert
+from .errors import Error
+from .events import Outcome
+from .producer import AsyncProducer, build_batch, close_all
+from .reader import AsyncReader, Names, build_filter, selection
 from .track import Track, find
+from .v1 import group_service_pb2 as groups
 from .v1 import hunt_service_pb2 as pb
-from .v1.event_service_pb2 import Consistency
+from .v1.event_pb2 import Event
+from .v1.event_service_pb2 import Consistency, ExpectedRevision, ReadRequest, Stale
 from .worker import AsyncWorker
 
 M = TypeVar("M", bound=Message)
+Page = TypeVar("Page", pb.ListHuntsResponse, pb.ListPlayersResponse)
 At = datetime | pb.Moment | None
 
 
@@ -25,11 +33,14 @@ class AsyncClient:
     Without `endpoints` ("host:port,host:port" or a list) it uses HUNTLOG_ENDPOINTS, or else
     huntctl's current context. `timeout` limits each call, with all its retries, in seconds.
 
-    Queries are linearizable, unless `stale` lets a node respond from its own copy. `at` asks for
-    the past: a time of the log, `Moment(revision=...)` or `Moment(offset=...)`.
+    Queries are linearizable, unless `stale` lets a node respond from its own copy; with
+    `Stale(min_offset=...)`, that has all earlier events. `at` asks for the past: a time of the log,
+    `Moment(revision=...)` or `Moment(offset=...)`. `public_view` asks for what players may see.
     """
 
-    def __init__(self, endpoints: Names | None = None, **options: Unpack[Options]) -> None:
+    def __init__(
+        self, endpoints: str | Sequence[str] | None = None, **options: Unpack[Options]
+    ) -> None:
         self._cluster = Cluster(resolve(endpoints, options))
 
     def producer(self, session: str | None = None, *, prefix: str | None = None) -> AsyncProducer:
@@ -52,32 +63,54 @@ class AsyncClient:
         return AsyncWorker(self._cluster, group, name, concurrency, handler_timeout)
 
     @_loop.threadsafe
+    async def append(
+        self,
+        *events: Event,
+        key: str,
+        expect: Iterable[ExpectedRevision] = (),
+        timeout: float | None = None,
+    ) -> list[Outcome]:
+        """Appends events of one partition atomically, once for each idempotency key.
+
+        For 24 hours a repeat, from any process, returns the first outcomes. So after
+        `OutcomeUnknown`, call it again. `NotApplied` says nothing about earlier calls with the key.
+        """
+        batch = build_batch(events, expect)
+        batch.idempotency_key = key
+        return await _keyed.append(self._cluster, batch, self._cluster.timeout_or(timeout))
+
+    @_loop.threadsafe
     async def read(
         self,
-        hunts: Names = (),
+        hunts: Names | None = None,
         *,
-        players: Names = (),
-        kinds: Names = (),
-        effects: Names = (),
+        players: Names | None = None,
+        kinds: Names | None = None,
+        effects: Names | None = None,
         start: str = "beginning",
+        max_events: int | None = None,
+        stale: bool | Stale = False,
     ) -> AsyncReader:
         """Returns the matching events from "beginning" or a cursor to the end of the log."""
         filter = build_filter(hunts, players, kinds, effects)
-        return await AsyncReader._open(self._cluster, filter, start, follow=False)
+        read = ReadRequest(
+            max_events=_positive("max_events", max_events), consistency=_consistency(stale)
+        )
+        return await AsyncReader._open(self._cluster, filter, start, read)
 
     @_loop.threadsafe
     async def subscribe(
         self,
-        hunts: Names = (),
+        hunts: Names | None = None,
         *,
-        players: Names = (),
-        kinds: Names = (),
-        effects: Names = (),
+        players: Names | None = None,
+        kinds: Names | None = None,
+        effects: Names | None = None,
         start: str = "end",
     ) -> AsyncReader:
         """Follows the matching events from "end", "beginning" or a cursor, until it is closed."""
         filter = build_filter(hunts, players, kinds, effects)
-        return await AsyncReader._open(self._cluster, filter, start, follow=True)
+        return await AsyncReader._open(self._cluster, filter, start, None)
 
     @_loop.threadsafe
     async def locate(self, hunt: str) -> int:
@@ -91,26 +124,178 @@ class AsyncClient:
         """Returns the track that `huntctl track create` has made for a hunt. It never changes."""
         return await find(self._cluster, pool, hunt)
 
-    async def hunt(self, hunt: str, *, at: At = None, stale: bool = False) -> pb.Hunt:
-        request = pb.GetHuntRequest(hunt=hunt, at=_moment(at), consistency=_consistency(stale))
-        return (await self._query("GetHunt", request, pb.GetHuntResponse)).hunt
+    async def hunt(
+        self,
+        hunt: str,
+        *,
+        at: At = None,
+        stale: bool | Stale = False,
+        public_view: bool = False,
+        timeout: float | None = None,
+    ) -> pb.Hunt:
+        response = self.get_hunt(hunt, at=at, stale=stale, public_view=public_view, timeout=timeout)
+        return (await response).hunt
+
+    async def get_hunt(
+        self,
+        hunt: str,
+        *,
+        at: At = None,
+        stale: bool | Stale = False,
+        public_view: bool = False,
+        timeout: float | None = None,
+    ) -> pb.GetHuntResponse:
+        """Like `hunt`, but returns the whole response, with its `as_of`."""
+        request = pb.GetHuntRequest(hunt=hunt, public_view=public_view, **_view(at, stale))
+        return await self._query("GetHunt", request, pb.GetHuntResponse, timeout)
 
     async def player(
-        self, hunt: str, player: str, *, at: At = None, stale: bool = False
+        self,
+        hunt: str,
+        player: str,
+        *,
+        at: At = None,
+        stale: bool | Stale = False,
+        timeout: float | None = None,
     ) -> pb.Player:
-        request = pb.GetPlayerRequest(
-            hunt=hunt, player=player, at=_moment(at), consistency=_consistency(stale)
-        )
-        return (await self._query("GetPlayer", request, pb.GetPlayerResponse)).player
+        return (await self.get_player(hunt, player, at=at, stale=stale, timeout=timeout)).player
+
+    async def get_player(
+        self,
+        hunt: str,
+        player: str,
+        *,
+        at: At = None,
+        stale: bool | Stale = False,
+        timeout: float | None = None,
+    ) -> pb.GetPlayerResponse:
+        """Like `player`, but returns the whole response, with its `as_of`."""
+        request = pb.GetPlayerRequest(hunt=hunt, player=player, **_view(at, stale))
+        return await self._query("GetPlayer", request, pb.GetPlayerResponse, timeout)
 
     async def scoreboard(
-        self, hunt: str, *, limit: int = 100, skip: int = 0, at: At = None, stale: bool = False
+        self,
+        hunt: str,
+        *,
+        limit: int = 100,
+        skip: int = 0,
+        at: At = None,
+        stale: bool | Stale = False,
+        public_view: bool = False,
+        timeout: float | None = None,
     ) -> pb.GetScoreboardResponse:
         """Returns up to `limit` rows, best first. `total` is the number of all rows."""
         request = pb.GetScoreboardRequest(
-            hunt=hunt, page_size=limit, skip=skip, at=_moment(at), consistency=_consistency(stale)
+            hunt=hunt, page_size=limit, skip=skip, public_view=public_view, **_view(at, stale)
         )
-        return await self._query("GetScoreboard", request, pb.GetScoreboardResponse)
+        return await self._query("GetScoreboard", request, pb.GetScoreboardResponse, timeout)
+
+    async def hunts(
+        self,
+        *,
+        partition: int | None = None,
+        limit: int | None = None,
+        page_token: str = "",
+        stale: bool | Stale = False,
+        timeout: float | None = None,
+    ) -> pb.ListHuntsResponse:
+        """Returns all hunts, or with `limit` one page and its `next_page_token`."""
+        request = pb.ListHuntsRequest(
+            partition=partition,
+            every_partition=partition is None,
+            page_token=page_token,
+            consistency=_consistency(stale),
+        )
+        return await self._list("ListHunts", request, pb.ListHuntsResponse, limit, timeout)
+
+    async def players(
+        self,
+        hunt: str,
+        *,
+        limit: int | None = None,
+        page_token: str = "",
+        at: At = None,
+        stale: bool | Stale = False,
+        timeout: float | None = None,
+    ) -> pb.ListPlayersResponse:
+        """Returns all players of a hunt, or with `limit` one page and its `next_page_token`."""
+        request = pb.ListPlayersRequest(hunt=hunt, page_token=page_token, **_view(at, stale))
+        return await self._list("ListPlayers", request, pb.ListPlayersResponse, limit, timeout)
+
+    @_loop.threadsafe
+    async def history(
+        self,
+        hunt: str,
+        *,
+        first: At = None,
+        last: At = None,
+        frames: int | timedelta | Literal["changes"] = 100,
+        top: int = 10,
+        players: Names = (),
+        stale: bool | Stale = False,
+        timeout: float | None = None,
+    ) -> list[pb.ScoreboardFrame]:
+        """Returns the `top` rows and those of `players` over time. Each frame is a difference.
+
+        `frames` is their number, the time between them, or "changes" for one at each change.
+        """
+        spacing: dict[str, Any] = {"changes": {}}
+        if frames != "changes":
+            spacing = {"every" if isinstance(frames, timedelta) else "count": frames}
+        request = pb.GetScoreboardHistoryRequest(
+            hunt=hunt,
+            top=top,
+            consistency=_consistency(stale),
+            first=_moment(first),
+            last=_moment(last),
+            players=[players] if isinstance(players, str) else players,
+            **spacing,
+        )
+        cluster, method = self._cluster, "HuntService/GetScoreboardHistory"
+
+        async def attempt(timeout: float) -> list[pb.ScoreboardFrame]:
+            node, found = await cluster.connect(0, timeout), list[pb.ScoreboardFrame]()
+            stream = Stream(cluster, node, 0, method, pb.GetScoreboardHistoryResponse, request)
+            try:
+                while page := await stream.read(max(timeout, limits.STREAM_SILENCE)):
+                    found += page.frames
+            finally:
+                stream.cancel()
+            return found
+
+        return await cluster.retry(0, attempt, cluster.timeout_or(timeout))
+
+    @_loop.threadsafe
+    async def create_group(
+        self,
+        /,
+        group: str,
+        *,
+        hunts: Names | None = None,
+        players: Names | None = None,
+        kinds: Names | None = None,
+        effects: Names | None = None,
+        start: Literal["beginning", "end"] | int | datetime = "end",
+        partitions: Iterable[int] | None = None,
+        timeout: float | None = None,
+        **policy: Any,
+    ) -> groups.CreateGroupResponse:
+        """Creates a group, unless it exists with this policy. After an `Error`, call it again.
+
+        `policy` has fields of `GroupPolicy`, such as `ordering="player"` or `lease=30`.
+        """
+        position: dict[str, Any] = {"time" if isinstance(start, datetime) else "offset": start}
+        if isinstance(start, str):
+            position = {start: {}}
+        filter = build_filter(hunts, players, kinds, effects)
+        fields = {"policy": dict(filter=filter, **policy), "start": position}
+        request = groups.CreateGroupRequest(
+            group=group,
+            partitions=selection("partitions", partitions),
+            **convert(groups.CreateGroupRequest.DESCRIPTOR, fields),
+        )
+        method, timeout = "GroupService/CreateGroup", self._cluster.timeout_or(timeout)
+        return await self._cluster.call(method, request, groups.CreateGroupResponse, timeout)
 
     async def close(self) -> None:
         """Closes the client's producers, which flushes them, and then its connections."""
@@ -132,17 +317,50 @@ class AsyncClient:
             await self._cluster.close()
 
     @_loop.threadsafe
-    async def _query(self, method: str, request: Message, response: type[M]) -> M:
-        return await self._cluster.query(method, request, response)
+    async def _query(
+        self, method: str, request: Message, response: type[M], timeout: float | None
+    ) -> M:
+        timeout = self._cluster.timeout_or(timeout)
+        result: Any = await self._cluster.call(f"HuntService/{method}", request, response, timeout)
+        if getattr(request, "public_view", False) and not result.as_of.public_view:
+            raise Error("the node is too old for public_view", "FEATURE_LEVEL")
+        return cast(M, result)
+
+    async def _list(
+        self,
+        method: str,
+        request: Any,
+        response: type[Page],
+        limit: int | None,
+        timeout: float | None,
+    ) -> Page:
+        """Without a `limit`, merges all pages. `timeout` limits each of them."""
+        request.page_size = _positive("limit", limit) or limits.PAGE_ITEMS
+        page = await self._query(method, request, response, timeout)
+        while page.next_page_token and not limit:
+            request.page_token, page.next_page_token = page.next_page_token, ""
+            # The point in the log is the last page's.
+            page.ClearField("as_of")
+            if isinstance(page, pb.ListHuntsResponse):
+                page.ClearField("as_of_partitions")
+            page.MergeFrom(await self._query(method, request, response, timeout))
+        return page
+
+
+def _positive(name: str, count: int | None) -> int | None:
+    # The API would take 0 as "all", or as its default.
+    if count is not None and count < 1:
+        raise ValueError(f"{name} must be at least 1, or None for all, not {count}")
+    return count
+
+
+def _view(at: At, stale: bool | Stale) -> dict[str, Any]:
+    return {"at": _moment(at), "consistency": _consistency(stale)}
 
 
 def _moment(at: At) -> pb.Moment | None:
-    if not isinstance(at, datetime):
-        return at
-    if at.utcoffset() is None:
-        raise ValueError(f"the time {at} needs a time zone")
-    return pb.Moment(time=at)
+    return pb.Moment(time=check_zone(at)) if isinstance(at, datetime) else at
 
 
-def _consistency(stale: bool) -> Consistency | None:
-    return Consistency(stale={}) if stale else None
+def _consistency(stale: bool | Stale) -> Consistency | None:
+    return Consistency(stale=stale if isinstance(stale, Stale) else {}) if stale else None

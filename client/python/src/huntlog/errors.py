@@ -3,22 +3,23 @@
 import re
 from collections.abc import Mapping
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
-import grpc
 from google.rpc import error_details_pb2, status_pb2
 
 if TYPE_CHECKING:
+    import grpc
+
     from .events import Outcome
 
 _TRANSIENT_CODES = {
-    grpc.StatusCode.ABORTED,
-    grpc.StatusCode.CANCELLED,
-    grpc.StatusCode.DEADLINE_EXCEEDED,
-    grpc.StatusCode.INTERNAL,
-    grpc.StatusCode.RESOURCE_EXHAUSTED,
-    grpc.StatusCode.UNAVAILABLE,
-    grpc.StatusCode.UNKNOWN,
+    "ABORTED",
+    "CANCELLED",
+    "DEADLINE_EXCEEDED",
+    "INTERNAL",
+    "RESOURCE_EXHAUSTED",
+    "UNAVAILABLE",
+    "UNKNOWN",
 }
 
 
@@ -32,7 +33,7 @@ class Cut(NamedTuple):
 
 
 class Error(Exception):
-    """A failed call. A failed write is always a `NotApplied` or an `OutcomeUnknown`.
+    """A failed call. A failed append is always a `NotApplied` or an `OutcomeUnknown`.
 
     `reason` is a stable name such as "NOT_FOUND", or empty if no node responded. `metadata` has
     the details that error.proto lists for it. `transient` says whether a retry can help.
@@ -81,17 +82,29 @@ class NotApplied(Error):
     """The write was not applied and never will be, so appending its events again is safe."""
 
 
+class KeyReused(NotApplied):
+    """The idempotency key was used for other events, and that earlier append stays valid."""
+
+
+class KeysFull(NotApplied):
+    """The partition takes no new idempotency key until old ones expire. Producers still work."""
+
+
 class OutcomeUnknown(Error):
     """The write may have been applied, or may yet be. Appending it again can duplicate it.
 
     After a timeout the producer keeps resending the batch, and `pending` gets its final result.
     `pending` is None if the producer can no longer find out, for example because it is fenced.
+    An append with a key has no `pending`: repeat it with the same key.
     """
 
     pending: "Future[list[Outcome]] | None" = None
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), self.args, vars(self) | {"pending": None}  # A future cannot be pickled.
 
-def from_status(address: str, status: grpc.aio.AioRpcError) -> Error:
+
+def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:
     """Returns a `NotApplied` only if a node says so: a broken connection proves nothing."""
     info, retry = error_details_pb2.ErrorInfo(), error_details_pb2.RetryInfo()
     for key, value in status.trailing_metadata() or ():
@@ -102,7 +115,7 @@ def from_status(address: str, status: grpc.aio.AioRpcError) -> Error:
     kind = NotApplied if info.metadata.get("disposition") == "NOT_APPLIED" else Error
     if not info.reason:
         message = f"{address}: {status.code().name}: {status.details()}"
-        return Error(message, transient=status.code() in _TRANSIENT_CODES)
+        return Error(message, transient=status.code().name in _TRANSIENT_CODES)
     # The other endpoints may belong to the right cluster.
     transient = retry.HasField("retry_delay") or info.reason in ("WRONG_CLUSTER", "DEADLINE")
     delay = retry.retry_delay.ToTimedelta().total_seconds()

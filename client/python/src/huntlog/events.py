@@ -8,8 +8,10 @@ from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
+from ._fields import convert
 from .v1.definition_pb2 import HuntDefinition
 from .v1.event_pb2 import Effect, Event, EventOutcome, RejectReason
+from .v1.event_service_pb2 import AppendResponse
 
 _KINDS = frozenset(field.name for field in Event.DESCRIPTOR.oneofs_by_name["kind"].fields)
 
@@ -20,15 +22,12 @@ def event(
     """Builds an event of any kind, such as `event("pier", "points_adjusted", "ada", delta=-2)`."""
     if kind not in _KINDS:
         raise ValueError(f"{kind!r} is no kind of event; the kinds are {', '.join(sorted(_KINDS))}")
-    for value in (occurred_at, *fields.values()):
-        if isinstance(value, datetime) and value.utcoffset() is None:
-            raise ValueError(f"the time {value} needs a time zone")
-    content: dict[str, Any] = {kind: fields}
-    return Event(hunt=hunt, player=player, occurred_at=occurred_at, **content)
+    content = convert(Event.DESCRIPTOR, {kind: fields, "occurred_at": occurred_at})
+    return Event(hunt=hunt, player=player, **content)
 
 
 def hunt_created(hunt: str, definition: HuntDefinition | Mapping[str, Any]) -> Event:
-    """Creates a draft. A mapping has the fields of the message `HuntDefinition`."""
+    """Creates a draft. A mapping is a parsed hunt file, or has the fields of `HuntDefinition`."""
     return event(hunt, "hunt_created", definition=definition)
 
 
@@ -49,6 +48,8 @@ def player_registered(hunt: str, player: str, display_name: str = "") -> Event:
 
 
 def clue_attempted(hunt: str, player: str, clue: str, answer: str) -> Event:
+    if answer is None:  # It would be sent as "", and use up an attempt.
+        raise TypeError("the answer must be text, not None")
     return event(hunt, "clue_attempted", player, clue=clue, answer=answer)
 
 
@@ -76,11 +77,20 @@ class Outcome:
     The message's own fields would read as offset 0 for a rejected event; these are None.
     """
 
-    __slots__ = ("message", "partition")
+    __slots__ = ("message", "partition", "response")
 
-    def __init__(self, partition: int, message: EventOutcome) -> None:
+    def __init__(
+        self, partition: int, message: EventOutcome, response: AppendResponse | None = None
+    ) -> None:
         self.partition = partition
         self.message = message
+        # The response to the whole batch, with its `log_index` and `committed_at`.
+        self.response = response or AppendResponse()
+
+    @property
+    def duplicate(self) -> bool:
+        """Whether an earlier call with the same key, or a retry within this one, came first."""
+        return self.response.duplicate
 
     @property
     def accepted(self) -> bool:

@@ -1,7 +1,9 @@
 """A handler's input and its ways to fail."""
 
+import inspect
 import threading
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import ClassVar
 
@@ -54,6 +56,18 @@ class Park(NotDone):
     """The event can never be handled. It is parked, and its key continues."""
 
     _outcome = pb.SETTLEMENT_OUTCOME_PARK
+
+
+class WrongHandler(TypeError):
+    """The handler does not fit the worker. That ends the worker, and is no event's fault."""
+
+
+def check_handler(handler: Callable[..., object]) -> None:
+    try:
+        with suppress(ValueError):  # Some built-in functions have no signature.
+            inspect.signature(handler, follow_wrapped=False).bind(None)
+    except TypeError as error:
+        raise WrongHandler(f"a handler takes one argument, the delivery: {error}") from None
 
 
 def output_events(output: Output) -> list[Event]:

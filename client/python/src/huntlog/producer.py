@@ -3,7 +3,6 @@
 import asyncio
 import atexit
 import functools
-import logging
 import multiprocessing.util
 import os
 import time
@@ -12,21 +11,24 @@ import weakref
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from concurrent.futures import Future
-from typing import Self
+from typing import Any, Self
 
 from . import _limits as limits
 from . import _loop
 from ._cluster import Cluster
-from ._config import check_timeout
 from ._session import Append, Owner, Session
 from .errors import NotApplied
 from .events import Outcome
 from .v1.event_pb2 import Event
 from .v1.event_service_pb2 import Batch, ExpectedRevision
 
-log = logging.getLogger("huntlog")
-
 _producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
+
+
+def build_batch(events: Sequence[Event], expect: Iterable[ExpectedRevision]) -> Batch:
+    if not all(isinstance(event, Event) for event in events):
+        raise TypeError("each argument must be an Event; pass a list as *events")
+    return Batch(events=events, expected_revisions=expect)
 
 
 async def prepare(
@@ -74,18 +76,19 @@ class AsyncProducer:
 
         Raises `NotApplied` or `OutcomeUnknown`. A cancelled call may still be applied.
         """
-        future = await self._enqueue(events, expect, timeout)
+        append = await self._enqueue(events, expect, timeout)
+        future = append.future
         try:
             return await asyncio.wrap_future(future)
         except asyncio.CancelledError:
-            future.add_done_callback(self._remember_failure)
+            self._watch(append, future)
             raise
 
     async def submit(
         self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
     ) -> asyncio.Future[list[Outcome]]:
         """Like `append`, but returns a future as soon as the buffer has taken the events."""
-        return asyncio.wrap_future(await self._submit(events, expect, timeout))
+        return await self._submit_from(asyncio.get_running_loop(), events, expect, timeout)
 
     @_loop.threadsafe
     async def flush(self) -> None:
@@ -119,20 +122,24 @@ class AsyncProducer:
     async def _submit(
         self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
     ) -> Future[list[Outcome]]:
-        future = await self._enqueue(events, expect, timeout)
-        future.add_done_callback(self._remember_failure)
-        return future
+        append = await self._enqueue(events, expect, timeout)
+        self._watch(append, append.future)
+        return append.future
+
+    @_loop.threadsafe
+    async def _submit_from(
+        self, loop: asyncio.AbstractEventLoop, *arguments: Any
+    ) -> asyncio.Future[list[Outcome]]:
+        # Wrapped on the I/O thread, the result does not queue behind the application's callbacks.
+        return asyncio.wrap_future(await self._submit(*arguments), loop=loop)
 
     async def _enqueue(
         self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
-    ) -> Future[list[Outcome]]:
+    ) -> Append:
         if self._pid not in (None, os.getpid()):
             message = "forked processes would fence each other in one session; name it after fork"
             raise NotApplied(message, "FORKED")
-        if not all(isinstance(event, Event) for event in events):
-            raise TypeError("each argument must be an Event; pass a list as *events")
-        timeout = self._cluster.timeout if timeout is None else check_timeout("timeout", timeout)
-        batch = Batch(events=events, expected_revisions=expect)
+        batch, timeout = build_batch(events, expect), self._cluster.timeout_or(timeout)
         deadline = time.monotonic() + timeout
 
         # The lock is fair and covers the lookup of a new hunt, so that calls keep their order.
@@ -161,7 +168,7 @@ class AsyncProducer:
         self._movable.update(movable)
         self._unresolved.add(append.future)
         append.future.add_done_callback(lambda future: self._release(future, size, movable))
-        return append.future
+        return append
 
     def _session_in(self, partition: int) -> Session:
         if partition not in self._sessions:
@@ -178,10 +185,14 @@ class AsyncProducer:
         self._freed.set()
         self._unresolved.remove(future)
 
-    def _remember_failure(self, future: Future[list[Outcome]]) -> None:
-        if (error := future.exception()) and not self._unreported:
-            log.warning("an append has failed (%s): %s", type(error).__name__, error)
-            self._unreported = error
+    def _watch(self, append: Append, future: Future[list[Outcome]]) -> None:
+        """Logs a failure for which no caller waits, and keeps the first one for `flush`."""
+
+        def note(_: object) -> None:
+            append.report(future)
+            self._unreported = self._unreported or future.exception()
+
+        future.add_done_callback(note)
 
 
 async def _wait(futures: Iterable[Future[list[Outcome]]]) -> None:
@@ -200,7 +211,10 @@ async def close_all(cluster: Cluster | None) -> None:
 def _flush_at_exit() -> None:
     # The I/O thread is a daemon, so buffered events would be dropped without a word.
     if _loop.is_started():
-        _loop.run(close_all, None)
+        try:
+            _loop.run(close_all, None)
+        finally:
+            _loop.wait_for_callbacks()
 
 
 @functools.cache

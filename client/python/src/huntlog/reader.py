@@ -1,12 +1,14 @@
 """Reads and subscriptions, which continue on another node without a gap or a repetition."""
 
 import asyncio
+import math
 import re
+import warnings
 import weakref
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Self
+from typing import Self, TypeVar
 
 from . import _limits as limits
 from . import _loop
@@ -15,19 +17,32 @@ from .errors import Error
 from .v1 import event_service_pb2 as pb
 from .v1.event_pb2 import CommittedEvent
 
-Names = str | Sequence[str]
+T = TypeVar("T")
+Names = str | Iterable[str]
 _Page = pb.ReadResponse | pb.SubscribeResponse
 
 
-def build_filter(hunts: Names, players: Names, kinds: Names, effects: Names) -> pb.Filter:
-    def listed(names: Names) -> Sequence[str]:
-        return [names] if isinstance(names, str) else names
+def selection(argument: str, values: Iterable[T] | None) -> list[T]:
+    """Returns a list that the API takes as "all" if it is empty, which a computed one may be."""
+    listed = [] if values is None else list(values)
+    if values is not None and not listed:
+        warnings.warn(
+            f"huntlog: an empty `{argument}` selects all; pass None for that", stacklevel=1
+        )
+    return listed
+
+
+def build_filter(
+    hunts: Names | None, players: Names | None, kinds: Names | None, effects: Names | None
+) -> pb.Filter:
+    def listed(argument: str, names: Names | None) -> list[str]:
+        return [names] if isinstance(names, str) else selection(argument, names)
 
     return pb.Filter(
-        hunts=listed(hunts),
-        players=listed(players),
-        types=[f"EVENT_TYPE_{kind.upper()}" for kind in listed(kinds)],
-        effects=[f"EFFECT_TYPE_{effect.upper()}" for effect in listed(effects)],
+        hunts=listed("hunts", hunts),
+        players=listed("players", players),
+        types=[f"EVENT_TYPE_{kind.upper()}" for kind in listed("kinds", kinds)],
+        effects=[f"EFFECT_TYPE_{effect.upper()}" for effect in listed("effects", effects)],
     )
 
 
@@ -35,10 +50,15 @@ class _Source:
     """The pages of one partition. `offset` is None until a node has said where the log ends."""
 
     def __init__(
-        self, cluster: Cluster, partition: int, filter: pb.Filter, offset: int | None, follow: bool
+        self,
+        cluster: Cluster,
+        partition: int,
+        filter: pb.Filter,
+        offset: int | None,
+        read: pb.ReadRequest | None,
     ) -> None:
         self._cluster, self._partition = cluster, partition
-        self._filter, self._offset, self._follow = filter, offset, follow
+        self._filter, self._offset, self._read = filter, offset, read
         self._stream: Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse] | None = None
         self.fetching: asyncio.Task[_Page | None] | None = None
 
@@ -63,7 +83,7 @@ class _Source:
         stream, self._stream = self._stream or await self._open(timeout), None
         try:
             page = await stream.read(max(timeout, limits.STREAM_SILENCE))
-            if page is None and self._follow:
+            if page is None and not self._read:
                 raise Error("the node has ended the subscription", transient=True)
         except BaseException as error:
             stream.cancel()
@@ -89,8 +109,9 @@ class _Source:
     async def _open(self, timeout: float) -> Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse]:
         partition, filter, offset = self._partition, self._filter, self._offset
         at = self._cluster, await self._cluster.connect(partition, timeout), partition
-        if not self._follow:
+        if self._read:
             read = pb.ReadRequest(partition=partition, from_offset=offset, filter=filter)
+            read.MergeFrom(self._read)
             return Stream(*at, "EventService/Read", pb.ReadResponse, read)
         request = pb.SubscribeRequest(partition=partition, from_offset=offset, filter=filter)
         if offset is None:
@@ -104,8 +125,13 @@ class AsyncReader:
     After an `Error` or a cancellation, iterating again continues where it stopped.
     """
 
-    def __init__(self, cluster: Cluster, filter: pb.Filter, follow: bool) -> None:
-        self._cluster, self._filter, self._follow = cluster, filter, follow
+    def __init__(self, cluster: Cluster, filter: pb.Filter, read: pb.ReadRequest | None) -> None:
+        """`read` has the settings of a read. Without it, this is a subscription."""
+        self._cluster, self._filter, self._read = cluster, filter, read
+        self._events_left = read.max_events if read and read.max_events else math.inf
+        # For each partition of a read: the end of its log, and the possible age of a stale read.
+        self.end_offsets: dict[int, int] = {}
+        self.staleness: dict[int, pb.Staleness] = {}
         self._needs_pools = not filter.hunts or any(map(pool_named_by, filter.hunts))
         # The number of partitions that the cluster had when the sources were chosen.
         self._total = 0
@@ -116,7 +142,10 @@ class AsyncReader:
         self._close = weakref.finalize(self, _close_sources, self._sources)
 
     @classmethod
-    async def _open(cls, cluster: Cluster, filter: pb.Filter, start: str, follow: bool) -> Self:
+    async def _open(
+        cls, cluster: Cluster, filter: pb.Filter, start: str, read: pb.ReadRequest | None
+    ) -> Self:
+        follow = read is None
         is_cursor = re.fullmatch(r"[0-9]+:[0-9]+(,[0-9]+:[0-9]+)*(@[0-9A-Za-z]+)?", start)
         if not (is_cursor or start == "beginning" or (follow and start == "end")):
             words = '"beginning", "end"' if follow else '"beginning"'
@@ -124,7 +153,7 @@ class AsyncReader:
         given = {int(it[0]): int(it[1]) for it in re.findall(r"([0-9]+):([0-9]+)", start)}
         if len(given) != start.count(":"):
             raise ValueError(f"the cursor {start} names a partition twice")
-        reader = cls(cluster, filter, follow)
+        reader = cls(cluster, filter, read)
         if cluster.total and (reader._needs_pools or max(given, default=0) >= cluster.total):
             await cluster.refresh()
         partitions = await cluster.partitions()
@@ -134,6 +163,8 @@ class AsyncReader:
             raise ValueError(f"the cursor names partition {min(unknown)}, which does not exist")
 
         filters = await reader._split_filter()
+        if read and read.consistency.stale.min_offset and len(filters) > 1:
+            raise ValueError("min_offset is an offset of one partition, so name hunts of only one")
         for partition, own in filters.items():
             # A cursor from before a pool was added has seen nothing of it.
             if given and partition not in given and partition < cluster.original:
@@ -169,12 +200,12 @@ class AsyncReader:
         return filters
 
     def _add(self, partition: int, filter: pb.Filter, offset: int | None) -> None:
-        self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._follow)
+        self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._read)
         self._offsets[partition] = offset or 0
 
     async def _cover_pools(self) -> None:
         """Adds the partitions of new pools, from their beginning."""
-        if self._follow:
+        if not self._read:
             self._cluster.poll_pools()
         if self._total != self._cluster.total:
             for partition, own in (await self._split_filter()).items():
@@ -215,6 +246,9 @@ class AsyncReader:
         while self._buffer and self._close.alive:
             partition, self._offsets[partition], event = self._buffer.popleft()
             if event is not None:
+                self._events_left -= 1
+                if not self._events_left:
+                    self.close()
                 return event
         return None
 
@@ -237,6 +271,10 @@ class AsyncReader:
                     else:
                         self._buffer.extend((partition, it.offset + 1, it) for it in page.events)
                         self._buffer.append((partition, page.next_offset, None))
+                    if isinstance(page, pb.ReadResponse):
+                        self.end_offsets[partition] = page.end_offset
+                        if page.HasField("staleness"):
+                            self.staleness[partition] = page.staleness
         return self._close.alive and bool(self._buffer)
 
 

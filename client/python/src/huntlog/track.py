@@ -37,12 +37,13 @@ async def find(cluster: Cluster, pool: str, hunt: str) -> Track:
     stem = f"@{pool}/{unicodedata.normalize('NFC', hunt)}#"
     request = pb.GetHuntRequest(hunt=f"{stem}0")
     try:
-        title = (await cluster.query("GetHunt", request, pb.GetHuntResponse)).hunt.definition.title
+        response = await cluster.call("HuntService/GetHunt", request, pb.GetHuntResponse)
     except Error as error:
         if error.reason != "NOT_FOUND":
             raise
         message = f"{hunt!r} has no track in pool {pool!r}; create one with `huntctl track create`"
         raise Error(message, "NOT_FOUND", error.metadata) from None
+    title = response.hunt.definition.title
     found = re.fullmatch(r"Track of ([1-9][0-9]*) shards", title)
     if not found or int(found[1]) > limits.TRACK_SHARDS:
         message = f"{request.hunt!r} is not the first shard of a track: its title is {title!r}"

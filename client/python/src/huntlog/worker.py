@@ -1,6 +1,7 @@
 """The worker of a consumer group: it runs handlers, and appends their output."""
 
 import asyncio
+import inspect
 import logging
 import os
 import re
@@ -17,7 +18,16 @@ from ._config import check_timeout
 from ._session import Owner, Session
 from ._work_stream import Start, WorkStream
 from .errors import Error
-from .handler import Delivery, NotDone, Output, Retry, Unavailable, output_events
+from .handler import (
+    Delivery,
+    NotDone,
+    Output,
+    Retry,
+    Unavailable,
+    WrongHandler,
+    check_handler,
+    output_events,
+)
 from .producer import prepare
 from .v1 import group_service_pb2 as pb
 from .v1.event_pb2 import Event
@@ -30,7 +40,8 @@ log = logging.getLogger("huntlog")
 Launch = Callable[[Delivery], tuple[Future[list[Event]], Callable[[], object]]]
 AsyncHandler = Callable[[Delivery], Awaitable[Output] | AsyncIterable[Event]]
 
-_OUTPUT_FAULTS = ("INVALID", "FORBIDDEN", "FEATURE_LEVEL", "SPANS_PARTITIONS")
+# The refusals that are the handler's fault. Missing rights, for example, are the worker's.
+_OUTPUT_FAULTS = ("INVALID", "SPANS_PARTITIONS")
 
 
 class AsyncWorker:
@@ -51,6 +62,9 @@ class AsyncWorker:
         self._handler_timeout = check_timeout("handler_timeout", handler_timeout)
         self._slots = asyncio.Semaphore(concurrency)
         self._running: dict[tuple[str, str], asyncio.Future[list[Event]]] = {}
+        # The handlers that still run after their timeout. They keep their key, but not their slot.
+        self._overdue: set[asyncio.Future[list[Event]]] = set()
+        self._fault: Exception | None = None
         self._sessions: dict[int, Session] = {}
         self._streams: list[WorkStream] = []
         self._launch: Launch | None = None
@@ -61,6 +75,7 @@ class AsyncWorker:
 
         Cancellation acts like `stop`; a second one also cancels the handlers.
         """
+        check_handler(handler)
         loop = asyncio.get_running_loop()
 
         def launch(delivery: Delivery) -> tuple[Future[list[Event]], Callable[[], object]]:
@@ -72,6 +87,8 @@ class AsyncWorker:
                     return []
                 if isinstance(output := handler(delivery), AsyncIterable):
                     return output_events([event async for event in output])
+                if not inspect.isawaitable(output):
+                    raise WrongHandler("a blocking handler needs the worker of a Client")
                 return output_events(await output)
 
             def interrupt() -> None:
@@ -123,12 +140,22 @@ class AsyncWorker:
             if self._is_stopping:
                 self.stop()  # Another thread's call can have missed the newest streams.
             await asyncio.gather(*tasks)
+            if self._fault:
+                raise self._fault
         finally:
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
             for session in self._sessions.values():
                 session.close()
+
+    def _give_up(self, fault: Exception) -> Unavailable:
+        """Leaves the group to other workers, and makes `run` raise. Returns a settlement."""
+        if not self._fault:
+            log.error("worker %s of %s cannot work, and leaves: %s", self._name, self._group, fault)
+            self._fault = fault
+            self.stop()
+        return Unavailable(f"the worker has failed: {fault}", 0)
 
     async def _process(self, partition: int, delivery: pb.Delivery, start: Start) -> pb.Settlement:
         receipt = delivery.receipt
@@ -152,18 +179,22 @@ class AsyncWorker:
         receipt = message.receipt
         key = receipt.hunt, receipt.player
         delivery = Delivery(list(message.events), receipt.attempt, receipt.fence, receipt)
-        # A handler can outlive its delivery. It keeps its slot and its key until it ends.
+        # A handler can outlive its delivery. It keeps its key until it ends.
         while earlier := self._running.get(key):
-            await asyncio.wait([earlier])
+            if not (await asyncio.wait([earlier], timeout=self._handler_timeout))[0]:
+                raise Unavailable("an earlier handler of this key has not ended", 0)
         await self._slots.acquire()
         try:
             await start()
             future, interrupt = self._launch(delivery)
-        except BaseException:
+        except BaseException as error:
             self._slots.release()
+            if isinstance(error, Exception):
+                raise self._give_up(error) from None
             raise
         running = self._running[key] = asyncio.wrap_future(future)
-        running.add_done_callback(lambda _: self._release(key, running))
+        timer = asyncio.get_running_loop().call_later(self._handler_timeout, self._abandon, running)
+        running.add_done_callback(lambda _: self._release(key, running, timer))
         try:
             await asyncio.wait([running], timeout=self._handler_timeout)
         finally:
@@ -172,13 +203,30 @@ class AsyncWorker:
                 interrupt()
         if not running.done():
             raise Retry(f"the handler took longer than {self._handler_timeout:g} s")
+        if running.cancelled() and self._is_stopping:
+            raise Unavailable("the handler was cancelled because its worker ends", 0)
         if running.cancelled() or not isinstance(running.exception(), Exception | None):
             raise Retry("the handler was cancelled, or tried to exit")
+        if isinstance(fault := running.exception(), WrongHandler):
+            raise self._give_up(fault)
         return running.result()
 
-    def _release(self, key: tuple[str, str], running: asyncio.Future[list[Event]]) -> None:
-        self._running.pop(key, None)
+    def _abandon(self, running: asyncio.Future[list[Event]]) -> None:
+        self._overdue.add(running)
         self._slots.release()
+        if len(self._overdue) > self._concurrency + limits.OVERDUE_HANDLERS:
+            message = f"{len(self._overdue)} handlers still run after their timeout"
+            self._give_up(Error(message, "HANDLERS_HUNG"))
+
+    def _release(
+        self, key: tuple[str, str], running: asyncio.Future[list[Event]], timer: asyncio.TimerHandle
+    ) -> None:
+        timer.cancel()
+        self._running.pop(key, None)
+        if running in self._overdue:
+            self._overdue.remove(running)
+        else:
+            self._slots.release()
         if not running.cancelled():
             running.exception()  # The failure of an abandoned handler is of no interest.
 

@@ -85,6 +85,9 @@ groups:
         expr: huntlog_sessions / on (job, instance) group_left huntlog_limit{what="sessions"}
         labels: {what: sessions}
       - record: huntlog:limit_used:ratio
+        expr: huntlog_idempotency_keys / on (job, instance) group_left huntlog_limit{what="idempotency_keys"}
+        labels: {what: idempotency_keys}
+      - record: huntlog:limit_used:ratio
         expr: huntlog_hunts / on (job, instance) group_left huntlog_limit{what="hunts"}
         labels: {what: hunts}
       - record: huntlog:limit_used:ratio

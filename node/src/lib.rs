@@ -21,6 +21,7 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 mod consumer;
+mod http_api;
 pub mod limits;
 mod partition;
 mod peer;

@@ -46,6 +46,7 @@ pub const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
 /// Minimum size of the nonce that opens a session. Shorter nonces could repeat by chance.
 pub const SESSION_NONCE_BYTES_MIN: usize = 8;
 pub const SESSION_NONCE_BYTES_MAX: usize = 64;
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 pub const SESSION_IN_FLIGHT_BATCHES_MAX: usize = 32;
 /// Maximum number of hunts, players and types in one filter, together.
 pub const FILTER_VALUES_MAX: usize = 1024;
@@ -618,6 +619,25 @@ const _: () = assert!(
 const _: () = assert!(
     HELD_APPENDS_WAIT_MAX.as_millis() + LEADER_TRANSFER_TIMEOUT.as_millis()
         < MEMBER_CHANGE_TIMEOUT.as_millis()
+);
+
+// --- HTTP on the client port ------------------------------------------------
+
+/// Maximum number of JSON values in a request's body: 32 for each event of a full batch.
+pub const HTTP_BODY_VALUES_MAX: usize = 32 * BATCH_EVENTS_MAX;
+/// Time within which a request's body has to arrive.
+pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which an HTTP/1 connection is closed if this node has sent nothing on it.
+pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Maximum size of a message that is converted to or from JSON on a thread of the runtime.
+pub const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
+/// Maximum number of larger messages that are converted at once.
+pub const HTTP_CONVERSIONS_MAX: usize = 2;
+/// Time after which a page of events ends, even if it is not full.
+pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
+
+const _: () = assert!(
+    HTTP_BODY_TIMEOUT.as_secs() + REQUEST_DEADLINE_DEFAULT.as_secs() < HTTP_IDLE_TIMEOUT.as_secs()
 );
 
 // --- The admin port ---------------------------------------------------------

@@ -6,11 +6,10 @@ mod pages;
 mod reader;
 mod subscription;
 mod subscription_all;
-mod vector_cursor;
 
+pub use huntlog_ids::{InvalidCursor, VectorCursor};
 pub use log_stream::LogStream;
 pub(crate) use pages::Pages;
 pub use reader::Reader;
 pub use subscription::{Start, Subscription};
 pub use subscription_all::{StartAll, SubscriptionAll};
-pub use vector_cursor::{InvalidCursor, VectorCursor};

@@ -12,6 +12,7 @@ fn append(v: u64, offset: Option<u64>) -> Op {
         epoch: None,
         batch: None,
         offset,
+        duplicate: None,
     })
 }
 

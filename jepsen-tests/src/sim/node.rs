@@ -11,9 +11,9 @@ use futures::future::BoxFuture;
 use huntlog_ids::Layout;
 use huntlog_machine::{LevelRange, Limits};
 use huntlog_node::config::{
-    AdminConfig, AuditConfig, ClientProof, ClusterConfig, Config, ListenConfig, LogConfig,
-    LogFormat, Member, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig,
-    TlsConfig, TlsMode,
+    AdminConfig, AuditConfig, ClientProof, ClusterConfig, Config, HttpConfig, ListenConfig,
+    LogConfig, LogFormat, Member, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig,
+    SnapshotConfig, TlsConfig, TlsMode,
 };
 use huntlog_node::platform::{
     BindError, ByteStream, Dial, Listen, NodeId, Platform, PlatformStorageError, Port as NodePort,
@@ -172,6 +172,10 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
             clients: ClientProof::CertificateOrToken,
         },
         audit: AuditConfig { path: "".into() },
+        http: HttpConfig {
+            anonymous: false,
+            hosts: Vec::new(),
+        },
         admin: AdminConfig { hosts: Vec::new() },
         raft: setup.raft.clone(),
         snapshot: SnapshotConfig {

@@ -165,6 +165,7 @@ fn solving(producer: &Producer, players: usize) -> AppendRequest {
         events: (0..players).map(solved).collect(),
         expected_revisions: Vec::new(),
         acks: Vec::new(),
+        idempotency_key: String::new(),
     };
     AppendRequest {
         partition: 0,

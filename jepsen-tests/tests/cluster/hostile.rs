@@ -66,11 +66,11 @@ async fn foreign_protocols_and_slow_clients_are_dropped_on_every_port() {
         }
     }
 
-    for address in [&client, &peer] {
-        let http1 = say(address, b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n").await;
-        let http1 = String::from_utf8(http1).expect("text");
+    for (address, status) in [(&client, "HTTP/1.1 404 "), (&peer, "HTTP/1.1 505 ")] {
+        let scrape = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+        let http1 = String::from_utf8(say(address, scrape).await).expect("text");
         assert!(
-            http1.starts_with("HTTP/1.1 505 ") && http1.contains("gRPC"),
+            http1.starts_with(status) && http1.contains("admin port"),
             "{http1}"
         );
         let tls = say(address, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03").await;

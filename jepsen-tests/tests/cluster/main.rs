@@ -15,6 +15,7 @@ mod groups;
 mod held_links;
 mod hostile;
 mod installed;
+mod keyed_cli;
 mod manual;
 mod members;
 mod monitoring;

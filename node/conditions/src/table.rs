@@ -472,9 +472,11 @@ conditions! {
         command: "huntctl top",
     }
     NearLimit = "near_limit", Warning {
-        meaning: "Sessions, hunts, subscribers, reads or connections are near their limit",
+        meaning: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near \
+            their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",
-        next_step: "Reuse sessions and connections, and spread readers over the nodes. Hunts \
+        next_step: "Reuse sessions and connections, and spread readers over the nodes. Keys \
+            last a day: send frequent events, such as positions, in batches or in sessions. Hunts \
             are never deleted: add a pool for further ones.",
         command: "huntctl session list",
     }

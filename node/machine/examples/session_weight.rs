@@ -1,5 +1,6 @@
 //! The size of a million sessions, in memory and in a snapshot: `cargo run --release -p
-//! huntlog-machine --example session_weight`.
+//! huntlog-machine --example session_weight`. With the argument `keys`, it prints the bytes of
+//! memory that each of a million idempotency keys takes.
 #![expect(clippy::print_stdout, reason = "it is there to print")]
 
 #[path = "../benches/fed/mod.rs"]
@@ -7,8 +8,11 @@ mod fed;
 
 use std::time::{Duration, Instant};
 
-use fed::{Fed, batch, names, report};
-use huntlog_machine::{EncodedCommand, Limits, Machine, encode_batch};
+use fed::{Fed, batch, event, names, report};
+use huntlog_machine::{
+    EncodedCommand, EventKind, LEVEL_KEYS, Limits, Machine, encode_batch, encode_raise_level,
+    key_session,
+};
 
 /// The number of sessions. With the organiser's session, the total equals the session limit.
 const SESSIONS: usize = 999_999;
@@ -17,6 +21,47 @@ const SESSIONS: usize = 999_999;
 const EVENTS_PER_ENTRY: usize = 512;
 
 fn main() {
+    match std::env::args().nth(1).as_deref() {
+        Some("keys") => weigh_keys(),
+        _ => weigh_sessions(),
+    }
+}
+
+/// Uses each key for a wrong guess, whose outcome has an effect and so is on the heap.
+fn weigh_keys() {
+    let mut fed = Fed::new();
+    fed.apply(&fed.entry(&[encode_raise_level(LEVEL_KEYS)]));
+    fed.start_hunts(1);
+    let keyed = |key: usize, kind| {
+        let session = key_session("game", &key.to_string());
+        encode_batch(&batch(&session, 0, 0, vec![event(0, "ada", kind)])).with_key("game")
+    };
+    let registered = EventKind::PlayerRegistered {
+        display_name: String::new(),
+        hidden: false,
+        early_by_ms: 0,
+    };
+    fed.apply(&fed.entry(&[keyed(0, registered)]));
+    let (before, count) = (
+        resident_bytes(),
+        Limits::DEFAULT.keys_per_identity_max as usize,
+    );
+    let wrong = EventKind::ClueAttempted {
+        clue: "c".into(),
+        answer: "wrong".into(),
+    };
+    for first in (1..count).step_by(EVENTS_PER_ENTRY) {
+        let keys = first..count.min(first + EVENTS_PER_ENTRY);
+        let commands = Vec::from_iter(keys.map(|key| keyed(key, wrong.clone())));
+        assert_eq!(
+            fed.apply(&fed.entry(&commands)).accepted,
+            commands.len() as u64
+        );
+    }
+    println!("{}", (resident_bytes() - before) / count);
+}
+
+fn weigh_sessions() {
     let before = resident_bytes();
     let mut fed = Fed::new();
     fed.start_hunts(1);

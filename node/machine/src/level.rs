@@ -67,6 +67,9 @@ pub const LEVEL_PLACEMENT: u32 = 10;
 /// Adds each member's retention and successor to the placement table.
 pub const LEVEL_MOVE_HISTORY: u32 = 11;
 
+/// Adds batches with idempotency keys.
+pub const LEVEL_KEYS: u32 = 11;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

@@ -19,7 +19,7 @@
 //! | `codec` | the encodings of entries and commands |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
-//! | `sessions` | exactly-once: sequences, epochs, results, forgetting |
+//! | `sessions` | exactly-once: sequences, epochs, idempotency keys, results, forgetting |
 //! | `groups` | consumer groups: progress, retries, parked events, key shards |
 //! | `topics` | the entries that have each kind of event and of effect |
 //! | `outcome`, `effect`, `reject` | the results of batches and events |
@@ -106,9 +106,9 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS, LEVEL_FORKS,
-    LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_MOVE_HISTORY, LEVEL_PARTITIONS,
-    LEVEL_PLACEMENT, LEVEL_POOLS, LEVEL_RANKS, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LevelRange,
-    release_of,
+    LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS, LEVEL_MOVE_HISTORY,
+    LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_POOLS, LEVEL_RANKS, LEVEL_RESULT_LIMITS,
+    LEVEL_RULINGS, LevelRange, release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;
@@ -121,7 +121,7 @@ pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;
 pub use reject::RejectReason;
 pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
-pub use sessions::SessionInfo;
+pub use sessions::{SessionInfo, key_session};
 pub use snapshot::RestoreError;
 pub use view::View;
 pub use workflow::HuntState;

@@ -37,7 +37,7 @@ pub struct Limits {
     /// The most idle time that a session accrues between two consecutive entries, however far
     /// apart their times are. So neither a clock jump nor a week-long outage expires a session.
     pub idle_step_ms_max: u64,
-    /// The most idle sessions forgotten per entry, so that no entry stalls the log.
+    /// The most idle sessions, and the most keys, forgotten per entry, so that no entry stalls the log.
     pub forgotten_per_entry_max: u32,
     /// Memory for the results of applied batches, over all sessions. The oldest
     /// are dropped first.
@@ -45,7 +45,8 @@ pub struct Limits {
     /// The number of recent results that a session keeps to answer retries.
     pub results_per_session: u32,
     /// The size limit for pinning a session's last result, in encoded bytes. A pinned result is
-    /// kept as long as the session, even beyond the result budget.
+    /// kept as long as the session, even beyond the result budget. It also applies to the result of
+    /// an idempotency key.
     pub last_result_bytes_max: usize,
     /// The most batches of one session in flight at once. The machine itself does not
     /// need this limit: sequence numbers order the batches.
@@ -65,10 +66,14 @@ pub struct Limits {
     pub group_keys_max: u32,
     /// The most parked events of a group. At the limit, a key is held instead.
     pub group_parked_max: u32,
+    /// The most idempotency keys of one identity.
+    pub keys_per_identity_max: u32,
+    /// The time on the sessions' idle clock after which an idempotency key is forgotten.
+    pub key_kept_ms: u64,
 }
 
 /// The number of limits that decide outcomes. Snapshots identify each of them by a number.
-pub(crate) const NUMBERED: usize = 15;
+pub(crate) const NUMBERED: usize = 17;
 
 impl Limits {
     /// The limits of this log version.
@@ -89,7 +94,15 @@ impl Limits {
         groups_max: 256,
         group_keys_max: 65_536,
         group_parked_max: 10_000,
+        keys_per_identity_max: 1_000_000,
+        // The promise is 24 hours, and each jump of a clock can cost `idle_step_ms_max`.
+        key_kept_ms: (24 * 60 + 10) * 60 * 1_000,
     };
+
+    /// Returns the most idempotency keys of all identities, so that no single one can take them all.
+    pub const fn keys_max(&self) -> u32 {
+        self.keys_per_identity_max + self.keys_per_identity_max.div_ceil(4)
+    }
 
     /// Returns the most keys of a group, counting those that its leader has not read itself.
     ///

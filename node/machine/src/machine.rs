@@ -83,6 +83,7 @@ impl ApplyError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counters {
     pub sessions: u64,
+    pub keys: u64,
     pub hunts: u64,
     /// The number of digest checks skipped since this process started, because this machine had
     /// no digest for the log index that the leader named.
@@ -178,6 +179,7 @@ impl Machine {
     pub fn counters(&self) -> Counters {
         Counters {
             sessions: self.view.session_count(),
+            keys: self.view.key_count(),
             hunts: self.view.hunt_count(),
             digests_uncomparable: self.digests_uncomparable,
         }

@@ -8,7 +8,7 @@
 //! cannot make names collide. The seed does not affect any result: a look-up compares
 //! whole names.
 
-use std::hash::{BuildHasher as _, RandomState};
+use std::hash::{BuildHasher as _, Hash, RandomState};
 
 use hashbrown::HashTable;
 
@@ -45,7 +45,10 @@ impl Names {
     }
 
     /// Returns the position of `name` in the list.
-    pub(crate) fn find<'n>(&self, name: &str, name_at: impl Fn(u32) -> &'n str) -> Option<u32> {
+    pub(crate) fn find<'n, N>(&self, name: &N, name_at: impl Fn(u32) -> &'n N) -> Option<u32>
+    where
+        N: Hash + Eq + ?Sized + 'n,
+    {
         let hash = self.hasher.hash_one(name);
         self.parts[part(hash)]
             .find(hash, |&place| name_at(place) == name)
@@ -54,7 +57,10 @@ impl Names {
 
     /// Indexes the name that is at position `place` in the list. The name must not be in the
     /// index yet.
-    pub(crate) fn insert<'n>(&mut self, place: u32, name_at: impl Fn(u32) -> &'n str) {
+    pub(crate) fn insert<'n, N>(&mut self, place: u32, name_at: impl Fn(u32) -> &'n N)
+    where
+        N: Hash + ?Sized + 'n,
+    {
         let hash_at = |place: &u32| self.hasher.hash_one(name_at(*place));
         let hash = hash_at(&place);
         self.parts[part(hash)].insert_unique(hash, place, hash_at);
@@ -64,7 +70,7 @@ impl Names {
     ///
     /// # Panics
     /// When the name is not indexed at that position.
-    pub(crate) fn remove(&mut self, name: &str, place: u32) {
+    pub(crate) fn remove(&mut self, name: &(impl Hash + ?Sized), place: u32) {
         let hash = self.hasher.hash_one(name);
         self.parts[part(hash)]
             .find_entry(hash, |&other| other == place)

@@ -116,6 +116,14 @@ pub enum Refusal {
     )]
     PayloadMismatch { sequence: u64 },
     #[error(
+        "the idempotency key was used before with different content; this content was not applied; use a new key for a new batch"
+    )]
+    KeyReused,
+    #[error(
+        "the partition holds {limit} idempotency keys, its limit for one identity or for all; the batch was not applied; retry later, when keys older than 24 hours have made room, or use a session"
+    )]
+    KeysFull { limit: u32 },
+    #[error(
         "epoch {actual} was not applied: the session has been opened again with epoch {epoch}; this producer must stop"
     )]
     Fenced { epoch: u64, actual: u64 },
@@ -128,7 +136,7 @@ pub enum Refusal {
     /// An expected revision does not hold. The sequence is used up: a retry gets the same
     /// answer.
     #[error(
-        "hunt {hunt} is at {} {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence", .expected.counter(), .expected.revision()
+        "hunt {hunt} is at {} {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence or a new key", .expected.counter(), .expected.revision()
     )]
     RevisionMismatch {
         hunt: String,

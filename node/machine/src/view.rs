@@ -10,7 +10,7 @@ use crate::groups::{ConsumerGroup, Groups};
 use crate::level::FIRST_LEVEL;
 use crate::names::Names;
 use crate::pools::Pools;
-use crate::sessions::{SessionInfo, Sessions};
+use crate::sessions::{Keys, SessionInfo, Sessions};
 use crate::topics::Topics;
 use crate::{
     Cut, Digest, DigestCheck, Hunt, Layout, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
@@ -30,6 +30,7 @@ pub struct View {
     pub(crate) end_offset: u64,
     pub(crate) hunts: Hunts,
     pub(crate) sessions: Sessions,
+    pub(crate) keys: Keys,
     pub(crate) groups: Groups,
     pub(crate) topics: Topics,
     /// The first entry of feature level 6, from which hunts count their changes.
@@ -55,6 +56,7 @@ impl View {
             end_offset: 0,
             hunts: Hunts::default(),
             sessions: Sessions::default(),
+            keys: Keys::new(),
             groups: Groups::default(),
             topics: Topics::default(),
             counted_from: None,
@@ -176,6 +178,20 @@ impl View {
     #[must_use]
     pub fn session_count(&self) -> u64 {
         self.sessions.len() as u64
+    }
+
+    /// Returns the number of idempotency keys.
+    #[must_use]
+    pub fn key_count(&self) -> u64 {
+        self.keys.len() as u64
+    }
+
+    /// Returns the time at which the log needs another entry for its keys to age, if it has any. The
+    /// idle clock advances only with entries, so a quiet partition would keep its keys for ever.
+    #[must_use]
+    pub fn keys_due_ms(&self) -> Option<u64> {
+        let due_ms = self.time_ms.saturating_add(self.limits.idle_step_ms_max);
+        (!self.keys.is_empty()).then_some(due_ms)
     }
 
     #[must_use]

@@ -1,6 +1,5 @@
 //! The checks before each request of the admin port.
 
-use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::connect_info::{ConnectInfo, Connected};
@@ -8,15 +7,14 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use axum::serve::IncomingStream;
-use http::header::{CONNECTION, HOST, ORIGIN, WWW_AUTHENTICATE};
-use http::uri::Authority;
-use http::{HeaderValue, StatusCode};
+use http::StatusCode;
+use http::header::{CONNECTION, WWW_AUTHENTICATE};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::listener::BoundedListener;
 use crate::auth::{AuditLine, ConnectionAuth, Security};
-use crate::config::ANY_HOST;
 use crate::platform::Port;
+use crate::transport::{is_foreign, is_known_host};
 
 /// Whether a request is trusted: it comes over loopback, or its caller is authenticated. Every
 /// request that reaches a handler has this value in its extensions.
@@ -63,43 +61,15 @@ impl Guard {
         })
     }
 
-    /// Refuses requests that a web page has made a browser send. The `Host` header reveals a
-    /// page that points its own name at this port (DNS rebinding), and the `Origin` header reveals
-    /// any other page.
+    /// Refuses requests that a web page has made a browser send.
     fn check_browser(&self, request: &Request) -> Result<(), (StatusCode, &'static str)> {
-        let values = |name| {
-            request
-                .headers()
-                .get_all(name)
-                .iter()
-                .map(HeaderValue::as_bytes)
-        };
-        let is_ours = |host: &[u8]| {
-            Authority::try_from(host).is_ok_and(|authority| {
-                let name = authority
-                    .host()
-                    .trim_matches(['[', ']'])
-                    .to_ascii_lowercase();
-                let mut hosts = self.security.config.admin.hosts.iter();
-                let listed = hosts.any(|host| *host == name || host == ANY_HOST);
-                !host.contains(&b'@')
-                    && (listed || name == "localhost" || name.parse::<IpAddr>().is_ok())
-            })
-        };
-        let target = request.uri().authority().map(|it| it.as_str().as_bytes());
-        if !values(HOST).chain(target).all(is_ours) {
+        if !is_known_host(request, &self.security.config.admin.hosts) {
             let why = "this node does not know the name in Host: use its IP address, or add the name to admin.hosts";
             return Err((StatusCode::MISDIRECTED_REQUEST, why));
         }
-        let is_host = |origin: &[u8]| {
-            let host = origin
-                .strip_prefix(b"http://")
-                .or(origin.strip_prefix(b"https://"));
-            host.is_some() && host == values(HOST).next()
-        };
-        match values(ORIGIN).all(is_host) {
-            true => Ok(()),
-            false => Err((
+        match is_foreign(request) {
+            false => Ok(()),
+            true => Err((
                 StatusCode::FORBIDDEN,
                 "pages of another origin cannot use this port",
             )),

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{BatchResult, CommandResult, LEVEL_INPUT_CHECKS, Refusal};
+use huntlog_ids::pool_named_by;
+use huntlog_machine::{BatchResult, CommandResult, LEVEL_INPUT_CHECKS, Refusal, key_session};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -19,8 +20,8 @@ use crate::status::{ApiError, Resource};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
-    InvalidRequest, NamedCommand, append_response, batch_command, is_settled, level_needed,
-    settled_batch_command,
+    InvalidRequest, NamedCommand, append_response, batch_command, check_keyed, is_settled,
+    level_needed, settled_batch_command,
 };
 
 pub(super) fn begin_trace(
@@ -39,6 +40,11 @@ pub(super) fn begin_trace(
         batch.session[..end].clone_into(&mut trace.session);
         trace.sequence = batch.sequence;
         trace.bytes = batch.encoded_len();
+        if !batch.idempotency_key.is_empty() {
+            let hunt = batch.events.first().map_or("", |it| &it.hunt);
+            let hunt = &hunt[..hunt.floor_char_boundary(limits::ID_BYTES_MAX)];
+            trace.partition = context.partitions().layout().partition_of(hunt);
+        }
     }
     trace
 }
@@ -72,6 +78,9 @@ pub(super) fn admit_append(
     };
     let partition = context.to_write(trace.partition)?;
     let batch = batch.ok_or_else(|| InvalidRequest::of_field("batch", "a batch is needed"))?;
+    if !batch.idempotency_key.is_empty() {
+        check_keyed(&batch, &context.partitions().layout())?;
+    }
     if !has_share {
         let resource = Resource::PartitionAppends;
         return Err(ApiError::TooMuch { resource });
@@ -110,7 +119,7 @@ pub(super) fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
-    batch: v1::Batch,
+    mut batch: v1::Batch,
     bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
     // Charge the quota first, so that a caller over its quota costs the leader little work.
@@ -119,7 +128,13 @@ pub(super) fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
-    let command = match partition.level() < LEVEL_INPUT_CHECKS || is_settled(&batch) {
+    let (identity, is_keyed) = (&caller.identity.name, !batch.idempotency_key.is_empty());
+    if is_keyed {
+        batch.session = key_session(identity, &batch.idempotency_key);
+    }
+    // A new leader's level can lag, and a key needs a level that has the checks.
+    let has_checks = is_keyed || partition.level() >= LEVEL_INPUT_CHECKS;
+    let command = match !has_checks || is_settled(&batch) {
         true => batch_command(batch),
         false => {
             // Clone the view and unlock the machine: apply must not wait while a large
@@ -127,8 +142,11 @@ pub(super) fn batch_to_propose(
             let view = partition.replica().machine().view().clone();
             settled_batch_command(batch, &view)
         }
-    };
-    Ok(command?)
+    }?;
+    Ok(match is_keyed {
+        true => command.with_key(identity)?,
+        false => command,
+    })
 }
 
 /// Waits for a command's result until the deadline. After the deadline the command's
@@ -169,7 +187,11 @@ pub(super) fn batch_response(
         BatchResult::Duplicate(outcome) => (true, Some(outcome)),
         BatchResult::DuplicateDropped { .. } => (true, None),
         BatchResult::Refused(Refusal::NotHere { hunt, .. }) => {
-            return Err(misplaced(context, partition, hunt));
+            // This node has routed a keyed batch itself, before it knew of the hunt's pool.
+            let pool = pool_named_by(&hunt).filter(|_| sequence == 0);
+            let pending = pool.map(|it| ApiError::PoolPending(it.to_owned()));
+            let misplaced = misplaced(context, partition, hunt);
+            return Err(pending.unwrap_or(misplaced));
         }
         BatchResult::Refused(refusal) => return Err(refusal.into()),
     };

@@ -147,7 +147,7 @@ impl Caller {
         let checked = check_scopes(&self.identity, self.method.rule(), batch);
         checked.map_err(|(lack, field)| self.forbid(lack, Some(field)))?;
         if self.identity.lifecycle
-            && let Some(events) = describe_organiser_events(batch)
+            && let Some(events) = describe_organiser_events(&self.identity.name, batch)
         {
             self.security.audit.note_append(&AuditLine {
                 event: "append",

@@ -30,6 +30,7 @@ impl End {
         [cert, key, ca]: [&Path; 3],
         host: Option<&str>,
         clients: ClientCertificates,
+        protocols: &[&str],
     ) -> Result<Self, FileError> {
         let (keys, authorities) = (Keys::read(cert, key)?, Authorities::read(ca)?);
         verify_keys(&keys, &authorities, Side::Server)?;
@@ -45,7 +46,7 @@ impl End {
         }
         let can_dial = verify_keys(&keys, &authorities, Side::Client).is_ok();
         Ok(Self {
-            acceptor: acceptor(&keys, &authorities, clients, "h2"),
+            acceptor: acceptor(&keys, &authorities, clients, protocols),
             connector: Connector::new(authorities.clone(), can_dial.then(|| keys.clone())),
             keys,
             authorities,
@@ -76,11 +77,13 @@ impl Certificates {
                 ClientProof::CertificateOrToken => Optional,
                 ClientProof::Certificate => Required,
             },
+            &["h2", "http/1.1"],
         )?;
         let peer = End::read(
             files.map(|(file, own)| if is_set(own) { own } else { file }.as_path()),
             member.map(|member| member.peer_address.host()),
             Required,
+            &["h2"],
         )?;
         verify_keys(&peer.keys, &peer.authorities, Side::Client)?;
         let leaf = peer.keys.chain.leaf();
@@ -93,7 +96,7 @@ impl Certificates {
                 ),
             ));
         }
-        let admin = acceptor(&client.keys, &client.authorities, Optional, "http/1.1");
+        let admin = acceptor(&client.keys, &client.authorities, Optional, &["http/1.1"]);
         Ok(Self {
             client,
             peer,

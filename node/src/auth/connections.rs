@@ -68,6 +68,10 @@ impl ConnectionAuth {
             .is_some_and(|remote| remote.ip().to_canonical().is_loopback())
     }
 
+    pub(crate) fn is_plain(&self) -> bool {
+        self.handshake.is_none()
+    }
+
     pub(crate) fn chain(&self) -> Option<&Chain> {
         self.handshake.as_ref()?.chain.as_ref()
     }

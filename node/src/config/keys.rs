@@ -163,7 +163,7 @@ keys! {
     }
     /// The node's listening addresses. Port 0 is any port that the system finds free.
     listen: ListenConfig {
-        /// The IP address and port for clients (gRPC). 0.0.0.0 listens on all addresses, and port 0
+        /// The IP address and port for clients (gRPC and HTTP). 0.0.0.0 listens on all addresses, and port 0
         /// picks a free port. Clients and peers are given the member's addresses, not these.
         client: SocketAddr = Ok(local(7650)), listen_address;
         /// The IP address and port for other nodes (gRPC). Unless TLS is required, anyone who can
@@ -208,6 +208,14 @@ keys! {
         /// The audit log, which records administrative calls and denied requests. If empty, it is
         /// audit.log in the data directory.
         path: PathBuf = Ok(PathBuf::new()), parsed("a path");
+    }
+    /// HTTP on the client port, for callers without a token or a certificate.
+    http: HttpConfig {
+        /// Whether such callers may use HTTP although `listen.client` is not on loopback.
+        anonymous: bool = Ok(false), boolean;
+        /// The host names that such callers may use, besides localhost and IP addresses. Separate
+        /// them by commas in a flag or a variable.
+        hosts: Vec<String> = Ok(Vec::new()), host_names;
     }
     /// The admin port.
     admin: AdminConfig {

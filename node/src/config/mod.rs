@@ -33,9 +33,9 @@ pub use cluster_files::disagreements;
 pub(crate) use exemption::{ANY_HOST, may_be_exempt};
 pub use fault::{Fault, Faults, Severity};
 pub use keys::{
-    AdminConfig, AuditConfig, ClusterConfig, Config, KEYS, Key, ListenConfig, LogConfig,
-    NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig, flag,
-    variable,
+    AdminConfig, AuditConfig, ClusterConfig, Config, HttpConfig, KEYS, Key, ListenConfig,
+    LogConfig, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig,
+    flag, variable,
 };
 pub(crate) use log::parse_filter;
 pub use log::{InvalidLogLevel, LogFormat, LogLevel};

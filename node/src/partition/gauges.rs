@@ -96,6 +96,7 @@ fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &
     gauges.backup_age_seconds.set(age_ms / 1_000);
     let counters = replica.machine().counters();
     gauges.sessions.set(counters.sessions);
+    gauges.idempotency_keys.set(counters.keys);
     gauges.hunts.set(counters.hunts);
     let counted = gauges.digests_uncomparable.get();
     gauges

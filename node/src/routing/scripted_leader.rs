@@ -77,6 +77,7 @@ impl EventService for ScriptedLeader {
                 epoch: batch.epoch,
                 sequence: batch.sequence,
                 result: Some(Wire::Appended(v1::AppendResponse::default())),
+                idempotency_key: String::new(),
             })
         });
         Ok(Response::new(if self.then_silent {

@@ -1,12 +1,14 @@
 //! The two gRPC ports.
 //!
-//! The client port serves the public contract, with health and reflection. The peer port
+//! The client port serves the public contract, with health, reflection and HTTP. The peer port
 //! serves the peer protocol, and the public services again for requests that other nodes
 //! forward to the leader.
 
+use std::io;
 use std::sync::Arc;
 
-use futures::TryStreamExt as _;
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _, TryStreamExt as _, future};
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
 use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::peer::peer_service_server::PeerServiceServer;
@@ -15,10 +17,12 @@ use huntlog_proto::v1::debug_service_server::DebugServiceServer;
 use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
 use huntlog_proto::{FILE_DESCRIPTOR_SET, keepalive};
 use tokio_util::sync::CancellationToken;
+use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
+use tower::ServiceBuilder;
 use tower::util::MapRequestLayer;
 
 use super::error::NodeError;
@@ -28,12 +32,13 @@ use crate::api::{AdminApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
 use crate::auth::Security;
 use crate::cluster::MemberChanger;
 use crate::consumer::Coordinators;
+use crate::http_api::{PortService, with_http};
 use crate::limits;
 use crate::peer::PeerServer;
 use crate::platform::{Listen, Port};
 use crate::routing::{ForwardGuard, NodeContext};
 use crate::telemetry::RpcPort;
-use crate::transport::{Acceptor, AccessLayer, RequestsLayer, RpcLayer, connections};
+use crate::transport::{Acceptor, AccessLayer, Connection, RequestsLayer, RpcLayer, connections};
 
 /// The services of the client port.
 const SERVICES: [&str; 8] = [
@@ -92,14 +97,17 @@ impl GrpcServers {
             .http2_keepalive_interval(Some(limits::CLIENT_KEEPALIVE_INTERVAL))
             .http2_keepalive_timeout(Some(keepalive::PING_TIMEOUT))
             .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
-            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))
+            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX));
+        let grpc = ServiceBuilder::new()
+            .map_response(|response: http::Response<_>| response.map(Body::new))
             .layer(RequestsLayer::new(
                 RpcPort::Client,
                 context.metrics().clone(),
             ))
             .layer(access(RpcPort::Client))
             .layer(RpcLayer::new(context.clone()))
-            .add_routes(public);
+            .service(public.prepare());
+        let service = with_http(PortService::new(grpc), access(RpcPort::Client));
         let incoming = connections(
             Acceptor::new(client_port, capacity.clients)
                 .for_clients(context.metrics().clone())
@@ -107,11 +115,15 @@ impl GrpcServers {
             Port::Client,
             security.clone(),
         );
-        let incoming = incoming.map_ok(|it| it.kept_alive(limits::CLIENT_SILENCE_MAX));
-        tasks.spawn(serve(
-            client_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned()),
-            running.clone(),
-        ));
+        // A server that also takes HTTP/1 stays silent until it has read a request, so HTTP/2 has
+        // its own.
+        let [http1, http2] = by_version(incoming);
+        for (incoming, is_http1) in [(http1, true), (http2, false)] {
+            let server = client_server.clone().accept_http1(is_http1);
+            let stopped = stop.clone().cancelled_owned();
+            let server = server.serve_with_incoming_shutdown(service.clone(), incoming, stopped);
+            tasks.spawn(serve(server, running.clone()));
+        }
 
         // The peer port, which also serves the client requests that peers forward.
         let peers = forwarded_routes(&context, &changer, &coordinators).add_service(
@@ -169,6 +181,28 @@ impl GrpcServers {
             tracing::warn!("some requests were still open at shutdown");
         }
     }
+}
+
+type Incoming = BoxStream<'static, io::Result<Connection>>;
+
+/// Splits the client port's connections into those of HTTP/1 and those of HTTP/2. Polling the second
+/// stream feeds both.
+fn by_version(
+    incoming: impl Stream<Item = io::Result<Connection>> + Send + 'static,
+) -> [Incoming; 2] {
+    // The port's slots limit the queue.
+    let (sender, http1) = futures::channel::mpsc::unbounded();
+    let http2 = incoming.try_filter_map(move |connection| {
+        future::ok(match connection.is_http1 {
+            true => {
+                let idle = limits::HTTP_IDLE_TIMEOUT;
+                let _ = sender.unbounded_send(Ok(connection.or_fail_after(idle, idle)));
+                None
+            }
+            false => Some(connection.kept_alive(limits::CLIENT_SILENCE_MAX)),
+        })
+    });
+    [http1.boxed(), http2.boxed()]
 }
 
 /// Builds the reflection service. It describes the services and all messages that clients can

@@ -268,6 +268,7 @@ fn own_node(
 /// hard-code them.
 fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity: Capacity) {
     metrics.set_limit("sessions", machine.max_sessions.into());
+    metrics.set_limit("idempotency_keys", machine.keys_per_identity_max.into());
     metrics.set_limit("hunts", machine.hunts_max.into());
     metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
     metrics.set_limit("reads", limits::READS_MAX as u64);

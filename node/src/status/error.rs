@@ -119,6 +119,10 @@ pub(crate) enum ApiError {
     HuntUnknown(String),
     #[error("hunt `{hunt}` has no player `{player}`")]
     PlayerUnknown { hunt: String, player: String },
+    #[error(
+        "there is no such route: /v1/openapi.json lists them, gRPC needs HTTP/2 and its content type, and metrics and probes are on the admin port"
+    )]
+    NoRoute,
     /// The past of a hunt cannot be told.
     #[error(transparent)]
     Past(#[from] PastError<ReadEventsError>),
@@ -271,6 +275,16 @@ pub(crate) enum Unauthenticated {
     Expired { name: String, time: String },
     #[error("the certificate is that of node {0}, and the request speaks for another node")]
     OtherNode(NodeId),
+    #[error("a web page cannot use this port: send the request from a server")]
+    WebPage,
+    #[error(
+        "this port is not on loopback, so HTTP needs a token or a certificate, unless the node has http.anonymous = true"
+    )]
+    AnonymousHttp,
+    #[error(
+        "this node does not know the name in Host: use its IP address or a token, or add the name to http.hosts"
+    )]
+    UnknownHost,
 }
 
 /// A resource that a node has a limited amount of.

@@ -184,6 +184,7 @@ impl ErrorMapping {
                 .with("missing", "player")
                 .with("hunt", hunt)
                 .with("player", player),
+            ApiError::NoRoute => table::NOT_FOUND.with("missing", "route"),
             ApiError::TooMuch { .. } => table::OVERLOADED.into(),
             ApiError::Stalled { next_offset } => table::STALLED.with("next_offset", next_offset),
             // Administration, and the cluster as a whole.
@@ -292,6 +293,8 @@ impl ErrorMapping {
                 }
             }
             Refusal::Forked(forked) => Self::old_epoch(forked),
+            Refusal::KeyReused => table::KEY_REUSED.into(),
+            Refusal::KeysFull { limit } => table::KEYS_FULL.with("limit", limit),
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {
                 hunt,

@@ -115,6 +115,7 @@ fn errors_of_writes() -> Vec<ApiError> {
     errors.extend([
         Refusal::SequenceGap { expected: 4, actual: 6 }, Refusal::Fenced { epoch: 9, actual: 3 },
         Refusal::SessionUnknown, Refusal::PayloadMismatch { sequence: 5 },
+        Refusal::KeyReused, Refusal::KeysFull { limit: 7 },
         mismatch(ExpectedRevision::Exactly(1)), mismatch(ExpectedRevision::None),
         Refusal::NotHere { hunt: "h".into(), partition, partitions: 12 },
     ].map(E::Refused));

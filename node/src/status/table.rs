@@ -34,7 +34,7 @@ const SESSIONS: Option<Duration> = Some(limits::RETRY_DELAY_SESSIONS_FULL);
 const NEVER: Option<Duration> = None;
 
 const RETRY: &str = "retry, here or on another node";
-const SEND_AGAIN: &str = "resend the same sequence to find out, which is safe";
+const SEND_AGAIN: &str = "resend the same sequence or key to find out, which is safe";
 
 macro_rules! table {
     ($($name:ident: $reason:ident, $code:ident, $disposition:ident, $retry:ident, $next:expr;)*) => {
@@ -79,6 +79,8 @@ table! {
     LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then activate the level with `huntctl cluster finalize`";
     TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
     SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
+    KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "";
+    KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "";
     SEQUENCE_GAP: SequenceGap, FailedPrecondition, NOT, NEVER, "";

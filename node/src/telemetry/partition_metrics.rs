@@ -82,6 +82,8 @@ metric_set! {
             "Events applied and accepted; every replica counts them, so use huntlog:events_accepted:rate1m";
         sessions: Level = "sessions",
             "Sessions the partition knows";
+        idempotency_keys: Level = "idempotency_keys",
+            "Idempotency keys the partition remembers, of all identities";
         hunts: Level = "hunts",
             "Hunts the partition knows";
         snapshot_bytes: Level = "snapshot" in Unit::Bytes,

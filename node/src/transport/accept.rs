@@ -104,6 +104,8 @@ pub(crate) struct Connection {
     silence: Option<IdleTimeout>,
     /// The number of bytes still expected, and the deadline by which they must arrive.
     expected: Option<(usize, Pin<Box<Sleep>>)>,
+    /// Whether the other end has begun to speak HTTP/1.
+    pub(crate) is_http1: bool,
     pub(crate) auth: Arc<ConnectionAuth>,
     pub(crate) activity: Arc<Activity>,
     share: Option<ConnectionAppends>,
@@ -137,6 +139,7 @@ impl Connection {
             read_ahead: Vec::new(),
             silence: None,
             expected: None,
+            is_http1: false,
             auth: ConnectionAuth::new(remote, None, place.usage.clone()),
             activity: Arc::default(),
             share: counted.is_some().then(ConnectionAppends::default),

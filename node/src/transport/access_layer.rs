@@ -38,10 +38,19 @@ impl AccessLayer {
             .auth
             .clone();
         let method = Method::from_path(request.uri().path());
-        let headers = request.headers_mut();
+        self.admit(&auth, method, request.headers_mut())
+    }
+
+    /// Identifies the caller, and checks that it may call `method`.
+    pub(crate) fn admit(
+        &self,
+        auth: &ConnectionAuth,
+        method: Method,
+        headers: &mut HeaderMap,
+    ) -> Result<Caller, Status> {
         let caller = match self.port {
-            RpcPort::Client => self.identify_client(&auth, method, headers)?,
-            RpcPort::Peer => self.identify_peer(&auth, method, headers)?,
+            RpcPort::Client => self.identify_client(auth, method, headers)?,
+            RpcPort::Peer => self.identify_peer(auth, method, headers)?,
         };
         match (self.port, method.permission()) {
             (_, None) | (RpcPort::Client, Some(Permission::Peer)) => {

@@ -22,7 +22,8 @@ fn completed(port: Port, chain: Option<Chain>, certificates: &Arc<Certificates>)
     }
 }
 
-/// Secures an accepted connection, whose `first` bytes have been read. After an error, the
+/// Secures an accepted connection, whose `first` bytes have been read, and returns whether the
+/// ends have agreed on HTTP/2. After an error, the
 /// connection can only be closed. The error is `None` if the caller has gone away, which is no
 /// refusal.
 pub(super) async fn accept_tls(
@@ -31,7 +32,7 @@ pub(super) async fn accept_tls(
     port: Port,
     certificates: &Arc<Certificates>,
     deadline: Instant,
-) -> Result<(), Option<(Refused, String)>> {
+) -> Result<bool, Option<(Refused, String)>> {
     let authorities = &certificates.end(port).authorities;
     let accepting = certificates
         .acceptor(port)
@@ -53,6 +54,7 @@ pub(super) async fn accept_tls(
         connection.set_stream(stream, None);
         Some((Refused::of(&error)?, authorities.explain_refusal(&error)))
     })?;
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     let chain = stream
         .get_ref()
         .1
@@ -79,7 +81,7 @@ pub(super) async fn accept_tls(
             format!("the certificate of {holder} is not a node's"),
         )));
     }
-    Ok(())
+    Ok(is_http2)
 }
 
 /// Returns the transport to other nodes: `inner`, with TLS unless that is off.

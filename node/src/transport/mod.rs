@@ -3,6 +3,7 @@
 
 mod accept;
 mod access_layer;
+mod browser;
 mod handshake;
 mod info;
 mod requests;
@@ -11,8 +12,9 @@ mod sniff;
 
 pub(crate) use accept::{Acceptor, Connection};
 pub(crate) use access_layer::AccessLayer;
+pub(crate) use browser::{is_foreign, is_known_host};
 pub(crate) use handshake::secure_dialer;
 pub(crate) use info::ConnectionInfo;
 pub(crate) use requests::RequestsLayer;
-pub(crate) use rpc_layer::{RpcLayer, named_fault};
+pub(crate) use rpc_layer::{ResponsePath, RpcLayer, named_fault};
 pub(crate) use sniff::connections;

@@ -27,7 +27,7 @@ const BEGINNING_BYTES: usize = PREFACE.len() + 9;
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 0x03];
 /// TLS's fatal alert "protocol_version" (RFC 8446, section 6).
 const TLS_ALERT: [u8; 7] = [0x15, 0x03, 0x01, 0x00, 0x02, 0x02, 0x46];
-const HTTP1_METHODS: [&[u8]; 8] = [
+const HTTP1_METHODS: [&[u8]; 10] = [
     b"GET ",
     b"POST ",
     b"HEAD ",
@@ -36,9 +36,10 @@ const HTTP1_METHODS: [&[u8]; 8] = [
     b"OPTIONS ",
     b"PATCH ",
     b"CONNECT ",
+    b"TRACE ",
+    b"QUERY ",
 ];
-const NOT_HTTP1: &str =
-    "This port speaks gRPC, over HTTP/2. Metrics and probes are on the node's admin port";
+const NOT_HTTP1: &str = "This port is for other nodes. The API is on the client port, and metrics and probes are on the admin port";
 const NEEDS_TLS: &str =
     "this port requires TLS: give a client --tls-ca, or a node its certificates";
 /// Maximum number of bytes read from a refused connection before it is closed. Closing it
@@ -97,9 +98,9 @@ async fn begin(
                 &certificates,
                 deadline,
             ));
-            let refusal = match accepting.await {
-                Ok(()) => None,
-                Err(refusal) => Some(refusal?),
+            let (is_http2, refusal) = match accepting.await {
+                Ok(is_http2) => (is_http2, None),
+                Err(refusal) => (false, Some(refusal?)),
             };
             let secured = refusal.is_none();
             let authorities = &certificates.end(port).authorities;
@@ -112,18 +113,24 @@ async fn begin(
             }
             security.record_handshake(port, remote, refusal);
             if secured {
-                // Do not wait for the preface: the client learns from the server's first bytes that
-                // its certificate is accepted.
-                if !is_admin {
-                    connection
-                        .expect_bytes(BEGINNING_BYTES, Instant::now() + limits::HANDSHAKE_TIMEOUT);
+                let deadline = Instant::now() + limits::HANDSHAKE_TIMEOUT;
+                if port == Port::Client && !is_http2 {
+                    // Without ALPN, only the first bytes tell the version.
+                    let reading = timeout_at(deadline, read_beginning(&mut connection));
+                    let (beginning, first) = reading.await.ok()??;
+                    connection.is_http1 = beginning == Beginning::Http1;
+                    connection.put_back(&first);
+                } else if !is_admin {
+                    // Do not wait for the preface: the client learns from the server's first bytes
+                    // that its certificate is accepted.
+                    connection.expect_bytes(BEGINNING_BYTES, deadline);
                 }
                 return Some(connection);
             }
             Vec::new()
         }
         (Beginning::Tls, None) => wrong_protocol(&security, port, "TLS", TLS_ALERT.into()),
-        (Beginning::Http1, _) if !is_admin => {
+        (Beginning::Http1, _) if port == Port::Peer => {
             let response = http1_response("505 HTTP Version Not Supported", NOT_HTTP1);
             wrong_protocol(&security, port, "HTTP/1", response)
         }
@@ -131,12 +138,13 @@ async fn begin(
             wrong_protocol(&security, port, "something else", Vec::new())
         }
         _ if security.takes_plain() || is_admin && connection.auth.is_loopback() => {
+            connection.is_http1 = beginning == Beginning::Http1;
             connection.put_back(&first);
             return Some(connection);
         }
         _ => {
             security.record_handshake(port, remote, Some((Refused::Plain, NEEDS_TLS.to_owned())));
-            match is_admin {
+            match is_admin || beginning == Beginning::Http1 {
                 true => http1_response("400 Bad Request", "This port requires TLS: use https://"),
                 false => go_away(NEEDS_TLS),
             }
@@ -305,7 +313,7 @@ mod tests {
         let (acceptor, address) = acceptor(1).await;
         let serving = tokio::spawn(async move {
             let mut connections =
-                Box::pin(connections(acceptor, Port::Client, Security::of_sample()));
+                Box::pin(connections(acceptor, Port::Peer, Security::of_sample()));
             while connections.next().await.is_some() {}
         });
         let response_to = async |sent: &[u8]| {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, LEVEL_GROUPS, LEVEL_RULINGS, encode_batch,
+    HuntDefinition, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_RULINGS, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -44,6 +44,23 @@ pub fn batch_command(batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
 /// Labels the command with the batch's session, epoch and sequence. Fails if the command is too
 /// large.
 pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedCommand, InvalidRequest> {
+    Ok(NamedCommand {
+        session: batch.session,
+        epoch: batch.epoch,
+        sequence: batch.sequence,
+        command: within_limit(command)?,
+    })
+}
+
+impl NamedCommand {
+    /// Makes this the command of a batch with an idempotency key of `identity`.
+    pub fn with_key(self, identity: &str) -> Result<Self, InvalidRequest> {
+        let command = within_limit(self.command.with_key(identity))?;
+        Ok(Self { command, ..self })
+    }
+}
+
+fn within_limit(command: EncodedCommand) -> Result<EncodedCommand, InvalidRequest> {
     let mut faults = Faults::default();
     if command.bytes().len() > limits::COMMAND_BYTES_MAX {
         faults.add(
@@ -55,12 +72,7 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
             ),
         );
     }
-    faults.finish(NamedCommand {
-        session: batch.session,
-        epoch: batch.epoch,
-        sequence: batch.sequence,
-        command,
-    })
+    faults.finish(command)
 }
 
 pub fn level_needed(batch: &v1::Batch) -> u32 {
@@ -84,6 +96,7 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
     };
     levels
         .chain(of_acks)
+        .chain((!batch.idempotency_key.is_empty()).then_some(LEVEL_KEYS))
         .chain(batch.expected_revisions.iter().filter_map(of_state))
         .max()
         .unwrap_or(FIRST_LEVEL)
@@ -126,7 +139,7 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
 pub fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(&batch.session, "batch.session");
-    if batch.sequence == 0 {
+    if batch.sequence == 0 && batch.idempotency_key.is_empty() {
         faults.add("batch.sequence", "sequences are counted from 1");
     }
     let expected = expected_from_proto(batch.expected_revisions, &mut faults);

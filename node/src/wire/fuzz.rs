@@ -225,8 +225,7 @@ prop_compose! {
                 sequence,
                 events: events.collect(),
                 expected_revisions: expected_revisions.collect(),
-                acks: Vec::new(),
-            }),
+                acks: Vec::new(), idempotency_key: String::new(),}),
         }
     }
 }

@@ -94,7 +94,8 @@ pub fn settled_batch_command(
 ) -> Result<NamedCommand, InvalidRequest> {
     name_rule_for_new_letters(&mut requested);
     let session = view.session(&requested.session);
-    let is_repeated = session.is_some_and(|session| requested.sequence <= session.last_sequence);
+    let is_repeated =
+        session.is_some_and(|it| (1..=it.last_sequence).contains(&requested.sequence));
     let mut settled = requested.clone();
     let mut faults = Faults::default();
     settle_batch_ids(&mut settled, view, &mut faults);

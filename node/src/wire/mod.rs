@@ -53,7 +53,7 @@ pub(crate) use placement::{
     DEFAULT_POOL, check_new_pool, placement_from_proto, pool_to_proto, pools_to_proto,
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
-pub use session::{open_session_command, open_session_response, session_id};
+pub use session::{check_keyed, open_session_command, open_session_response, session_id};
 pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{

@@ -4,7 +4,7 @@ use std::fmt;
 
 use huntlog_access::{Forbidden, Identity, Role, Rule, Subject};
 use huntlog_machine::committed::CommittedEvent;
-use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View};
+use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View, key_session};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1::{self, effect::Effect, event::Kind};
 use huntlog_raft::PartitionId;
@@ -23,10 +23,13 @@ pub(crate) fn check_scopes(
         let decided = identity.decide(rule, subject);
         decided.map(drop).map_err(|lack| (lack, field.to_string()))
     };
-    check(
-        Subject::Session(&batch.session),
-        format_args!("batch.session"),
-    )?;
+    // Each identity has its own keys, so they need no scope.
+    if batch.idempotency_key.is_empty() {
+        check(
+            Subject::Session(&batch.session),
+            format_args!("batch.session"),
+        )?;
+    }
     if identity.lifecycle && identity.hunts.is_everything() {
         return Ok(());
     }
@@ -61,7 +64,7 @@ pub(crate) fn check_scopes(
 
 /// Describes the organisers' events of `batch` for the audit log, without any answer of a clue.
 /// Returns `None` if it has none. The session and the sequence identify the batch in the log.
-pub(crate) fn describe_organiser_events(batch: &v1::Batch) -> Option<String> {
+pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Option<String> {
     let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
     let mut events = events
         .filter_map(|event| {
@@ -76,10 +79,10 @@ pub(crate) fn describe_organiser_events(batch: &v1::Batch) -> Option<String> {
         end if end < text.len() => format!("{}...", &text[..end]),
         _ => text,
     };
-    let mut line = cut(format!(
-        "session={:?} sequence={}",
-        batch.session, batch.sequence
-    ));
+    let mut line = cut(match batch.idempotency_key.as_str() {
+        "" => format!("session={:?} sequence={}", batch.session, batch.sequence),
+        key => format!("session={:?} sequence=0", key_session(identity, key)),
+    });
     while line.len() < limits::AUDIT_VALUE_BYTES_MAX - 2 * limits::AUDIT_EVENT_BYTES_MAX
         && let Some((v1::Event { hunt, player, .. }, kind)) = events.next()
     {

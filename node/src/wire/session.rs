@@ -1,6 +1,6 @@
-//! Opening a session.
+//! Opening a session, and the name of a batch: its session or its idempotency key.
 
-use huntlog_machine::{EncodedCommand, encode_reopen_session};
+use huntlog_machine::{EncodedCommand, Layout, encode_reopen_session};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 
@@ -8,9 +8,49 @@ use super::faults::{Faults, InvalidRequest};
 use crate::limits;
 
 /// Checks the session id of a batch before the batch is forwarded to another node.
-pub fn session_id(session: &str) -> Result<(), InvalidRequest> {
+pub fn session_id(batch: &v1::Batch) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
-    faults.id(session, "batch.session");
+    if batch.idempotency_key.is_empty() {
+        faults.id(&batch.session, "batch.session");
+    }
+    faults.finish(())
+}
+
+/// Checks a batch that has an idempotency key.
+pub fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequest> {
+    let mut faults = Faults::default();
+    let (key, path) = (&batch.idempotency_key, "batch.idempotency_key");
+    faults.bytes(key.len(), limits::IDEMPOTENCY_KEY_BYTES_MAX, path);
+    if key.contains(char::is_control) {
+        faults.add(path, "control characters are not allowed");
+    }
+    if !batch.session.is_empty()
+        || batch.epoch != 0
+        || batch.sequence != 0
+        || !batch.acks.is_empty()
+    {
+        faults.add(
+            path,
+            "a batch with a key has no `session`, `epoch`, `sequence` or `acks`",
+        );
+    }
+    // The state machine would refuse these too, and use the key up.
+    let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
+    let expected = batch
+        .expected_revisions
+        .iter()
+        .take(limits::BATCH_EXPECTED_REVISIONS_MAX);
+    let hunts = events.map(|it| &it.hunt).chain(expected.map(|it| &it.hunt));
+    let mut hunts = hunts.filter(|it| (1..=limits::ID_BYTES_MAX).contains(&it.len()));
+    if let Some(first) = hunts.next()
+        && let Some(other) =
+            hunts.find(|it| *it != first && layout.partition_of(it) != layout.partition_of(first))
+    {
+        faults.add(
+            "batch.events",
+            format!("the hunts `{first}` and `{other}` are in different partitions; send a batch for each"),
+        );
+    }
     faults.finish(())
 }
 

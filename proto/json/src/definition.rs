@@ -8,7 +8,7 @@ use crate::field::{bytes, duration, format_duration, is_default, mirror, time};
 use crate::time::format_time_if;
 
 /// The JSON or TOML form of a hunt's definition.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
     #[serde(default)]
@@ -36,7 +36,7 @@ pub struct Definition {
     answers_cut: bool,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Clue {
     id: String,
@@ -67,7 +67,7 @@ struct Clue {
     r#match: Match,
 }
 
-#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
 enum Match {
     #[default]
@@ -75,7 +75,7 @@ enum Match {
     Exact,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Lockout {
     after: u32,

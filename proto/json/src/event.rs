@@ -13,7 +13,7 @@ use crate::time::format_time_if;
 macro_rules! kinds {
     ($($field:ident: $kind:ident,)*) => {
         /// The JSON form of an event. Exactly one of the kinds is set.
-        #[derive(Debug, Default, Serialize, Deserialize)]
+        #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields, default)]
         pub struct Event {
             hunt: String,
@@ -99,6 +99,16 @@ kinds! {
     treasure_corrected: TreasureCorrected,
     hunt_rescheduled: HuntRescheduled,
     definition_replaced: DefinitionReplaced,
+}
+
+/// Returns the JSON Schemas of [`Event`] and its parts by name, for `/components/schemas` of an
+/// OpenAPI document.
+pub fn event_schemas() -> serde_json::Map<String, serde_json::Value> {
+    let mut settings = schemars::generate::SchemaSettings::draft2020_12();
+    settings.definitions_path = "/components/schemas".into();
+    let mut generator = settings.into_generator();
+    generator.subschema_for::<Event>();
+    generator.take_definitions(true)
 }
 
 fn exactly_one(mut kinds: Vec<Kind>) -> Result<Kind, FieldError> {

@@ -40,7 +40,7 @@ pub(crate) fn bytes(field: &str, text: &str) -> Result<Vec<u8>, FieldError> {
 /// conversions in both directions.
 macro_rules! mirror {
     ($($name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty),* };)*) => {$(
-        #[derive(Debug, Serialize, Deserialize)]
+        #[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub(super) struct $name {
             $($(#[$attribute])* $field: $type,)*

@@ -1,4 +1,4 @@
-//! The text formats of huntlog: events, outcomes and scoreboards as JSON, and hunt definitions as
+//! The text formats of huntlog: events, outcomes, hunts and scoreboards as JSON, and hunt definitions as
 //! TOML or JSON. Field names are those of the .proto files.
 //!
 //! These formats are released, and `tests/golden` pins them. They are not protobuf's canonical
@@ -13,7 +13,9 @@ pub mod diagnostics;
 mod error;
 mod event;
 mod field;
+mod hunt;
 pub mod input;
+mod moment;
 mod names;
 mod outcome;
 pub mod path;
@@ -26,7 +28,11 @@ pub mod time;
 
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};
-pub use event::{Event, kind_name};
+pub use event::{Event, event_schemas, kind_name};
+pub use hunt::{
+    further_winners, hunt, hunt_summary, lockouts, player, player_points, player_status,
+};
+pub use moment::parse_moment;
 pub use names::{
     event_type, hunt_state, parse_effect_type, parse_event_type, reject_reason, short_name,
 };

@@ -28,7 +28,7 @@ mirror! {
 /// and is printed only if it is set. A field after the braces is a time.
 macro_rules! rulings {
     ($($name:ident { $($field:ident: $type:ty),* } $($time:ident)?;)*) => {$(
-        #[derive(Debug, Default, Serialize, Deserialize)]
+        #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields, default)]
         pub(super) struct $name {
             $(#[serde(skip_serializing_if = "is_default")]
@@ -80,7 +80,7 @@ rulings! {
     HuntRescheduled { reason: String, of_amendment: bool } ends_at;
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct AnswersChanged {
     clue: String,
@@ -134,7 +134,7 @@ impl From<proto::AnswersChanged> for AnswersChanged {
 /// Defines payloads that hold a definition. The path is that of the definition within the event.
 macro_rules! definitions {
     ($($name:ident at $path:literal;)*) => {$(
-        #[derive(Debug, Serialize, Deserialize)]
+        #[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub(super) struct $name {
             definition: Definition,
@@ -163,7 +163,7 @@ definitions! {
     DefinitionReplaced at "definition_replaced.definition";
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct PlayerRegistered {
     display_name: String,
@@ -195,7 +195,7 @@ impl From<proto::PlayerRegistered> for PlayerRegistered {
     }
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Custom {
     r#type: String,

@@ -19,13 +19,14 @@ pub enum ClientCertificates {
     Optional,
 }
 
-/// Creates an acceptor that presents `keys`, and speaks the ALPN `protocol` inside TLS.
+/// Creates an acceptor that presents `keys`, and speaks the first of the ALPN `protocols` that a
+/// client offers.
 #[must_use]
 pub fn acceptor(
     keys: &Keys,
     authorities: &Authorities,
     clients: ClientCertificates,
-    protocol: &str,
+    protocols: &[&str],
 ) -> TlsAcceptor {
     let verifier = match clients {
         ClientCertificates::Required => authorities.client_verifier(),
@@ -36,7 +37,7 @@ pub fn acceptor(
         .expect("ring supports them")
         .with_client_cert_verifier(verifier.build().expect("there is a CA"))
         .with_cert_resolver(keys.signer.clone());
-    config.alpn_protocols = vec![protocol.into()];
+    config.alpn_protocols = protocols.iter().map(|it| it.as_bytes().into()).collect();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config).into()

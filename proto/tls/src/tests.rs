@@ -110,7 +110,7 @@ async fn both_ends_learn_why_a_handshake_fails() {
     ] {
         let (near, far) = tokio::io::duplex(1 << 16);
         let keys = files.keys(server, server).expect("keys");
-        let accepting = acceptor(&keys, &ca, ClientCertificates::Required, "h2").accept(far);
+        let accepting = acceptor(&keys, &ca, ClientCertificates::Required, &["h2"]).accept(far);
         let serving = async { accepting.await?.write_all(b"settings").await };
         let connector = Connector::new(ca.clone(), files.keys(client, client).ok());
         let (served, dialled) = tokio::join!(serving, connector.connect(host, near));
@@ -216,7 +216,7 @@ async fn a_ca_that_expires_after_loading_is_no_longer_trusted() {
         &keys.expect("keys"),
         &ca,
         ClientCertificates::Optional,
-        "h2",
+        &["h2"],
     );
 
     ca.bundle.0[0].not_after = SystemTime::now() - Duration::from_secs(1);

@@ -4,9 +4,8 @@ use std::path::Path;
 
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
-use huntlog_json::time::format_time_if;
-use huntlog_json::{Definition, as_of, clue_stats};
-use serde_json::{Value, json};
+use huntlog_json::further_winners;
+use serde_json::json;
 
 use super::args::HuntCommand;
 use super::guesses;
@@ -153,26 +152,7 @@ async fn get(
         output::print_message("the hunt's titles are too long, and are cut");
     }
     if format == Format::Json {
-        let treasures = hunt.treasures.iter().map(|t| {
-            json!({
-                "treasure": t.treasure,
-                "limit": t.limit,
-                "winners": t.winners,
-                "further_winners": further_winners(t),
-            })
-        });
-        return output::json(&json!({
-            "hunt": hunt.id,
-            "state": state,
-            "revision": hunt.revision,
-            "state_revision": hunt.state_revision,
-            "started_at": format_time_if(hunt.started_at.as_ref()),
-            "players": hunt.players,
-            "definition": hunt.definition.as_ref().map(Definition::from),
-            "clues": clue_stats(&hunt.clues),
-            "treasures": treasures.collect::<Vec<_>>(),
-            "as_of": as_of(response.as_of.as_ref()),
-        }));
+        return output::json(&huntlog_json::hunt(&hunt, response.as_of.as_ref()));
     }
     note_moment(response.as_of);
     output::line(&format!(
@@ -207,12 +187,6 @@ async fn get(
     output::table(&["TREASURE", "LIMIT#", "WINNERS"], rows)
 }
 
-/// Returns the number of winners that the node's response counts but does not list.
-fn further_winners(treasure: &proto::TreasureStats) -> u64 {
-    let named = treasure.winners.len() as u64;
-    treasure.winner_count.saturating_sub(named)
-}
-
 async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     let mut hunts = Vec::new();
     let mut page_token = String::new();
@@ -230,18 +204,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         }
     }
     if format == Format::Json {
-        let hunts = hunts.iter().map(|hunt| {
-            json!({
-                "hunt": hunt.id,
-                "partition": hunt.partition,
-                "title": hunt.title,
-                "title_cut": hunt.title_cut,
-                "state": huntlog_json::hunt_state(hunt.state),
-                "revision": hunt.revision,
-                "players": hunt.players,
-            })
-        });
-        return output::json(&Value::Array(hunts.collect()));
+        return output::json(&hunts.iter().map(huntlog_json::hunt_summary).collect());
     }
     let rows = hunts.into_iter().map(|hunt| {
         vec![

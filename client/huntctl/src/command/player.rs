@@ -1,12 +1,8 @@
 //! Players.
 
-use std::collections::BTreeMap;
-
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{CallError, Client, event, proto};
-use huntlog_json::time::format_time_if;
-use huntlog_json::{as_of, points, short_name};
-use serde_json::{Value, json};
+use huntlog_json::{as_of, lockouts, player_points, player_status};
 
 use super::args::PlayerCommand;
 use super::scoreboard::{note_moment, table_of_players};
@@ -160,7 +156,7 @@ async fn get(
         output::print_message("the player's name is too long, and is cut");
     }
     if format == Format::Json {
-        let mut document = to_json(&player);
+        let mut document = huntlog_json::player(&player);
         document["as_of"] = as_of(response.as_of.as_ref());
         return output::json(&document);
     }
@@ -177,7 +173,7 @@ async fn get(
         ("name", player.display_name.clone()),
         ("status", describe_status(&player)),
         ("rank", rank(&player)),
-        ("points", signed_points(&player).to_string()),
+        ("points", player_points(&player).to_string()),
         ("solved", player.solved_clues.join(", ")),
         ("open", player.open_clues.join(", ")),
         ("attempts left", Vec::from_iter(left).join(", ")),
@@ -211,7 +207,7 @@ async fn list(
         }
     };
     if format == Format::Json {
-        return output::json(&players.iter().map(to_json).collect());
+        return output::json(&players.iter().map(huntlog_json::player).collect());
     }
     note_moment(as_of);
     let rows = players.iter().map(|player| {
@@ -220,7 +216,7 @@ async fn list(
             player.id.clone(),
             player.display_name.clone(),
             describe_status(player),
-            signed_points(player).to_string(),
+            player_points(player).to_string(),
             player.solved_clues.len().to_string(),
         ]
     });
@@ -264,49 +260,10 @@ async fn read_attempt(
     }
 }
 
-fn status(player: &proto::Player) -> String {
-    short_name(player.status().as_str_name(), "PLAYER_STATUS_")
-}
-
 pub(crate) fn describe_status(player: &proto::Player) -> String {
-    status(player) + if player.hidden { ", hidden" } else { "" }
+    player_status(player) + if player.hidden { ", hidden" } else { "" }
 }
 
 fn rank(player: &proto::Player) -> String {
     (player.row.as_ref()).map_or_else(|| "-".to_owned(), |row| row.rank.to_string())
-}
-
-fn signed_points(player: &proto::Player) -> i128 {
-    // Releases before 0.6.0 have the points in the row only.
-    let of_row = player.row.as_ref().map_or(0, |row| row.points);
-    points(player.points.max(of_row), player.signed_points)
-}
-
-fn lockouts(player: &proto::Player) -> BTreeMap<&str, String> {
-    let until = |it: &proto::ClueLockout| format_time_if(it.until.as_ref()).unwrap_or_default();
-    (player.lockouts.iter().map(|it| (&*it.clue, until(it)))).collect()
-}
-
-fn to_json(player: &proto::Player) -> Value {
-    let row = player.row.clone().unwrap_or_default();
-    let progress = player.progress.iter().map(|it| {
-        json!({"clue": it.clue, "attempts": it.attempts, "attempts_left": it.attempts_left, "hints": it.hints})
-    });
-    json!({
-        "player": player.id,
-        "display_name": player.display_name,
-        "status": status(player),
-        "rank": row.rank,
-        "points": signed_points(player).max(0),
-        "signed_points": signed_points(player),
-        "hidden": player.hidden,
-        "lockouts": lockouts(player),
-        "solved": row.solved,
-        "last_solve_offset": row.last_solve_offset,
-        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-        "solved_clues": player.solved_clues,
-        "open_clues": player.open_clues,
-        "progress": Vec::from_iter(progress),
-        "treasures": player.treasures,
-    })
 }

@@ -5,7 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, Timeline, proto};
-use huntlog_json::time::{ns_of, parse_signed_duration, parse_time, timestamp_of_ns};
+use huntlog_json::parse_moment;
+use huntlog_json::time::{ns_of, parse_signed_duration, timestamp_of_ns};
 use prost_types::Timestamp;
 
 use crate::failure::Failure;
@@ -51,26 +52,6 @@ impl FromStr for At {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let not_a_number = |_| "a whole number has to follow the colon".to_owned();
-        if let Some(revision) = text.strip_prefix("rev:") {
-            return Ok(Moment::Revision(revision.parse().map_err(not_a_number)?).into());
-        }
-        if let Some(place) = text.strip_prefix("offset:") {
-            // `event read` prints offsets as PARTITION:OFFSET if there are several partitions.
-            let (partition, offset) = place
-                .split_once(':')
-                .map_or((None, place), |(partition, offset)| {
-                    (Some(partition), offset)
-                });
-            return Ok(Self::Exactly(proto::Moment {
-                moment: Some(Moment::Offset(offset.parse().map_err(not_a_number)?)),
-                partition: partition
-                    .map(str::parse)
-                    .transpose()
-                    .map_err(not_a_number)?,
-                without_cache: false,
-            }));
-        }
         if text.starts_with(['+', '-']) {
             return parse_signed_duration(text)
                 .map_err(|error| error.to_string())?
@@ -78,9 +59,7 @@ impl FromStr for At {
                 .map(Self::AfterStart)
                 .map_err(|_| "it is before the hunt's start".to_owned());
         }
-        let time = parse_time(text)
-            .map_err(|error| format!("{error}; other forms are +90m, offset:N and rev:N"))?;
-        Ok(Moment::Time(time).into())
+        parse_moment(text, "+90m, offset:N and rev:N").map(Self::Exactly)
     }
 }
 

@@ -91,6 +91,7 @@ pub(crate) fn request(
             events: vec![event::custom(HUNT, "", "chat", vec![7; payload_bytes])],
             expected_revisions: Vec::new(),
             acks: Vec::new(),
+            idempotency_key: String::new(),
         }),
     }
 }

@@ -9,7 +9,7 @@ use crate::hunt::{Hunt, Position, Rules};
 use crate::outcome::StoredOutcome;
 use crate::record::changes::Judged;
 use crate::reject::Rejection;
-use crate::sessions::{Admission, RESULT_BYTES, StoredResult};
+use crate::sessions::{Admission, Key, Place, RESULT_BYTES, StoredResult, UsedKey};
 use crate::{BatchOutcome, BatchResult, ExpectedRevision, Limits, Refusal, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
@@ -18,12 +18,17 @@ impl<'e> ApplyContext<'_, 'e> {
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,
     ) -> BatchResult {
-        if let Some(forked) = self.forked_since(batch.epoch) {
-            return self.refuse(Refusal::Forked(forked));
-        }
         let payload_hash = batch.payload_hash();
-        match self.sessions().admit(batch, payload_hash) {
-            Admission::Apply { slot } => self.apply_batch(batch, command, slot, payload_hash),
+        let admission = match (batch.key_owner, self.forked_since(batch.epoch)) {
+            // A restore keeps a key exactly if it keeps the key's events.
+            (Some(owner), _) => self
+                .keys()
+                .admit(Key::new(batch.session, owner), payload_hash),
+            (None, Some(forked)) => Admission::Refused(Refusal::Forked(forked)),
+            (None, None) => self.sessions().admit(batch, payload_hash),
+        };
+        match admission {
+            Admission::Apply(place) => self.apply_batch(batch, command, place, payload_hash),
             Admission::Refused(refusal) => self.refuse(refusal),
             Admission::Duplicate(result) => self.repeat_result(batch, result),
             Admission::DuplicateDropped(log_index) => {
@@ -48,7 +53,10 @@ impl<'e> ApplyContext<'_, 'e> {
         let body = Body::decode(batch.body).expect(VALIDATED);
         if !result.kept.fits(&body) {
             let sequence = batch.sequence;
-            return self.refuse(Refusal::PayloadMismatch { sequence });
+            return self.refuse(match batch.key_owner {
+                Some(_) => Refusal::KeyReused,
+                None => Refusal::PayloadMismatch { sequence },
+            });
         }
         match &mut result.kept {
             StoredOutcome::RevisionMismatch {
@@ -79,7 +87,7 @@ impl<'e> ApplyContext<'_, 'e> {
         &mut self,
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,
-        slot: u32,
+        place: Place,
         payload_hash: u64,
     ) -> BatchResult {
         // Maps the batch's hunts to indexes into the entry's hunts.
@@ -120,7 +128,7 @@ impl<'e> ApplyContext<'_, 'e> {
         };
         self.scratch.hunts = hunts;
 
-        // Stores the result in the session, for retries.
+        // Stores the result, for retries.
         let (kept, stored) = self.with_names(kept);
         let is_too_large = stored.is_none();
         let (log_index, time_ms) = (self.log_id.index, self.view.time_ms);
@@ -130,7 +138,15 @@ impl<'e> ApplyContext<'_, 'e> {
             time_ms,
             kept: stored.unwrap_or(StoredOutcome::Dropped),
         };
-        self.sessions().applied(slot, result);
+        let used_ms = self.view.sessions.idle_clock_ms();
+        match place {
+            Place::Session { slot } => self.sessions().applied(slot, result),
+            Place::Key(key) => self.keys().add(UsedKey {
+                key,
+                used_ms,
+                result,
+            }),
+        }
         if is_too_large {
             self.sessions().drop_results_beyond(0);
         }

@@ -18,7 +18,7 @@ use crate::hunt::{Hunt, Position, UnlockedNames};
 use crate::names::Names;
 use crate::record::RecordWriter;
 use crate::record::changes::Judged;
-use crate::sessions::{Opening, SessionIndex, SessionTable};
+use crate::sessions::{KeyTable, Opening, SessionIndex, SessionTable};
 use crate::topics::TopicSet;
 use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
@@ -154,11 +154,21 @@ impl<'e> ApplyContext<'_, 'e> {
         }
     }
 
+    fn keys(&mut self) -> KeyTable<'_> {
+        KeyTable {
+            keys: &mut self.view.keys,
+            index: &mut self.session_index.keys,
+            limits: &self.view.limits,
+        }
+    }
+
     fn advance_time(&mut self) {
         let now_ms = self.entry.stamp_ms().max(self.view.time_ms);
         let elapsed_ms = now_ms - self.view.time_ms;
         self.view.time_ms = now_ms;
         self.sessions().elapse(elapsed_ms);
+        let idle_clock_ms = self.view.sessions.idle_clock_ms();
+        self.keys().expire(idle_clock_ms);
     }
 
     /// Applies the events that the clock brings, ordered by time and hunt id.
@@ -199,7 +209,7 @@ impl<'e> ApplyContext<'_, 'e> {
         let hunts = &self.view.hunts;
         self.hunts.reserve_exact(self.entry.hunts().len());
         for id in self.entry.hunts() {
-            let slot = self.hunt_names.find(id, |slot| hunts.id(slot));
+            let slot = self.hunt_names.find(*id, |slot| hunts.id(slot));
             debug_assert_eq!(slot, hunts.slot(id));
             let mut touched = TouchedHunt::unknown();
             if let Some(slot) = slot {

@@ -12,6 +12,7 @@
 //!              | 8 cluster-id:str log-index offset floor    a fork
 //!              | 9 is-forgotten:u8                          setting the time of the last backup
 //!              | 10 pool-command                           see `pools`
+//!              | 11 session:str owner:8 hash:8 body         a batch with an idempotency key
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -30,8 +31,8 @@ use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS, LEVEL_POOLS,
-    release_of,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS, LEVEL_PARTITIONS,
+    LEVEL_POOLS, release_of,
 };
 use crate::{Batch, ExpectedRevision, Fork, PoolCommand};
 
@@ -45,6 +46,7 @@ const BATCH_WITH_ACKS: u8 = 7;
 const FORK: u8 = 8;
 const BACKUP_TIME: u8 = 9;
 const POOL: u8 = 10;
+const BATCH_WITH_KEY: u8 = 11;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -98,6 +100,31 @@ impl EncodedCommand {
             bytes: out.into(),
             events: self.events,
             level: self.level.max(LEVEL_GROUPS),
+        }
+    }
+
+    /// Returns this batch as one with an idempotency key of `identity`. Its session must be the
+    /// [`key_session`](crate::key_session).
+    ///
+    /// # Panics
+    /// When the command is not a batch, or has acknowledgements.
+    #[must_use]
+    pub fn with_key(self, identity: &str) -> Self {
+        let Ok(CommandRef::Batch(batch @ BatchRef { acks: [], .. })) =
+            CommandRef::decode(&self.bytes)
+        else {
+            panic!("only a batch without acknowledgements has a key");
+        };
+        let mut out = Vec::with_capacity(self.bytes.len() + 16);
+        out.put_u8(BATCH_WITH_KEY);
+        out.put_str(batch.session);
+        out.put_raw(&xxh3_64(identity.as_bytes()).to_le_bytes());
+        out.put_raw(&batch.payload_hash().to_le_bytes());
+        out.put_raw(batch.body);
+        Self {
+            bytes: out.into(),
+            events: self.events,
+            level: self.level.max(LEVEL_KEYS),
         }
     }
 
@@ -358,6 +385,9 @@ pub struct BatchRef<'a> {
     pub session: &'a str,
     pub epoch: u64,
     pub sequence: u64,
+    /// The hash of the identity's name, if the batch has an idempotency key. Its epoch and sequence
+    /// are then 0.
+    pub(crate) key_owner: Option<u64>,
     /// The hash that earlier feature levels give this batch, if they encode it differently.
     known_as: Option<u64>,
     /// The encoded acknowledgements; empty if there are none.
@@ -377,6 +407,7 @@ impl<'a> CommandRef<'a> {
                 session: reader.str("session")?,
                 epoch: reader.varint("epoch")?,
                 sequence: reader.varint("sequence")?,
+                key_owner: None,
                 known_as: match tag {
                     BATCH => None,
                     _ => Some(u64::from_le_bytes(reader.array("hash")?)),
@@ -389,6 +420,15 @@ impl<'a> CommandRef<'a> {
                         })?,
                     _ => &[],
                 },
+                body: reader.rest(),
+            })),
+            BATCH_WITH_KEY => Ok(Self::Batch(BatchRef {
+                session: reader.str("session")?,
+                epoch: 0,
+                sequence: 0,
+                key_owner: Some(u64::from_le_bytes(reader.array("owner")?)),
+                known_as: Some(u64::from_le_bytes(reader.array("hash")?)),
+                acks: &[],
                 body: reader.rest(),
             })),
             GROUP => Ok(Self::Group(reader.rest())),
@@ -468,12 +508,13 @@ impl<'a> BatchRef<'a> {
 
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
+            _ if self.key_owner.is_some() => LEVEL_KEYS,
             true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_INPUT_CHECKS),
             false => LEVEL_GROUPS,
         }
     }
 
-    /// Returns an owned copy of the batch, without its acknowledgements.
+    /// Returns an owned copy of the batch, without its acknowledgements or key.
     pub fn to_owned(&self) -> Result<Batch, DecodeError> {
         Ok(Batch {
             session: self.session.to_owned(),

@@ -4,8 +4,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
-    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH, RecordHeader,
-    SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
+    KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
+    RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
     VERSION_WITH_CHANGES,
 };
 use crate::codec::runs::RunReader;
@@ -161,7 +161,7 @@ pub(super) fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<
             return Ok(RecordedResult::Applied { runs, accepted });
         }
         DUPLICATE | DUPLICATE_DROPPED | PAYLOAD_MISMATCH | SESSION_UNKNOWN | SESSIONS_FULL
-        | SESSION_CONTENDED | FORK | FORKED => {}
+        | SESSION_CONTENDED | FORK | FORKED | KEYS_FULL => {}
         SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE | BACKUP_TIME | POOL => {
             reader.varint("result")?;
         }

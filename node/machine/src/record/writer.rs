@@ -7,8 +7,8 @@ use super::changes::{Judged, put_change};
 use super::cut::{copy_results, leave_names_out};
 use super::{
     ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
-    LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH, RecordHeader,
-    SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
+    KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
+    RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
     VERSION_WITH_CHANGES,
 };
 use crate::codec::Put;
@@ -161,7 +161,8 @@ impl RecordWriter {
                 out.put_u8(SEQUENCE_GAP);
                 out.put_varint(*expected);
             }
-            Refusal::PayloadMismatch { .. } => out.put_u8(PAYLOAD_MISMATCH),
+            Refusal::PayloadMismatch { .. } | Refusal::KeyReused => out.put_u8(PAYLOAD_MISMATCH),
+            Refusal::KeysFull { .. } => out.put_u8(KEYS_FULL),
             Refusal::Fenced { epoch, .. } => {
                 out.put_u8(FENCED);
                 out.put_varint(*epoch);

@@ -9,9 +9,12 @@
 //! example `session_weight` measures it with allocator overhead). All results, except the last
 //! one of each session, share one memory budget.
 
+mod keys;
 mod recency;
 mod results;
 
+pub use keys::key_session;
+pub(crate) use keys::{Key, KeyIndex, KeyTable, Keys, UsedKey};
 pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 
 use std::ops::Bound;
@@ -77,6 +80,7 @@ pub(crate) struct Sessions {
 pub(crate) struct SessionIndex {
     names: Names,
     recency: Recency,
+    pub(crate) keys: KeyIndex,
 }
 
 /// The sessions, together with the indexes and limits needed to modify them.
@@ -104,11 +108,16 @@ pub(crate) struct Opened {
     pub(crate) fresh: bool,
 }
 
+/// The place for the result of an admitted batch.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Place {
+    Session { slot: u32 },
+    Key(Key),
+}
+
 /// The decision whether a batch may be applied.
 pub(crate) enum Admission {
-    Apply {
-        slot: u32,
-    },
+    Apply(Place),
     Duplicate(StoredResult),
     /// A duplicate whose outcome was dropped. Holds the log index at which the batch was
     /// applied, if known.
@@ -180,6 +189,7 @@ impl Sessions {
         mut results: ResultQueue,
         idle_clock_ms: u64,
         uses: u64,
+        keys: KeyIndex,
     ) -> (Self, SessionIndex) {
         let count = u32::try_from(sessions.len()).expect("fewer than 2^32 sessions");
         let slots = 0..count;
@@ -198,7 +208,14 @@ impl Sessions {
             uses,
         };
         let names = Names::of(count, |slot| restored.name(slot));
-        (restored, SessionIndex { names, recency })
+        (
+            restored,
+            SessionIndex {
+                names,
+                recency,
+                keys,
+            },
+        )
     }
 }
 
@@ -234,7 +251,7 @@ impl SessionTable<'_> {
     fn forget(&mut self, slot: u32) {
         let session = self.sessions.slots[slot as usize].take().expect(LISTED);
         self.sessions.by_name.remove(&session.name);
-        self.index.names.remove(&session.name, slot);
+        self.index.names.remove(&*session.name, slot);
         self.index.recency.remove(slot);
     }
 
@@ -352,7 +369,7 @@ impl SessionTable<'_> {
         let next = self.touch(slot).last_sequence + 1;
         planted!(no_dedup(&mut sequence, next));
         if sequence == next {
-            return Admission::Apply { slot };
+            return Admission::Apply(Place::Session { slot });
         }
         if sequence > next || sequence == 0 {
             return Admission::Refused(Refusal::SequenceGap {
@@ -361,13 +378,7 @@ impl SessionTable<'_> {
             });
         }
         match self.past_result(slot, sequence) {
-            Some(result) if result.payload_hash != payload_hash => {
-                Admission::Refused(Refusal::PayloadMismatch { sequence })
-            }
-            Some(result) if result.kept != StoredOutcome::Dropped => {
-                Admission::Duplicate(result.clone())
-            }
-            Some(result) => Admission::DuplicateDropped(Some(result.log_index)),
+            Some(result) => result.for_retry(payload_hash, Refusal::PayloadMismatch { sequence }),
             None => Admission::DuplicateDropped(None),
         }
     }

@@ -2,6 +2,8 @@
 
 use imbl::Vector;
 
+use super::Admission;
+use crate::Refusal;
 use crate::outcome::StoredOutcome;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +14,17 @@ pub(crate) struct StoredResult {
     pub(crate) log_index: u64,
     pub(crate) time_ms: u64,
     pub(crate) kept: StoredOutcome,
+}
+
+impl StoredResult {
+    /// Decides on a batch that claims to repeat this one. Other content is refused as `mismatch`.
+    pub(super) fn for_retry(&self, payload_hash: u64, mismatch: Refusal) -> Admission {
+        match self.kept {
+            _ if self.payload_hash != payload_hash => Admission::Refused(mismatch),
+            StoredOutcome::Dropped => Admission::DuplicateDropped(Some(self.log_index)),
+            _ => Admission::Duplicate(self.clone()),
+        }
+    }
 }
 
 #[derive(Debug, Clone)]

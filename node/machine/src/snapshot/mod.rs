@@ -15,7 +15,7 @@
 //! on the pools and the reserved names follow.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
-//! winners and by its players, and that topics and groups come before the digests. The last frame
+//! winners and by its players, and that keys, topics and groups come before the digests. The last frame
 //! carries a hash over everything before it: the full-state hash, equal on all replicas that have
 //! applied the same entries. A snapshot does not depend on whether its machine reached the state by
 //! replay or from another snapshot.
@@ -30,7 +30,7 @@ use thiserror::Error;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::groups::Stale;
-use crate::level::{FIRST_LEVEL, LEVEL_GROUPS, LEVEL_RESULT_LIMITS};
+use crate::level::{FIRST_LEVEL, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_RESULT_LIMITS};
 use crate::outcome::StoredOutcome;
 use crate::sessions::StoredResult;
 use crate::{Digest, LevelRange, Limits, limits};
@@ -69,6 +69,8 @@ enum Frame {
     GroupKey = 11,
     /// One parked event of the preceding group.
     GroupParked = 12,
+    /// One idempotency key, the oldest first. Written at feature level 11 and above.
+    Key = 13,
 }
 
 impl Frame {
@@ -86,6 +88,7 @@ impl Frame {
             Self::Group,
             Self::GroupKey,
             Self::GroupParked,
+            Self::Key,
         ]
         .into_iter()
         .find(|frame| *frame as u8 == tag)
@@ -161,10 +164,12 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         groups_max,
         group_keys_max,
         group_parked_max,
+        keys_per_identity_max,
+        key_kept_ms,
     } = limits;
-    let of_groups = |position: usize, value: u32| match level < LEVEL_GROUPS {
+    let since = |first_level: u32, position: usize, value: u64| match level < first_level {
         true => DEFAULTS[position],
-        false => value.into(),
+        false => value,
     };
     [
         (*max_sessions).into(),
@@ -178,13 +183,12 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         (*digests_kept).into(),
         (*hunts_max).into(),
         (*players_per_hunt_max).into(),
-        match level < LEVEL_RESULT_LIMITS {
-            true => DEFAULTS[11],
-            false => *unlocked_bytes_per_entry,
-        },
-        of_groups(12, *groups_max),
-        of_groups(13, *group_keys_max),
-        of_groups(14, *group_parked_max),
+        since(LEVEL_RESULT_LIMITS, 11, *unlocked_bytes_per_entry),
+        since(LEVEL_GROUPS, 12, (*groups_max).into()),
+        since(LEVEL_GROUPS, 13, (*group_keys_max).into()),
+        since(LEVEL_GROUPS, 14, (*group_parked_max).into()),
+        since(LEVEL_KEYS, 15, (*keys_per_identity_max).into()),
+        since(LEVEL_KEYS, 16, *key_kept_ms),
     ]
 }
 
@@ -206,6 +210,8 @@ const DEFAULTS: [u64; limits::NUMBERED] = [
     256,
     65_536,
     10_000,
+    1_000_000,
+    87_000_000,
 ];
 
 /// Appends all limits in order, in the format of version 1.

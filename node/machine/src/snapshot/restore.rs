@@ -20,10 +20,10 @@ use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS,
     LEVEL_RULINGS, LEVELS, LevelRange, release_of,
 };
-use crate::sessions::{Queued, ResultQueue, Session, Sessions};
+use crate::sessions::{Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, Sessions, UsedKey};
 use crate::view::{Digests, Hunts};
 use crate::{Digest, Fork, HuntState, Limits, LogId, Machine, PartitionId, View};
 
@@ -106,6 +106,7 @@ struct Parts {
     groups: Vec<ConsumerGroup>,
     sessions: Vec<Session>,
     results: ResultQueue,
+    key_index: KeyIndex,
     idle_clock_ms: u64,
     uses: u64,
     /// The kind of the latest frame: frames come in the order of their kinds.
@@ -156,6 +157,7 @@ impl Parts {
             hunts: Hunts::default(),
             groups: Vec::new(),
             sessions: Vec::new(),
+            key_index: KeyIndex::default(),
             idle_clock_ms: reader.varint("idle clock")?,
             uses: reader.varint("uses")?,
             results: ResultQueue::starting_at(first_result(&mut reader)?),
@@ -195,6 +197,7 @@ impl Parts {
             Frame::Winners => self.stage == Frame::Hunt,
             Frame::Player => self.hunt.is_some(),
             Frame::Session | Frame::Result => self.stage as u8 <= kind as u8,
+            Frame::Key => self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS,
             Frame::Topic | Frame::Group => self.stage != Frame::Digests && is_indexed,
             Frame::GroupKey | Frame::GroupParked => self.stage == Frame::Group,
             Frame::Digests => self.stage != Frame::Digests,
@@ -262,6 +265,18 @@ impl Parts {
                     slot: u32::MAX,
                 });
             }
+            Frame::Key => {
+                let used = read_key(&mut reader)?;
+                if used.used_ms > self.idle_clock_ms {
+                    return contradiction("key");
+                }
+                let mut table = KeyTable {
+                    keys: &mut self.view.keys,
+                    index: &mut self.key_index,
+                    limits: &self.view.limits,
+                };
+                table.add(used);
+            }
             Frame::Digests => {
                 let mut digests = Digests::default();
                 let first = reader.varint("first digest")?;
@@ -319,8 +334,13 @@ impl Parts {
                 .insert(Arc::clone(&group.name), Arc::new(group));
         }
         planted!(dedup_wiped_by_restart(&mut self.sessions));
-        let (sessions, session_index) =
-            Sessions::restore(self.sessions, self.results, self.idle_clock_ms, self.uses);
+        let (sessions, session_index) = Sessions::restore(
+            self.sessions,
+            self.results,
+            self.idle_clock_ms,
+            self.uses,
+            self.key_index,
+        );
         self.view.sessions = sessions;
         Ok(Machine::from_parts(self.view, session_index))
     }
@@ -455,6 +475,17 @@ fn read_session(reader: &mut Reader<'_>) -> Result<Session, DecodeError> {
         fresh: reader.flag("flag")?,
         newest: reader.varint("newest result")?,
         last: read_result(reader)?,
+    })
+}
+
+fn read_key(reader: &mut Reader<'_>) -> Result<UsedKey, DecodeError> {
+    Ok(UsedKey {
+        key: Key {
+            id: reader.array("key")?,
+            owner: u64::from_le_bytes(reader.array("owner")?),
+        },
+        used_ms: reader.varint("idle clock")?,
+        result: read_result(reader)?,
     })
 }
 

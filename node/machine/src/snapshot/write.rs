@@ -69,6 +69,14 @@ impl View {
                 frame.put_varint(queued.previous);
             })?;
         }
+        for used in self.keys.iter().filter(|_| !planted!(SnapshotWithoutKeys)) {
+            frames.frame(Frame::Key, |frame| {
+                frame.put_raw(&used.key.id);
+                frame.put_raw(&used.key.owner.to_le_bytes());
+                frame.put_varint(used.used_ms);
+                put_result(frame, &used.result);
+            })?;
+        }
         for (topic, entries) in &self.topics.entries {
             frames.frame(Frame::Topic, |frame| {
                 frame.put_u8(*topic);

@@ -9,7 +9,7 @@ use huntlog_ids::{NodeId, PartitionId};
 
 use crate::past::plays;
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
-use crate::{forks, groups, model, pools};
+use crate::{forks, groups, keys, model, pools};
 use bytes::Bytes;
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
@@ -85,6 +85,7 @@ fn write_the_fixture() {
             let acts = groups::any_acts().new_tree(&mut runner).expect("one");
             groups::run(&mut replica, out.len() % 2 == 0, &acts.current());
         }
+        keys::use_keys(&mut replica, "keyed");
         replica.apply(0, &[encode_backup_time(partitions == 2)]);
         forks::fork(&mut replica, "parent", 1 << 50);
         replica.open(0, "restored", "nonce");
@@ -113,6 +114,9 @@ fn write_the_fixture() {
 /// Encodes the same command with this release.
 fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
     match *command {
+        CommandRef::Batch(batch) if batch.session.starts_with("key/") => {
+            encode_batch(&batch.to_owned().expect("sound")).with_key(keys::OWNER)
+        }
         CommandRef::Batch(batch) => {
             encode_batch(&batch.to_owned().expect("sound")).with_acks(&batch.acks().expect("sound"))
         }

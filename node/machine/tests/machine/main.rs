@@ -16,6 +16,7 @@ mod golden;
 mod group_scripts;
 mod groups;
 mod history;
+mod keys;
 mod levels;
 mod model;
 mod partitions;

@@ -84,6 +84,7 @@ struct InFlight {
     session: String,
     epoch: u64,
     sequence: u64,
+    key: String,
     /// The bytes that the batch adds to `in_flight_bytes`; 0 if it is one of the `refusals`.
     bytes: usize,
     received: Instant,
@@ -204,12 +205,14 @@ where
         );
         self.add_queues();
         let batch = request.batch;
+        let key = batch.as_ref().map_or("", |batch| &batch.idempotency_key);
         let received = Instant::now();
         let mut taken = InFlight {
             partition: trace.partition,
             session: trace.session.clone(),
             epoch: batch.as_ref().map_or(0, |batch| batch.epoch),
             sequence: trace.sequence,
+            key: key[..key.floor_char_boundary(limits::IDEMPOTENCY_KEY_BYTES_MAX)].to_owned(),
             bytes: 0,
             received,
             due: received + limits::REQUEST_DEADLINE_DEFAULT,
@@ -278,7 +281,7 @@ where
                 Ok((pending, bytes, admitted.counted))
             }
             Some((leader, room)) => {
-                session_id(&batch.session)?;
+                session_id(&batch)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
                     batch: Some(batch),
@@ -367,6 +370,7 @@ where
             session: oldest.session,
             epoch: oldest.epoch,
             sequence: oldest.sequence,
+            idempotency_key: oldest.key,
             result: Some(result),
         }
     }

@@ -127,6 +127,7 @@ fn batch_in_flight(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
             receiver,
         },
         _counted: None,
+        key: String::new(),
     };
     (sender, batch)
 }

@@ -32,7 +32,7 @@ impl Security {
         auth: &ConnectionAuth,
         headers: &HeaderMap,
     ) -> Result<Proof, Unauthenticated> {
-        let is_plain = auth.handshake.is_none();
+        let is_plain = auth.is_plain();
         let mut values = headers.get_all(AUTHORIZATION).iter();
         let Some(value) = values.next() else {
             return match auth.chain().map(|chain| chain.leaf()) {

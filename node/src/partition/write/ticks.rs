@@ -14,13 +14,21 @@ use huntlog_raft::{ProposalError, RaftGroup, Stopped};
 /// it may have been corrected.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end.
-/// No tick is needed if another entry has already advanced the log's time that far.
+/// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end,
+/// or idempotency keys have to age. No tick is needed if another entry has already advanced the
+/// log's time that far.
 pub(in crate::partition) async fn propose_ticks(raft: RaftGroup, replica: Arc<Replica>) {
     let mut state = raft.watch();
     let mut marks = replica.tail().watch();
     loop {
-        let due_ms = replica.machine().view().next_due_ms();
+        let due_ms = {
+            let machine = replica.machine();
+            let view = machine.view();
+            view.next_due_ms()
+                .into_iter()
+                .chain(view.keys_due_ms())
+                .min()
+        };
         // While the clocks are too far ahead of the log, nothing is due.
         let now_ms = replica.now_ms().unwrap_or(0);
         let leads = state.state().leads();

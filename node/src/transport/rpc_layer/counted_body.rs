@@ -16,20 +16,20 @@ use crate::limits;
 use crate::status::{ApiError, Operation, Resource};
 
 /// The connection and the budgets that a response's bytes count against.
-pub(super) struct ResponsePath {
-    pub(super) connection: Arc<Usage>,
-    pub(super) unsent: UnsentBytes,
+pub(crate) struct ResponsePath {
+    pub(crate) connection: Arc<Usage>,
+    pub(crate) unsent: UnsentBytes,
     /// Whether this is the response to an append. Such a response is never refused, because the
     /// append is already applied.
-    pub(super) appends: bool,
+    pub(crate) appends: bool,
     /// The budget of the message being sent, if the response consists of pages of events.
-    pub(super) pages: Option<PageBudget>,
+    pub(crate) pages: Option<PageBudget>,
 }
 
 impl ResponsePath {
     /// Counts `bytes` until the client has received them. Returns `None` when there is no
     /// room for them.
-    fn take_bytes(&self, bytes: Bytes) -> Option<Bytes> {
+    pub(crate) fn take_bytes(&self, bytes: Bytes) -> Option<Bytes> {
         if bytes.len() < limits::UNSENT_BYTES_COUNTED_MIN {
             return Some(bytes);
         }

@@ -23,9 +23,10 @@ use crate::status::{ApiError, Operation};
 use crate::telemetry::Method;
 use huntlog_raft::{LocalIdentity, Peers};
 
-use counted_body::{CountedBody, ResponsePath};
+use counted_body::CountedBody;
 use errors::{named_faults, shorten_message};
 
+pub(crate) use counted_body::ResponsePath;
 pub(crate) use errors::named_fault;
 
 /// The layer that guards the requests and responses of clients.

@@ -18,7 +18,7 @@ impl VectorCursor {
         &self.offsets
     }
 
-    /// Returns the cursor with the [id of the cluster](crate::Client::cluster_id) that its offsets
+    /// Returns the cursor with the id of the cluster that its offsets
     /// belong to. A restore reuses offsets, and only such a cursor can be checked for that.
     #[must_use]
     pub fn with_cluster_id(self, id: &str) -> Self {

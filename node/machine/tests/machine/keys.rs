@@ -1,0 +1,239 @@
+//! Idempotency keys: within its window, a key is applied at most once (I3).
+
+use huntlog_machine::{
+    ApplyError, Batch, BatchOutcome, BatchResult, CommandResult, EncodedCommand, Event,
+    ExpectedRevision, LEVEL_KEYS, Limits, Machine, Refusal, committed, encode_batch,
+    encode_raise_level, key_session,
+};
+
+use crate::forks::{fork, through_a_snapshot};
+use crate::support::{Replica, attempt, batch, create, custom, register, small_definition};
+
+const DAY_MS: u64 = 24 * 3_600_000;
+
+fn keyed_batch(key: &str, identity: &str, events: Vec<Event>) -> Batch {
+    batch(&key_session(identity, key), 0, 0, events)
+}
+
+fn keyed(identity: &str, key: &str, events: Vec<Event>) -> EncodedCommand {
+    encode_batch(&keyed_batch(key, identity, events)).with_key(identity)
+}
+
+fn send(replica: &mut Replica, stamp_ms: u64, command: &EncodedCommand) -> BatchResult {
+    let mut applied = replica.apply(stamp_ms, std::slice::from_ref(command));
+    match applied.results.remove(0) {
+        CommandResult::Batch(result) => result,
+        result => panic!("{result:?}"),
+    }
+}
+
+fn note(replica: &mut Replica, stamp_ms: u64, identity: &str, key: &str) -> BatchResult {
+    send(
+        replica,
+        stamp_ms,
+        &keyed(identity, key, vec![custom("h", b"x")]),
+    )
+}
+
+#[track_caller]
+fn applied(result: BatchResult) -> BatchOutcome {
+    match result {
+        BatchResult::Applied(outcome) => outcome,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn refusal(result: BatchResult) -> Refusal {
+    match result {
+        BatchResult::Refused(refusal) => refusal,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[track_caller]
+fn assert_repeats(result: BatchResult, first: &BatchOutcome) {
+    let BatchResult::Duplicate(again) = result else {
+        panic!("{result:?}");
+    };
+    assert_eq!(
+        (again.log_index, again.time_ms),
+        (first.log_index, first.time_ms)
+    );
+    assert!(again.iter().eq(first.iter()));
+}
+
+/// Returns a replica with the running hunt `h`, which the session `s` has made.
+fn running(limits: Limits) -> (Replica, u64) {
+    let mut replica = Replica::with_limits(limits);
+    replica.apply(0, &[encode_raise_level(LEVEL_KEYS)]);
+    let epoch = replica.epoch("s", "nonce");
+    let started = crate::support::event("h", "", huntlog_machine::EventKind::HuntStarted);
+    let events = vec![
+        create("h", small_definition()),
+        started,
+        register("h", "ada"),
+    ];
+    assert_eq!(
+        applied(replica.append(0, &batch("s", epoch, 1, events))).accepted(),
+        3
+    );
+    (replica, epoch)
+}
+
+/// Gives the fixture every result of a keyed batch but a full table.
+pub(crate) fn use_keys(replica: &mut Replica, hunt: &str) {
+    let many = vec![attempt(hunt, "nobody", "a", "a"), custom(hunt, b"x")];
+    let commands = [
+        keyed(OWNER, "first", vec![create(hunt, small_definition())]),
+        keyed(OWNER, "first", vec![create(hunt, small_definition())]),
+        keyed(OWNER, "first", many.clone()),
+        keyed(OWNER, "second", many),
+    ];
+    replica.apply(0, &commands);
+    assert_eq!(replica.machine.view().key_count(), 2);
+}
+
+/// The identity of the fixture's keys.
+pub(crate) const OWNER: &str = "game";
+
+#[test]
+fn a_repeat_gets_the_first_outcome_also_after_a_snapshot_and_a_restore() {
+    let (mut replica, _) = running(Limits::default());
+    let guess = keyed("game", "k", vec![attempt("h", "ada", "a", "a")]);
+    let first = applied(send(&mut replica, 5, &guess));
+    let logged = replica.log.last().unwrap().clone();
+    let mut events = committed::events(logged.entry.as_ref().unwrap(), &logged.record).unwrap();
+    let session = &key_session("game", "k");
+    let origin = committed::Origin::Client {
+        session,
+        sequence: 0,
+    };
+    assert_eq!(events.next().unwrap().unwrap().origin, origin);
+
+    assert_repeats(send(&mut replica, 6, &guess), &first);
+    through_a_snapshot(&mut replica);
+    assert_repeats(send(&mut replica, 7, &guess), &first);
+    fork(&mut replica, "parent", 1 << 40);
+    assert_repeats(send(&mut replica, 8, &guess), &first);
+    assert_eq!(replica.machine.view().end_offset(), 4);
+    applied(note(&mut replica, 9, "game", "after the restore"));
+    replica.replay_into(&mut Machine::new(Default::default(), Limits::default()));
+}
+
+#[test]
+fn a_used_key_refuses_other_events_but_only_of_its_own_identity() {
+    let (mut replica, _) = running(Limits::default());
+    let first = applied(note(&mut replica, 0, "game", "k"));
+    let other = |identity| keyed(identity, "k", vec![custom("h", b"other")]);
+    assert_eq!(
+        refusal(send(&mut replica, 0, &other("game"))),
+        Refusal::KeyReused
+    );
+    applied(send(&mut replica, 0, &other("rival")));
+    assert_ne!(key_session("game", "k"), key_session("gam", "ek"));
+
+    // A session cannot touch the key by taking its name.
+    let name = key_session("game", "k");
+    let epoch = replica.epoch(&name, "nonce");
+    applied(replica.append(0, &batch(&name, epoch, 1, vec![custom("h", b"x")])));
+    assert_repeats(note(&mut replica, 0, "game", "k"), &first);
+}
+
+#[test]
+fn a_large_outcome_is_read_from_the_log() {
+    let (mut replica, _) = running(Limits::default());
+    let pair = [custom("h", b"x"), attempt("h", "nobody", "a", "a")];
+    let large = keyed(
+        "game",
+        "k",
+        pair.iter().cycle().take(200).cloned().collect(),
+    );
+    let first = applied(send(&mut replica, 0, &large));
+    let BatchResult::DuplicateDropped {
+        log_index: Some(index),
+    } = send(&mut replica, 0, &large)
+    else {
+        panic!("it is in memory");
+    };
+    assert_repeats(
+        BatchResult::Duplicate(replica.recorded(index, &large).unwrap()),
+        &first,
+    );
+}
+
+#[test]
+fn a_revision_mismatch_is_repeated_although_the_revision_holds_by_then() {
+    let (mut replica, _) = running(Limits::default());
+    let mut early = keyed_batch("k", "game", vec![custom("h", b"x")]);
+    early.expected = vec![("h".into(), ExpectedRevision::Exactly(4))];
+    let early = encode_batch(&early).with_key("game");
+    let first = refusal(send(&mut replica, 0, &early));
+    assert!(matches!(first, Refusal::RevisionMismatch { actual: 3, .. }));
+    applied(note(&mut replica, 0, "game", "other"));
+    assert_eq!(refusal(send(&mut replica, 0, &early)), first);
+}
+
+#[test]
+fn a_key_lasts_a_day_of_ticks_and_outlasts_a_jump_of_the_clock() {
+    let (mut replica, _) = running(Limits::default());
+    assert_eq!(replica.machine.view().keys_due_ms(), None);
+    let first = applied(note(&mut replica, 0, "game", "k"));
+    assert_repeats(note(&mut replica, 30 * DAY_MS, "game", "k"), &first);
+    while let Some(due_ms) = replica.machine.view().keys_due_ms() {
+        replica.apply(due_ms, &[]);
+    }
+    let kept_ms = replica.machine.view().time_ms() - 30 * DAY_MS;
+    assert!((DAY_MS..DAY_MS + 3_600_000).contains(&kept_ms), "{kept_ms}");
+    applied(note(&mut replica, 0, "game", "k"));
+}
+
+#[test]
+fn a_full_table_refuses_new_keys_and_nothing_else() {
+    let limits = Limits {
+        keys_per_identity_max: 4,
+        key_kept_ms: 100,
+        ..Limits::default()
+    };
+    let (mut replica, epoch) = running(limits.clone());
+    let first = applied(note(&mut replica, 0, "game", "a"));
+    for key in ["b", "c", "d"] {
+        applied(note(&mut replica, 50, "game", key));
+    }
+    let mut snapshot = Vec::new();
+    replica.machine.view().write_to(&mut snapshot).unwrap();
+    replica.machine = Machine::restore(snapshot.as_slice(), limits).unwrap();
+    assert_eq!(
+        refusal(note(&mut replica, 50, "game", "e")),
+        Refusal::KeysFull { limit: 4 }
+    );
+    applied(note(&mut replica, 50, "other", "e"));
+    assert_eq!(
+        refusal(note(&mut replica, 50, "third", "e")),
+        Refusal::KeysFull { limit: 5 }
+    );
+    assert_repeats(note(&mut replica, 99, "game", "a"), &first);
+    applied(replica.append(99, &batch("s", epoch, 2, vec![custom("h", b"x")])));
+
+    // Only the oldest key has expired, and the refused one was not used up.
+    applied(note(&mut replica, 100, "game", "e"));
+    assert_eq!(
+        refusal(note(&mut replica, 100, "game", "f")),
+        Refusal::KeysFull { limit: 4 }
+    );
+}
+
+#[test]
+fn a_key_below_its_level_is_not_applied() {
+    let mut replica = Replica::new();
+    replica.apply(0, &[encode_raise_level(LEVEL_KEYS - 1)]);
+    let entry = replica.entry(0, &[keyed("game", "k", vec![custom("h", b"x")])]);
+    let refused = replica.apply_entry(entry).unwrap_err();
+    assert!(matches!(
+        refused,
+        ApplyError::AboveLevel {
+            need: LEVEL_KEYS,
+            ..
+        }
+    ));
+}

@@ -1,0 +1,164 @@
+//! `POST /v1/events`: one batch under an idempotency key.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::StatusCode;
+use http_body::Body as _;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use huntlog_json::time::format_time_if;
+use huntlog_json::{ParseError, parse_events};
+use huntlog_proto::v1;
+use prost::Message as _;
+use serde_json::json;
+use tonic::body::Body;
+
+use super::exchange::{Exchange, line};
+use super::problem::Problem;
+use super::{Responded, response};
+use crate::limits::{CLIENT_MESSAGE_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX};
+
+pub(super) const KEY_HEADER: &str = "Idempotency-Key";
+
+pub(super) async fn append(exchange: Exchange, body: Body) -> Responded {
+    // An HTML form can send any other type to another origin without a preflight request.
+    let content_type = exchange.header("Content-Type")?.unwrap_or_default();
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    if !media_type.eq_ignore_ascii_case("application/json") {
+        let problem = Problem::invalid("Content-Type", "it must be application/json");
+        return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+    }
+    if exchange
+        .header("Content-Encoding")?
+        .is_some_and(|it| it != "identity")
+    {
+        let problem = Problem::invalid("Content-Encoding", "send the body uncompressed");
+        return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+    }
+    let key = exchange.header(KEY_HEADER)?.ok_or_else(|| {
+        let advice =
+            "this header is needed: a unique text, such as a UUID, that every retry repeats";
+        Problem::invalid(KEY_HEADER, advice)
+    })?;
+    let body = read(body, HTTP_BODY_TIMEOUT).await?;
+    let batch = v1::Batch {
+        idempotency_key: key.to_owned(),
+        events: exchange.convert(body.len(), move || parse(&body)).await??,
+        ..Default::default()
+    };
+    let request = exchange.request(v1::AppendRequest {
+        partition: 0,
+        batch: Some(batch),
+    });
+    let appended = exchange.events().append(request).await?.into_inner();
+    let text = exchange.convert(appended.encoded_len(), move || {
+        let outcomes = appended
+            .outcomes
+            .iter()
+            .map(Some)
+            .map(huntlog_json::outcome);
+        line(&json!({
+            "partition": appended.partition,
+            "log_index": appended.log_index,
+            "committed_at": format_time_if(appended.committed_at.as_ref()),
+            "session": appended.session,
+            "sequence": appended.sequence,
+            "duplicate": appended.duplicate,
+            "outcomes": Vec::from_iter(outcomes),
+            "outcomes_dropped": appended.outcomes_dropped,
+        }))
+    });
+    Ok(response(
+        "application/json",
+        exchange.count(text.await?, true)?,
+    ))
+}
+
+fn too_large(message: String) -> Problem {
+    Problem::invalid("body", message + "; send smaller batches")
+        .with_status(StatusCode::PAYLOAD_TOO_LARGE)
+}
+
+async fn read(body: Body, timeout: Duration) -> Result<Bytes, Problem> {
+    let too_long = || too_large(format!("it has more than {CLIENT_MESSAGE_BYTES_MAX} bytes"));
+    if body.size_hint().lower() > CLIENT_MESSAGE_BYTES_MAX as u64 {
+        return Err(too_long());
+    }
+    let body = Limited::new(body, CLIENT_MESSAGE_BYTES_MAX).collect();
+    match tokio::time::timeout(timeout, body).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
+        Ok(Err(_)) => Err(Problem::invalid("body", "it is incomplete")),
+        Err(_) => {
+            let problem = Problem::invalid("body", format!("it did not arrive within {timeout:?}"));
+            Err(problem.with_status(StatusCode::REQUEST_TIMEOUT))
+        }
+    }
+}
+
+fn parse(body: &[u8]) -> Result<Vec<v1::Event>, Problem> {
+    if count_values(body) > HTTP_BODY_VALUES_MAX {
+        return Err(too_large(format!(
+            "it has more than {HTTP_BODY_VALUES_MAX} JSON values"
+        )));
+    }
+    parse_events(body).map_err(|error| match error {
+        ParseError::Field(line, error) if !error.path.is_empty() => {
+            Problem::invalid(&error.path, format!("{} (line {line})", error.message))
+        }
+        error => Problem::invalid("body", error.to_string()),
+    })
+}
+
+/// Returns an upper bound on the number of values in JSON text, without parsing it. A value of a
+/// few bytes can take several hundred once it is parsed.
+fn count_values(text: &[u8]) -> usize {
+    let (mut bytes, mut is_in_string, mut count) = (text.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => drop(bytes.next()),
+            b'{' | b'[' | b',' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt as _, stream};
+
+    use super::*;
+    use crate::status::Operation;
+
+    fn status_of(problem: Problem) -> StatusCode {
+        problem.into_response(Operation::Write).status()
+    }
+
+    #[test]
+    fn a_body_of_too_many_values_is_refused_unless_they_are_text() {
+        let many = r#"{\"\":0},"#.repeat(HTTP_BODY_VALUES_MAX);
+        let quoted = format!(r#"{{"hunt":"h","custom":{{"type":"t","text":"{many}"}}}}"#);
+        assert_eq!(parse(quoted.as_bytes()).ok().map(|it| it.len()), Some(1));
+        let values = format!("[{}0]", many.replace('\\', ""));
+        let refused = parse(values.as_bytes()).err().map(status_of);
+        assert_eq!(refused, Some(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_body_that_stalls_or_never_ends_is_refused() {
+        for (chunks, status) in [
+            (1, StatusCode::REQUEST_TIMEOUT),
+            (usize::MAX, StatusCode::PAYLOAD_TOO_LARGE),
+        ] {
+            let chunk = Ok::<_, std::convert::Infallible>(Bytes::from(vec![b' '; 1 << 20]));
+            let chunks = stream::repeat(chunk).take(chunks).chain(stream::pending());
+            let body = Body::new(axum::body::Body::from_stream(chunks));
+            assert_eq!(
+                read(body, HTTP_BODY_TIMEOUT).await.err().map(status_of),
+                Some(status)
+            );
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! An admitted HTTP request: its calls to the gRPC services, and its response.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{Extensions, HeaderMap, HeaderValue};
+use huntlog_proto::v1::event_service_client::EventServiceClient;
+use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
+use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER};
+use serde_json::Value;
+use tonic::metadata::MetadataMap;
+
+use super::problem::Problem;
+use super::query::Query;
+use super::{HttpApi, PortService, Responded, response};
+use crate::limits;
+use crate::routing::NodeContext;
+use crate::status::{ApiError, Resource};
+use crate::transport::{ConnectionInfo, ResponsePath};
+
+pub(super) struct Exchange {
+    pub(super) api: Arc<HttpApi>,
+    pub(super) connection: ConnectionInfo,
+    pub(super) headers: HeaderMap,
+    /// The decoded segments of the path that stand for ids.
+    pub(super) ids: Vec<String>,
+    pub(super) query: Query,
+}
+
+impl Exchange {
+    pub(super) fn context(&self) -> &NodeContext {
+        &self.api.access.context
+    }
+
+    pub(super) fn events(&self) -> EventServiceClient<PortService> {
+        EventServiceClient::new(self.api.grpc.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    pub(super) fn hunts(&self) -> HuntServiceClient<PortService> {
+        HuntServiceClient::new(self.api.grpc.clone()).max_decoding_message_size(usize::MAX)
+    }
+
+    /// Returns a gRPC request with the connection and the credentials of this one.
+    pub(super) fn request<Q>(&self, message: Q) -> tonic::Request<Q> {
+        let mut headers = HeaderMap::new();
+        for name in [AUTHORIZATION.as_str(), CLUSTER_ID_HEADER] {
+            if let Some(value) = self.headers.get(name) {
+                headers.insert(name, value.clone());
+            }
+        }
+        headers.insert(POOLS_HEADER, HeaderValue::from_static("true"));
+        let mut extensions = Extensions::new();
+        extensions.insert(self.connection.clone());
+        tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, message)
+    }
+
+    /// Returns the value of a header that may be given only once.
+    pub(super) fn header(&self, name: &str) -> Result<Option<&str>, Problem> {
+        let mut values = self.headers.get_all(name).iter();
+        match (
+            values.next().map(|it| str::from_utf8(it.as_bytes())),
+            values.next(),
+        ) {
+            (None | Some(Ok("")), None) => Ok(None),
+            (Some(Ok(value)), None) => Ok(Some(value)),
+            _ => Err(Problem::invalid(name, "give this header once, in UTF-8")),
+        }
+    }
+
+    /// Runs a conversion of `bytes` to or from JSON. A large one would delay Raft's heartbeats on
+    /// this thread, and takes many times its size in memory.
+    pub(super) async fn convert<T: Send + 'static>(
+        &self,
+        bytes: usize,
+        convert: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Problem> {
+        if bytes <= limits::HTTP_SMALL_BYTES_MAX {
+            return Ok(convert());
+        }
+        let permit = self.api.conversions.clone().acquire_owned().await;
+        let converted = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            convert()
+        });
+        converted.await.map_err(|_| ApiError::Dropped.into())
+    }
+
+    /// Counts `bytes` against the limits on unread responses.
+    pub(super) fn count(&self, bytes: Vec<u8>, appends: bool) -> Result<Bytes, Problem> {
+        let path = ResponsePath {
+            connection: self.connection.usage.clone(),
+            unsent: self.context().budgets().unsent().clone(),
+            appends,
+            pages: None,
+        };
+        let resource = Resource::Responses;
+        let counted = path.take_bytes(bytes.into());
+        counted.ok_or_else(|| ApiError::TooMuch { resource }.into())
+    }
+
+    /// Responds to a read with `message` as JSON.
+    pub(super) async fn json<A: prost::Message + 'static>(
+        &self,
+        message: A,
+        to_json: impl FnOnce(A) -> Value + Send + 'static,
+    ) -> Responded {
+        let text = self.convert(message.encoded_len(), || line(&to_json(message)));
+        Ok(response(
+            "application/json",
+            self.count(text.await?, false)?,
+        ))
+    }
+}
+
+pub(super) fn line(document: &Value) -> Vec<u8> {
+    let mut line = serde_json::to_vec(document).expect("a value is always JSON");
+    line.push(b'\n');
+    line
+}
+
+/// Adds the flags that are set to `document`. They say what is missing from it, which huntctl says
+/// on standard error.
+pub(super) fn with_flags(mut document: Value, flags: &[(&str, bool)]) -> Value {
+    for (name, _) in flags.iter().filter(|(_, is_set)| *is_set) {
+        document[name] = true.into();
+    }
+    document
+}

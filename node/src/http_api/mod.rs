@@ -1,0 +1,166 @@
+//! HTTP and JSON on the client port.
+//!
+//! Each route calls the port's gRPC services within the process, through all of their layers. So
+//! rights, quotas, limits, forwarding, metrics and audit are those of gRPC.
+
+mod append;
+mod events;
+mod exchange;
+mod hunts;
+mod openapi;
+mod problem;
+mod query;
+mod routes;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use http::header::{ALLOW, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use huntlog_proto::CLUSTER_ID_HEADER;
+use tokio::sync::Semaphore;
+use tonic::body::Body;
+use tower::util::BoxCloneSyncService;
+use tower::{ServiceExt as _, service_fn};
+
+use crate::auth::AuditLine;
+use crate::limits;
+use crate::status::{ApiError, Operation, Unauthenticated};
+use crate::transport::{AccessLayer, ConnectionInfo, is_foreign, is_known_host};
+use exchange::Exchange;
+use problem::Problem;
+use query::Query;
+
+/// All that a port serves, behind its layers.
+pub(crate) type PortService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
+
+type Responded = Result<Response<Body>, Problem>;
+
+struct HttpApi {
+    access: AccessLayer,
+    grpc: PortService,
+    /// The permits to convert large documents.
+    conversions: Arc<Semaphore>,
+}
+
+/// Returns the service of the client port: `grpc`, and the HTTP routes on top of it.
+pub(crate) fn with_http(grpc: PortService, access: AccessLayer) -> PortService {
+    let api = Arc::new(HttpApi {
+        access,
+        grpc,
+        conversions: Arc::new(Semaphore::new(limits::HTTP_CONVERSIONS_MAX)),
+    });
+    PortService::new(service_fn(move |request| match is_grpc(&request) {
+        true => api.grpc.clone().oneshot(request).left_future(),
+        false => api.clone().respond(request).map(Ok).boxed().right_future(),
+    }))
+}
+
+/// Whether a request is for the gRPC services. A browser sends their content type to another origin
+/// only after a preflight request, which is refused.
+fn is_grpc(request: &Request<Body>) -> bool {
+    let content_type = request.headers().get(CONTENT_TYPE);
+    request.version() == Version::HTTP_2
+        && content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
+impl HttpApi {
+    async fn respond(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
+        let operation = match *request.method() {
+            Method::POST => Operation::Write,
+            _ => Operation::Read,
+        };
+        let cluster_id = self.access.context.peers().identity().cluster_id;
+        let responded = self.dispatch(request).await;
+        let mut response = responded.unwrap_or_else(|problem| problem.into_response(operation));
+        let headers = response.headers_mut();
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        if let Some(id) = HeaderValue::try_from(cluster_id)
+            .ok()
+            .filter(|it| !it.is_empty())
+        {
+            headers.insert(CLUSTER_ID_HEADER, id);
+        }
+        response
+    }
+
+    async fn dispatch(self: Arc<Self>, mut request: Request<Body>) -> Responded {
+        let connection = request.extensions().get::<ConnectionInfo>();
+        let connection = connection.expect("requests come by connections").clone();
+        self.check_browser(&request, &connection)?;
+
+        let matches = Vec::from_iter(routes::matching(request.uri().path()));
+        let allowed = Vec::from_iter(matches.iter().map(|(route, _)| route.method.as_str()));
+        let mut matches = matches.into_iter();
+        let Some((route, ids)) = matches.find(|(route, _)| route.method == request.method()) else {
+            if allowed.is_empty() {
+                return Err(ApiError::NoRoute.into());
+            }
+            let allowed = allowed.join(", ");
+            let problem = Problem::invalid("method", format!("this path takes {allowed}"));
+            let mut response = problem
+                .with_status(StatusCode::METHOD_NOT_ALLOWED)
+                .into_response(Operation::Write);
+            let allowed = allowed.try_into().expect("methods are tokens");
+            response.headers_mut().insert(ALLOW, allowed);
+            return Ok(response);
+        };
+
+        // The gRPC call checks this again, but a stranger's body is not to be read at all.
+        self.access
+            .admit(&connection.auth, route.rpc(), request.headers_mut())?;
+        let _open = connection.usage.open();
+        let (head, body) = request.into_parts();
+        let exchange = Exchange {
+            query: Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?,
+            headers: head.headers,
+            api: self,
+            connection,
+            ids,
+        };
+        (route.handler)(exchange, body).await
+    }
+
+    /// Refuses requests that a web page could have made its visitor's browser send.
+    fn check_browser(
+        &self,
+        request: &Request<Body>,
+        connection: &ConnectionInfo,
+    ) -> Result<(), Problem> {
+        let (security, auth) = (&self.access.security, &connection.auth);
+        let config = &security.config;
+        let is_anonymous = auth.is_plain() && !request.headers().contains_key(AUTHORIZATION);
+        // A page's images and scripts are fetched without `Origin`.
+        let site = request.headers().get("sec-fetch-site");
+        let is_embedded = site.is_some_and(|site| site != "none" && site != "same-origin");
+        let is_loopback = config.listen.client.ip().to_canonical().is_loopback();
+        let (status, why) = if is_embedded || is_foreign(request) {
+            (StatusCode::FORBIDDEN, Unauthenticated::WebPage)
+        } else if is_anonymous && !is_loopback && !config.http.anonymous {
+            (StatusCode::UNAUTHORIZED, Unauthenticated::AnonymousHttp)
+        } else if is_anonymous && !is_known_host(request, &config.http.hosts) {
+            (
+                StatusCode::MISDIRECTED_REQUEST,
+                Unauthenticated::UnknownHost,
+            )
+        } else {
+            return Ok(());
+        };
+        let error = ApiError::from(why);
+        security.record_refusal(&error, || AuditLine {
+            remote: auth.remote,
+            method: Some("http"),
+            ..AuditLine::default()
+        });
+        Err(Problem::from(error).with_status(status))
+    }
+}
+
+fn response(content_type: &'static str, body: impl Into<axum::body::Body>) -> Response<Body> {
+    let mut response = Response::new(Body::new(body.into()));
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}

@@ -1,0 +1,172 @@
+//! The table of routes. Requests are dispatched by it, and the OpenAPI document is made from it.
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use http::Method;
+use percent_encoding::percent_decode_str;
+use tonic::body::Body;
+
+use super::exchange::Exchange;
+use super::query::Parameter;
+use super::query::Type::{Flag, List, Number, Text};
+use super::{Responded, append, events, hunts, openapi};
+use crate::telemetry;
+
+pub(super) struct Route {
+    pub(super) method: Method,
+    /// The path, with `{name}` for a segment that is an id.
+    pub(super) path: &'static str,
+    pub(super) name: &'static str,
+    pub(super) summary: &'static str,
+    /// The gRPC method whose rights the route needs.
+    pub(super) rpc: &'static str,
+    pub(super) parameters: &'static [Parameter],
+    pub(super) handler: fn(Exchange, Body) -> BoxFuture<'static, Responded>,
+}
+
+impl Route {
+    pub(super) fn rpc(&self) -> telemetry::Method {
+        telemetry::Method::from_path(self.rpc)
+    }
+}
+
+/// Returns the routes that have `path`, each with the ids in it.
+pub(super) fn matching(path: &str) -> impl Iterator<Item = (&'static Route, Vec<String>)> {
+    ROUTES.iter().filter_map(move |route| {
+        let (mut segments, mut ids) = (path.split('/'), Vec::new());
+        for expected in route.path.split('/') {
+            match segments.next()? {
+                segment if expected.starts_with('{') => {
+                    ids.push(percent_decode_str(segment).decode_utf8().ok()?.into_owned());
+                }
+                segment if segment == expected => {}
+                _ => return None,
+            }
+        }
+        segments.next().is_none().then_some((route, ids))
+    })
+}
+
+const STALE: Parameter = Parameter(
+    "stale",
+    Flag,
+    "Read the node's own copy, without asking the leader.",
+);
+const AT: Parameter = Parameter(
+    "at",
+    Text,
+    "A past moment: an RFC 3339 time, offset:N or rev:N.",
+);
+const PUBLIC: Parameter = Parameter(
+    "public_view",
+    Flag,
+    "Respond as to the role `public`. Excludes `at`.",
+);
+const SIZE: Parameter = Parameter(
+    "page_size",
+    Number,
+    "The most items on a page; 100 by default.",
+);
+const TOKEN: Parameter = Parameter(
+    "page_token",
+    Text,
+    "The `next_page_token` of the page before.",
+);
+const SKIP: Parameter = Parameter("skip", Number, "The number of rows to skip at the top.");
+const FROM: Parameter = Parameter("from", Text, "A cursor, or `earliest`.");
+const HUNT: Parameter = Parameter("hunt", List, "Only events of these hunts.");
+const PLAYER: Parameter = Parameter("player", List, "Only events of these players.");
+const TYPE: Parameter = Parameter(
+    "type",
+    List,
+    "Only events of these kinds, such as clue_attempted.",
+);
+const EFFECT: Parameter = Parameter(
+    "effect",
+    List,
+    "Only events with these effects, or of a `type`.",
+);
+
+pub(super) static ROUTES: [Route; 9] = [
+    Route {
+        method: Method::POST,
+        path: "/v1/events",
+        name: "appendEvents",
+        summary: "Appends an event, or an array of them as one batch",
+        rpc: "huntlog.v1.EventService/Append",
+        parameters: &[],
+        handler: |exchange, body| append::append(exchange, body).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/events",
+        name: "readEvents",
+        summary: "A page of events, by default from the earliest",
+        rpc: "huntlog.v1.EventService/Read",
+        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, SIZE, STALE],
+        handler: |exchange, _| events::read_events(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/events/stream",
+        name: "streamEvents",
+        summary: "Events as they are committed, by default from now on",
+        rpc: "huntlog.v1.EventService/Subscribe",
+        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT],
+        handler: |exchange, _| events::stream_events(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/hunts",
+        name: "listHunts",
+        summary: "A page of hunts, ordered by id",
+        rpc: "huntlog.v1.HuntService/ListHunts",
+        parameters: &[SIZE, TOKEN, STALE],
+        handler: |exchange, _| hunts::list_hunts(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/hunts/{hunt}",
+        name: "getHunt",
+        summary: "A hunt with its definition",
+        rpc: "huntlog.v1.HuntService/GetHunt",
+        parameters: &[AT, PUBLIC, STALE],
+        handler: |exchange, _| hunts::get_hunt(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/hunts/{hunt}/players",
+        name: "listPlayers",
+        summary: "A page of a hunt's players, ordered by id",
+        rpc: "huntlog.v1.HuntService/ListPlayers",
+        parameters: &[SIZE, TOKEN, AT, STALE],
+        handler: |exchange, _| hunts::list_players(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/hunts/{hunt}/players/{player}",
+        name: "getPlayer",
+        summary: "A player's progress",
+        rpc: "huntlog.v1.HuntService/GetPlayer",
+        parameters: &[AT, STALE],
+        handler: |exchange, _| hunts::get_player(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/hunts/{hunt}/scoreboard",
+        name: "getScoreboard",
+        summary: "A page of a hunt's scoreboard, best first",
+        rpc: "huntlog.v1.HuntService/GetScoreboard",
+        parameters: &[SIZE, SKIP, AT, PUBLIC, STALE],
+        handler: |exchange, _| hunts::get_scoreboard(exchange).boxed(),
+    },
+    Route {
+        method: Method::GET,
+        path: "/v1/openapi.json",
+        name: "getOpenApi",
+        summary: "This document",
+        rpc: "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+        parameters: &[],
+        handler: |exchange, _| openapi::get_document(exchange).boxed(),
+    },
+];

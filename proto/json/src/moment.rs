@@ -1,0 +1,28 @@
+//! Moments of a hunt in text.
+
+use huntlog_proto::v1::{self as proto, moment::Moment};
+
+use crate::time::parse_time;
+
+/// Parses a time, `offset:N`, `offset:PARTITION:N` or `rev:N`. The error for any other text
+/// suggests `other_forms`.
+pub fn parse_moment(text: &str, other_forms: &str) -> Result<proto::Moment, String> {
+    let not_a_number = |_| "a whole number has to follow the colon".to_owned();
+    let mut partition = None;
+    let moment = if let Some(revision) = text.strip_prefix("rev:") {
+        Moment::Revision(revision.parse().map_err(not_a_number)?)
+    } else if let Some(mut offset) = text.strip_prefix("offset:") {
+        // `event read` prints offsets as PARTITION:OFFSET if there are several partitions.
+        if let Some((named, rest)) = offset.split_once(':') {
+            (partition, offset) = (Some(named.parse().map_err(not_a_number)?), rest);
+        }
+        Moment::Offset(offset.parse().map_err(not_a_number)?)
+    } else {
+        Moment::Time(parse_time(text).map_err(|it| format!("{it}; other forms are {other_forms}"))?)
+    };
+    Ok(proto::Moment {
+        moment: Some(moment),
+        partition,
+        without_cache: false,
+    })
+}

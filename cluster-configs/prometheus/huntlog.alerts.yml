@@ -538,8 +538,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Sessions, hunts, subscribers, reads or connections are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Hunts are never deleted: add a pool for further ones."
+          summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, in batches or in sessions. Hunts are never deleted: add a pool for further ones."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure

@@ -18,7 +18,7 @@ UNUSED = {
     "Batch.acks",  # A worker sets it.
 }
 # The messages that a caller passes whole, or field by field under the same names.
-PASSED = {"Event", "ExpectedRevision", "GroupPolicy", "Moment", "Stale"}
+PASSED = {"Duration", "Event", "ExpectedRevision", "GroupPolicy", "Moment", "Stale", "Timestamp"}
 
 
 def test_every_field_of_the_wrapped_requests_is_reachable(client, new_hunt, monkeypatch):

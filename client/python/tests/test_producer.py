@@ -234,7 +234,8 @@ client = huntlog.Client()
 import grpc
 
 def check():
-    channel = grpc.insecure_channel(os.environ["HUNTLOG_ENDPOINTS"].split(",")[0])
+    own_socket = [("grpc.use_local_subchannel_pool", 1)]
+    channel = grpc.insecure_channel(os.environ["HUNTLOG_ENDPOINTS"].split(",")[0], own_socket)
     channel.unary_unary("/grpc.health.v1.Health/Check")(b"", timeout=10)
     return channel
 
@@ -275,8 +276,10 @@ producer.submit(huntlog.events.custom(sys.argv[1], "note", "at exit"))
 
 
 def test_forks_and_exit(python, hunt, client, payloads):
-    process = python(FORKS, hunt, stderr=subprocess.STDOUT)  # The fork handlers would print.
-    assert process.communicate(timeout=30)[0].split() == ["0", "0"] + 16 * ["FORKED", "0"]
+    process = python(FORKS, hunt, stderr=subprocess.PIPE)
+    output, errors = process.communicate(timeout=30)
+    assert "fork() handlers" not in errors
+    assert output.split() == ["0", "0"] + 16 * ["FORKED", "0"]
     assert process.returncode == 0
     assert payloads(hunt) == ["child", "child", "parent", "at exit"]
     assert len({it.session for it in client.read(hunt, kinds="custom")}) == 3

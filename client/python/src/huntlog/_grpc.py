@@ -1,8 +1,8 @@
 """Stands in for the package `grpc`, which is imported only with the first call to a cluster.
 
 With grpc.aio, gRPC's fork handlers can crash a child, even one that makes no call. Other libraries
-need these handlers, and gRPC decides about them once, when it is imported. So they are turned off
-only if nobody has imported it by the first call, after which gRPC does not survive a fork anyway.
+need these handlers, and gRPC decides about them once. So they are turned off only if it has not
+decided by the first call, after which it does not survive a fork anyway.
 """
 
 import functools
@@ -20,7 +20,10 @@ def load() -> ModuleType:
         return importlib.import_module("grpc")
     os.environ[_FORK_SUPPORT] = "0"
     try:
-        return importlib.import_module("grpc")
+        # grpcio 1.80 reads the variable on import, and 1.86 with its first channel.
+        grpc = importlib.import_module("grpc")
+        grpc.insecure_channel("localhost").close()
+        return grpc
     finally:
         del os.environ[_FORK_SUPPORT]
 

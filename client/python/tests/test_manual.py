@@ -154,3 +154,16 @@ def test_calls_work_with_the_manuals_fake_clock(python, hunt):
     call = f"huntlog.Client().producer().append(huntlog.events.hunt_finished({hunt!r}))"
     code = f"import huntlog\nfrom freezegun import freeze_time\nwith {frozen}: {call}"
     assert python(code).wait(30) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("select", "reason"), [(True, "GREEN_THREADS"), (False, "NOT_FOUND")])
+def test_gevent_with_real_threads_works_unless_it_patches_select(python, select, reason):
+    code = f"""
+from gevent import monkey
+monkey.patch_all(thread=False, select={select})
+import huntlog
+with huntlog.Client() as client:
+    client.hunt("nowhere")
+"""
+    assert reason in python(code, stderr=subprocess.PIPE).communicate(timeout=30)[1]

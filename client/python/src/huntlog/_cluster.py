@@ -255,8 +255,10 @@ class Cluster:
         """Connects in the background to those that may have become reachable."""
 
         async def reach(node: Node) -> None:
+            # Calls go to a node that has responded, and must not wait long behind this attempt.
+            timeout = max(limits.ATTEMPT_TIMEOUT[0], 0 if node.has_responded else node.penalty)
             try:
-                await self.connect(0, max(limits.ATTEMPT_TIMEOUT[0], node.penalty), node)
+                await self.connect(0, timeout, node)
             except Error:
                 self._avoid(node, is_silent=True)
 

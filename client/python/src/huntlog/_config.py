@@ -44,7 +44,7 @@ def check_timeout(name: str, seconds: float) -> float:
 class Config:
     endpoints: Sequence[str]
     tls_ca: Pem | None = None
-    tls_cert: Pem | None = None
+    tls_cert: Pem | None = field(default=None, repr=False)  # One text may hold the key too.
     tls_key: Pem | None = field(default=None, repr=False)
     token_file: File | None = None
     token: str | None = field(default=None, repr=False)

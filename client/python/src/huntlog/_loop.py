@@ -46,16 +46,18 @@ def get() -> asyncio.AbstractEventLoop:
             "FORKED",
         )
     if library := _green_threads():
-        # gRPC's polling thread would block all others, and with them every timeout.
+        # gRPC's polling thread would block all others, and a green selector fails in a thread.
         raise NotApplied(
-            f"{library} has patched `threading`, but grpc.aio needs real threads; use a server "
-            "with threads, such as `gunicorn --threads 8`, or the nodes' HTTP API",
+            f"{library} has patched `threading` or `select`, but grpc.aio needs the originals; use "
+            "a server with threads, such as `gunicorn --threads 8`, or the nodes' HTTP API",
             "GREEN_THREADS",
         )
     _pid = os.getpid()
     with _lock:
         if _loop is None:
             _grpc.load()
+            # This starts the callbacks' thread, which Python 3.12 refuses during the flush at exit.
+            _callbacks.submit(lambda: None)
             _loop = asyncio.new_event_loop()
             threading.Thread(target=_loop.run_forever, name="huntlog", daemon=True).start()
         return _loop
@@ -63,15 +65,16 @@ def get() -> asyncio.AbstractEventLoop:
 
 def _green_threads() -> str | None:
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
-    if gevent and gevent.is_module_patched("threading"):
+    if gevent and any(map(gevent.is_module_patched, ("threading", "select"))):
         return "gevent"
     return "eventlet" if eventlet and eventlet.is_monkey_patched("thread") else None
 
 
 def _evaluated(argument: Any) -> Any:
     """Runs a lazy collection, such as a database query, on the caller's thread."""
-    is_plain = isinstance(argument, str | bytes | tuple | Mapping)
-    return argument if is_plain or not isinstance(argument, Iterable) else list(argument)
+    if isinstance(argument, Iterable) and not isinstance(argument, str | bytes | tuple | Mapping):
+        return list(argument)
+    return argument
 
 
 def submit(call: Callable[P, Coroutine[Any, Any, T]], /, *a: P.args, **k: P.kwargs) -> Future[T]:
@@ -122,7 +125,11 @@ class SharedFuture(Future[T]):
         super().add_done_callback(fn if asyncio._get_running_loop() is _loop else dispatch)
 
 
-def wait_for_callbacks() -> None:
-    """Blocks until the futures that are done have run their callbacks, unless this is one."""
-    if is_started() and _callbacks.started and threading.current_thread() not in _callbacks.started:
-        _callbacks.submit(lambda: None).result()
+def run_with_callbacks(call: Callable[[], Coroutine[Any, Any, None]]) -> None:
+    """Like `run`, but also waits for the callbacks of finished futures, unless this is one."""
+    try:
+        run(call)
+    finally:
+        is_own_thread = threading.current_thread() in _callbacks.started
+        if is_started() and not is_own_thread and asyncio._get_running_loop() is not _loop:
+            _callbacks.submit(lambda: None).result()

@@ -1,9 +1,9 @@
 """Threads for the application's code, which must not run on the I/O thread."""
 
 import threading
+from _queue import SimpleQueue  # gevent replaces the one in `queue`, even with real threads.
 from collections.abc import Callable
 from concurrent.futures import Future
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 T = TypeVar("T")

@@ -59,10 +59,7 @@ class _Closing:
     def close(self) -> None:
         """Flushes and closes. In a forked child, it leaves the parent's work alone."""
         if _loop.is_started():
-            try:
-                _loop.run(self._async.close)
-            finally:
-                _loop.wait_for_callbacks()
+            _loop.run_with_callbacks(self._async.close)
         else:
             # Without the I/O thread, the coroutine has nothing to wait for.
             with suppress(StopIteration):
@@ -85,10 +82,7 @@ class Producer(_Closing):
 
     def flush(self) -> None:
         """Waits for all appends so far. Raises the first failure of a `submit` since last time."""
-        try:
-            _loop.run(self._async.flush)
-        finally:
-            _loop.wait_for_callbacks()
+        _loop.run_with_callbacks(self._async.flush)
 
     def submit(
         self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None

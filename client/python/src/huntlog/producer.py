@@ -211,10 +211,7 @@ async def close_all(cluster: Cluster | None) -> None:
 def _flush_at_exit() -> None:
     # The I/O thread is a daemon, so buffered events would be dropped without a word.
     if _loop.is_started():
-        try:
-            _loop.run(close_all, None)
-        finally:
-            _loop.wait_for_callbacks()
+        _loop.run_with_callbacks(lambda: close_all(None))
 
 
 @functools.cache

@@ -14,6 +14,7 @@ mod forks;
 mod groups;
 mod held_links;
 mod hostile;
+mod http;
 mod installed;
 mod keyed_cli;
 mod manual;

@@ -1,5 +1,5 @@
-//! Every RPC, on both ports, by every kind of caller. The expectations are written by hand, so
-//! that a mistake in the node's own table is not repeated here.
+//! Every RPC and HTTP route, on both ports, by every kind of caller. The expectations are written
+//! by hand, so that a mistake in the node's own table is not repeated here.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -16,8 +16,9 @@ use prost_types::FileDescriptorSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::callers::{Callers, Headers, PATIENCE, call_method};
+use super::callers::{Callers, Headers, PATIENCE, call_method, running_hunt};
 use super::connections::wait_for_end;
+use super::routes::{ROUTES, assert_every_route_has_a_row, call_route};
 use crate::support::{assert_refusal, from_end, until};
 use PeerPort::{Members, Nodes, Nothing};
 
@@ -177,6 +178,17 @@ impl Standing {
             Self::Member | Self::Impostor | Self::Outsider => {
                 Self::Role("roleless").on_client_port(roles)
             }
+        }
+    }
+
+    /// The client port's status for a valid request to a route that needs the rights of `rpc`.
+    fn http_status(self, rpc: &str) -> Option<u16> {
+        let (_, roles, _) = TABLE.iter().find(|row| row.0 == rpc).expect("a row");
+        match self.on_client_port(roles) {
+            Verdict::Served => Some(200),
+            Verdict::Unauthenticated => Some(401),
+            Verdict::Forbidden => Some(403),
+            Verdict::Closed | Verdict::NotAMember | Verdict::NoSuchMethod => None,
         }
     }
 
@@ -385,6 +397,8 @@ fn every_rpc_has_a_row() {
 #[tokio::test]
 async fn every_caller_gets_the_access_that_the_matrix_specifies() {
     let callers = Callers::start(3, IDENTITIES).await;
+    callers.append_events(running_hunt("h")).await;
+    assert_every_route_has_a_row(&callers).await;
     let (spec, status) = (
         callers.spec(1),
         callers.client(1, "root").status().await.expect("a status"),
@@ -423,6 +437,18 @@ async fn every_caller_gets_the_access_that_the_matrix_specifies() {
                 if answer.as_ref().map_or(Verdict::Closed, Verdict::of) != expected {
                     faults.push(format!(
                         "{name}, {address}/{method}: not {expected:?}, but {answer:?}"
+                    ));
+                }
+            }
+            for (route, rpc) in ROUTES {
+                let expected = standing.http_status(rpc).filter(|_| !of_peers);
+                let status = match &connected {
+                    Some(channel) => call_route(channel, route, "h", &headers).await,
+                    None => None,
+                };
+                if status != expected {
+                    faults.push(format!(
+                        "{name}, {address}, {route}: not {expected:?}, but {status:?}"
                     ));
                 }
             }

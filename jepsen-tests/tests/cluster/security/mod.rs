@@ -11,6 +11,7 @@ mod matrix;
 mod quota;
 mod reload;
 mod rolling;
+mod routes;
 mod scope_matrix;
 mod scopes;
 mod sight;

@@ -1,5 +1,5 @@
-//! Every RPC, by an identity with every role and limited scopes. The expectations are written by
-//! hand, and both the nodes and `huntctl access check` have to meet them.
+//! Every RPC and HTTP route, by an identity with every role and limited scopes. The expectations are
+//! written by hand, and both the nodes and `huntctl access check` have to meet them.
 
 use huntlog_proto::v1;
 use tonic::transport::Channel;
@@ -7,6 +7,7 @@ use tonic::{Code, Status};
 
 use super::callers::{Callers, call_method, positions, running_hunt};
 use super::matrix::{TABLE, probe_method};
+use super::routes::{ROUTES, call_route, curl_as};
 use crate::support::{huntctl, until};
 
 const SCOPED: (&str, &str) = (
@@ -159,6 +160,29 @@ async fn is_allowed(
         .is_none_or(|status| status.code() != Code::PermissionDenied)
 }
 
+/// Checks `hunts` in every route. The scope `sessions` limits none, since they append with keys.
+async fn check_routes(callers: &Callers, channel: &Channel) {
+    for (route, rpc) in ROUTES {
+        let names_hunt = route.contains("{hunt}") || route.starts_with("POST");
+        let is_exempt = rpc.ends_with("ListHunts") || rpc.starts_with("grpc.");
+        assert!(names_hunt || is_exempt, "{route} is not checked");
+        for (hunt, status) in [
+            ("own", 200),
+            ("foreign", if names_hunt { 403 } else { 200 }),
+        ] {
+            let found = call_route(channel, route, hunt, &[]).await;
+            assert_eq!(found, Some(status), "{route}, {hunt}");
+        }
+    }
+    // A request that names no hunt gets those in scope.
+    let curl = curl_as(callers, callers.follower, SCOPED.0);
+    for path in ["/v1/hunts", "/v1/events"] {
+        let listed = curl.get(path).await.ok().to_string();
+        assert!(listed.contains("\"own\""), "{listed}");
+        assert!(!listed.contains("foreign"), "{listed}");
+    }
+}
+
 #[tokio::test]
 async fn scopes_hold_in_every_rpc_as_access_check_says() {
     let callers = Callers::start(2, &[SCOPED]).await;
@@ -171,6 +195,7 @@ async fn scopes_hold_in_every_rpc_as_access_check_says() {
     }
     // A follower forwards with every right, so it has to decide itself.
     let channel = callers.channel(callers.follower, SCOPED.0).await;
+    check_routes(&callers, &channel).await;
     let file = callers.spec(1).dir.join("access.toml");
     let mut faults = Vec::new();
     for (method, ..) in TABLE.iter().filter(|row| row.0.starts_with("huntlog.v1.")) {

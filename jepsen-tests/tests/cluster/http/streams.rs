@@ -1,0 +1,201 @@
+//! Server-sent events, and cursors across failovers, pools, restores and retention.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use huntlog_jepsen::Cluster;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdout};
+
+use super::{Curl, append, items, note, read_pages, running_hunt, text};
+use crate::partitions::start_three;
+use crate::recovery::{add_pool, back_up, restore};
+use crate::support::{
+    self, CALM, HUNT, hunt_of_each, patient_client, positions, prepare, start_cluster, start_nodes,
+    until,
+};
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+struct Stream {
+    _curl: Child,
+    lines: Lines<BufReader<ChildStdout>>,
+    last_id: String,
+}
+
+impl Stream {
+    /// Connects until a stream begins, and reads its first id.
+    async fn open(cluster: &Cluster, curl: &Curl, query: &str) -> Self {
+        until(cluster, "a stream", async || {
+            let mut command = curl.command(&format!("/v1/events/stream?{query}"));
+            command.arg("--no-buffer").stdout(Stdio::piped());
+            let mut child = command.spawn().expect("curl starts");
+            let mut stream = Self {
+                lines: BufReader::new(child.stdout.take().expect("piped")).lines(),
+                _curl: child,
+                last_id: String::new(),
+            };
+            stream.message().await?;
+            Some(stream)
+        })
+        .await
+    }
+
+    /// Continues through the node `id` as an `EventSource` does: with the header, and the same URL.
+    async fn resume(self, cluster: &Cluster, id: u64, query: &str) -> Self {
+        let curl = Curl::of(cluster, id).with_header(&format!("Last-Event-ID: {}", self.last_id));
+        Self::open(cluster, &curl, query).await
+    }
+
+    /// Returns the next message's data, which is null for a bare id, or `None` at the end.
+    async fn message(&mut self) -> Option<Value> {
+        let (mut id, mut data) = (None, Value::Null);
+        loop {
+            let line = self.lines.next_line().await.expect("text")?;
+            if let Some(value) = line.strip_prefix("id: ") {
+                id = Some(value.to_owned());
+            } else if let Some(value) = line.strip_prefix("data: ") {
+                data = serde_json::from_str(value).expect("JSON");
+            } else if line.is_empty() {
+                // Only a problem has no id.
+                self.last_id = id?;
+                return Some(data);
+            }
+        }
+    }
+
+    /// Returns the next `count` events, or fewer if the stream ends.
+    async fn take(&mut self, count: usize) -> Vec<Value> {
+        let mut events = Vec::new();
+        let reading = async {
+            while events.len() < count
+                && let Some(data) = self.message().await
+            {
+                events.extend(data.is_object().then_some(data));
+            }
+        };
+        let read = tokio::time::timeout(PATIENCE, reading).await;
+        assert!(read.is_ok(), "the stream stalls after {events:?}");
+        events
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all http"]
+async fn a_stream_resumes_on_another_node_without_a_gap_or_a_repeat() {
+    const QUERY: &str = "type=custom";
+    let mut cluster = start_three(3, 0).await;
+    let hunts = hunt_of_each(3);
+    let append_notes = async |cluster: &Cluster, id: u64, key: &str| {
+        for hunt in &hunts {
+            let notes = Value::from(vec![note(hunt, key); 5]);
+            append(cluster, id, key, &notes).await;
+        }
+    };
+    for hunt in &hunts {
+        append(&cluster, 1, "setup", &running_hunt(hunt, &[])).await;
+    }
+    append_notes(&cluster, 1, "earlier").await;
+    let leader = cluster.leader().await.expect("a leader");
+    let mut stream = Stream::open(&cluster, &Curl::of(&cluster, leader), QUERY).await;
+
+    // The client has handled a part of a batch when its node dies.
+    append_notes(&cluster, leader, "before").await;
+    let mut events = stream.take(7).await;
+    cluster.node(leader).kill().await.expect("killed");
+    let mut node = leader % 3 + 1;
+    append_notes(&cluster, node, "after").await;
+    let query = format!("{QUERY}&from=earliest");
+    while events.len() < 30 {
+        stream = stream.resume(&cluster, node, &query).await;
+        events.extend(stream.take(4.min(30 - events.len())).await);
+        // The ids add up to 6, so this is the other survivor.
+        node = 6 - leader - node;
+    }
+
+    // The sort is stable, so the order within each partition is checked too.
+    events.sort_by_key(|event| event["partition"].as_u64());
+    let mut logged = read_pages(&cluster, node, QUERY).await.concat();
+    logged.retain(|it| it["event"]["custom"]["text"] != "earlier");
+    assert_eq!(events, logged);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_ends_when_a_pool_is_added_and_resumes_with_its_events() {
+    let cluster = start_cluster(1, CALM).await;
+    append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
+    let mut stream = Stream::open(&cluster, &Curl::of(&cluster, 1), "from=earliest").await;
+    let mut events = stream.take(2).await;
+    add_pool(&cluster, "1").await;
+    assert!(stream.take(1).await.is_empty());
+
+    append(&cluster, 1, "setup", &running_hunt("@late/h", &[])).await;
+    let mut stream = stream.resume(&cluster, 1, "from=earliest").await;
+    events.extend(stream.take(2).await);
+    assert_eq!(events[3]["event"]["hunt"], "@late/h");
+    assert_eq!(events, read_pages(&cluster, 1, "").await.concat());
+}
+
+/// Expects pages and streams to refuse `cursor`.
+async fn assert_refused(curl: &Curl, cursor: &str, status: u16, reason: &str) {
+    let page = curl.get(&format!("/v1/events?from={cursor}")).await;
+    page.problem(status, reason);
+    let resuming = curl.with_header(&format!("Last-Event-ID: {cursor}"));
+    let stream = resuming.get("/v1/events/stream").await;
+    stream.problem(status, reason);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all http"]
+async fn after_a_restore_only_cursors_and_keys_from_before_the_cut_hold() {
+    let old = start_cluster(1, CALM).await;
+    let end = async || Curl::of(&old, 1).get("/v1/events").await.ok()["next"].take();
+    let (setup, backup) = (running_hunt("h", &[]), old.dir().join("backup"));
+    append(&old, 1, "setup", &setup).await;
+    let kept = end().await;
+    back_up(&old, &backup, &[]).await.done();
+    append(&old, 1, "cut", &note("h", "lost")).await;
+    let forked = end().await;
+
+    let mut new = prepare(1, 1, CALM);
+    restore(&mut new, 1, &backup, &[]).await.done();
+    start_nodes(&mut new).await;
+    assert_eq!(append(&new, 1, "setup", &setup).await["duplicate"], true);
+    // With these, the forked cursor's offset exists again, so only its cluster's id can refuse it.
+    let notes = json!([note("h", "first"), note("h", "second")]);
+    assert_eq!(append(&new, 1, "cut", &notes).await["duplicate"], false);
+
+    let curl = Curl::of(&new, 1);
+    assert_refused(&curl, text(&forked), 409, "HISTORY_FORKED").await;
+    let foreign = format!("0:0@{}", "f".repeat(32));
+    assert_refused(&curl, &foreign, 409, "WRONG_CLUSTER").await;
+
+    let query = format!("from={}", text(&kept));
+    let page = curl.get(&format!("/v1/events?{query}")).await.ok();
+    assert_eq!(page["events"][0]["event"], notes[0]);
+    let mut stream = Stream::open(&new, &curl, &query).await;
+    assert_eq!(stream.take(2).await, items(&page["events"]));
+    // The new cursor names the new cluster.
+    assert_refused(&Curl::of(&old, 1), &stream.last_id, 409, "WRONG_CLUSTER").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all http"]
+async fn after_retention_an_old_cursor_is_refused_and_earliest_works() {
+    let cluster = start_cluster(1, &format!("{CALM}[retention]\nmax_age_seconds = 1\n")).await;
+    let (curl, client) = (Curl::of(&cluster, 1), patient_client(&cluster));
+    append(&cluster, 1, "setup", &running_hunt(HUNT, &[])).await;
+    while curl.get("/v1/events?from=0:0&page_size=1").await.status == 200 {
+        support::append(&client, positions(4, 1_000_000)).await;
+    }
+    let announced = json!({"hunt": HUNT, "announced": {"text": "kept"}});
+    append(&cluster, 1, "kept", &announced).await;
+
+    assert_refused(&curl, "0:0", 409, "OUT_OF_RANGE").await;
+    let events = read_pages(&cluster, 1, "type=announced").await.concat();
+    assert_eq!(events.len(), 1);
+    assert_eq!(events[0]["event"], announced);
+    let mut stream = Stream::open(&cluster, &curl, "type=announced&from=earliest").await;
+    assert_eq!(stream.take(1).await, events);
+}

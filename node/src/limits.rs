@@ -627,12 +627,16 @@ const _: () = assert!(
 pub const HTTP_BODY_VALUES_MAX: usize = 32 * BATCH_EVENTS_MAX;
 /// Time within which a request's body has to arrive.
 pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which the body of a refused request is read and discarded.
+pub const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// Time after which an HTTP/1 connection is closed if this node has sent nothing on it.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of a message that is converted to or from JSON on a thread of the runtime.
 pub const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of larger messages that are converted at once.
 pub const HTTP_CONVERSIONS_MAX: usize = 2;
+/// Maximum size of the larger messages that are arriving, or wait for their conversion.
+pub const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
 /// Time after which a page of events ends, even if it is not full.
 pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
 

@@ -8,7 +8,7 @@ use huntlog_proto::v1::{self, ErrorReason};
 use prost::Message as _;
 use tokio::sync::Mutex;
 
-use super::handler::NotDone;
+use super::handler::{HandlerError, NotDone};
 use crate::error::{AppendError, CallError, Cause};
 use crate::{Client, Producer, limits};
 
@@ -28,7 +28,7 @@ pub(super) enum Fate {
     Hindered(String, Option<Duration>),
     /// The acknowledgement is void, for this reason.
     Void(String),
-    Failed(NotDone),
+    Failed(HandlerError),
 }
 
 /// Takes as many deliveries from the front of `waiting` as fit into one batch, at least one.
@@ -111,11 +111,12 @@ impl EffectWriter {
             });
             let rejected = refusal.and_then(|it| it.metadata.get("reject_reason"));
             let stale = stale.filter(|_| rejected.is_none());
+            // Rights and levels are faults of the setup, so they use up no attempt.
+            let is_of_setup = is(ErrorReason::Forbidden) || is(ErrorReason::FeatureLevel);
             let is_effects_fault = matches!(cause, Some(Cause::Invalid(_)))
                 || rejected.is_some()
                 || is(ErrorReason::Invalid)
-                || is(ErrorReason::Forbidden)
-                || is(ErrorReason::FeatureLevel);
+                || is_of_setup;
             if let Some((position, why)) = stale.filter(|(position, _)| *position < batch.len()) {
                 fates.push((batch.remove(position).number, Fate::Void(why.clone())));
                 batches.extend(Some(batch).filter(|rest| !rest.is_empty()));
@@ -123,10 +124,17 @@ impl EffectWriter {
                 // Halving finds the delivery at fault, and the others go through.
                 batches.extend([batch.split_off(batch.len() / 2), batch]);
             } else if let Some(cause) = cause.as_ref().filter(|_| is_effects_fault) {
-                let failure = NotDone::retry(match rejected {
+                let reason = match rejected {
                     Some(reason) => format!("an effect was rejected: {reason}"),
                     None => format!("its effects were refused: {cause}"),
-                });
+                };
+                let failure = match is_of_setup {
+                    true => HandlerError::Unavailable {
+                        reason,
+                        delay: None,
+                    },
+                    false => NotDone::retry(reason).into(),
+                };
                 fates.push((batch[0].number, Fate::Failed(failure)));
             } else {
                 // The batch may be applied yet. The deliveries come again unless it is, and only

@@ -514,7 +514,7 @@ impl PartitionWorker {
                 let reason = format!("its effects may not have been appended: {why}");
                 self.settle(number, Err(HandlerError::Unavailable { reason, delay }));
             }
-            Fate::Failed(failure) => self.settle(number, Err(failure.into())),
+            Fate::Failed(failure) => self.settle(number, Err(failure)),
             Fate::Void(why) => {
                 self.notify(Notice::Refused(receipt, &why));
                 // The leader's state says whether anything of the delivery is left to do.

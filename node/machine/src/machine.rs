@@ -8,7 +8,7 @@ use crate::codec::entry::Needs;
 use crate::level::LEVELS;
 use crate::names::Names;
 use crate::record::{Finished, RecordHeader};
-use crate::sessions::SessionIndex;
+use crate::sessions::{Key, SessionIndex};
 use crate::{
     Applied, CommandResult, DecodeError, Digest, EntryRef, LevelRange, Limits, LogId, PartitionId,
     View,
@@ -183,6 +183,16 @@ impl Machine {
             hunts: self.view.hunt_count(),
             digests_uncomparable: self.digests_uncomparable,
         }
+    }
+
+    /// Returns whether the idempotency key with this [`key_session`](crate::key_session) is used, and
+    /// will be remembered for minutes yet. A batch that is proposed under it now is not applied.
+    #[must_use]
+    pub fn holds_key(&self, session: &str) -> bool {
+        let (view, key) = (&self.view, Key::new(session, 0));
+        let soon_ms = view.sessions.idle_clock_ms() + 300_000;
+        let used = self.session_index.keys.find(&view.keys, key);
+        used.is_some_and(|used| soon_ms - used.used_ms < view.limits.key_kept_ms)
     }
 
     /// Returns the reason for each rejected event of the last entry, for metrics.

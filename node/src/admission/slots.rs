@@ -181,6 +181,10 @@ impl Usage {
         *since = stranger.then(|| since.unwrap_or_else(Instant::now));
     }
 
+    pub(crate) fn was_used(&self) -> bool {
+        self.now.lock().ever
+    }
+
     /// Records that the connection is in use.
     pub(crate) fn touch(&self) {
         let mut now = self.now.lock();

@@ -139,8 +139,11 @@ pub(super) fn batch_to_propose(
         false => {
             // Clone the view and unlock the machine: apply must not wait while a large
             // batch is checked.
-            let view = partition.replica().machine().view().clone();
-            settled_batch_command(batch, &view)
+            let machine = partition.replica().machine();
+            let is_key_used = is_keyed && machine.holds_key(&batch.session);
+            let view = machine.view().clone();
+            drop(machine);
+            settled_batch_command(batch, &view, is_key_used)
         }
     }?;
     Ok(match is_keyed {

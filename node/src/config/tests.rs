@@ -156,7 +156,7 @@ fn an_unknown_section_gets_a_suggestion() {
     assert_eq!(
         plus("[encryption]\n").faults(),
         [
-            "node.toml:12:2: error: there is no section [encryption]; expected one of [node], [cluster], [listen], [tls], [security], [audit], [admin], [raft], [snapshot], [retention], [log]"
+            "node.toml:12:2: error: there is no section [encryption]; expected one of [node], [cluster], [listen], [tls], [security], [audit], [http], [admin], [raft], [snapshot], [retention], [log]"
         ]
     );
 }
@@ -364,6 +364,8 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "access.toml",
         "certificate",
         "/audit.log",
+        "true",
+        "api.example",
         "a.example,B.example",
         "10",
         "20",

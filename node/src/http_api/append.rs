@@ -1,26 +1,25 @@
 //! `POST /v1/events`: one batch under an idempotency key.
 
-use std::time::Duration;
-
-use bytes::Bytes;
 use http::StatusCode;
 use http_body::Body as _;
-use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use http_body_util::BodyExt as _;
 use huntlog_json::time::format_time_if;
 use huntlog_json::{ParseError, parse_events};
 use huntlog_proto::v1;
 use prost::Message as _;
 use serde_json::json;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 use super::exchange::{Exchange, line};
 use super::problem::Problem;
-use super::{Responded, response};
+use super::{Responded, reserve, response};
 use crate::limits::{CLIENT_MESSAGE_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX};
 
 pub(super) const KEY_HEADER: &str = "Idempotency-Key";
 
-pub(super) async fn append(exchange: Exchange, body: Body) -> Responded {
+pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
     // An HTML form can send any other type to another origin without a preflight request.
     let content_type = exchange.header("Content-Type")?.unwrap_or_default();
     let media_type = content_type.split(';').next().unwrap_or_default().trim();
@@ -28,24 +27,18 @@ pub(super) async fn append(exchange: Exchange, body: Body) -> Responded {
         let problem = Problem::invalid("Content-Type", "it must be application/json");
         return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
-    if exchange
-        .header("Content-Encoding")?
-        .is_some_and(|it| it != "identity")
-    {
-        let problem = Problem::invalid("Content-Encoding", "send the body uncompressed");
-        return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
-    }
     let key = exchange.header(KEY_HEADER)?.ok_or_else(|| {
         let advice =
             "this header is needed: a unique text, such as a UUID, that every retry repeats";
         Problem::invalid(KEY_HEADER, advice)
     })?;
-    let body = read(body, HTTP_BODY_TIMEOUT).await?;
+    let (body, room) = read(body, &exchange.api.waiting_bytes).await?;
     let batch = v1::Batch {
         idempotency_key: key.to_owned(),
         events: exchange.convert(body.len(), move || parse(&body)).await??,
         ..Default::default()
     };
+    drop(room);
     let request = exchange.request(v1::AppendRequest {
         partition: 0,
         batch: Some(batch),
@@ -79,19 +72,30 @@ fn too_large(message: String) -> Problem {
         .with_status(StatusCode::PAYLOAD_TOO_LARGE)
 }
 
-async fn read(body: Body, timeout: Duration) -> Result<Bytes, Problem> {
-    let too_long = || too_large(format!("it has more than {CLIENT_MESSAGE_BYTES_MAX} bytes"));
-    if body.size_hint().lower() > CLIENT_MESSAGE_BYTES_MAX as u64 {
-        return Err(too_long());
-    }
-    let body = Limited::new(body, CLIENT_MESSAGE_BYTES_MAX).collect();
-    match tokio::time::timeout(timeout, body).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_long()),
-        Ok(Err(_)) => Err(Problem::invalid("body", "it is incomplete")),
-        Err(_) => {
-            let problem = Problem::invalid("body", format!("it did not arrive within {timeout:?}"));
-            Err(problem.with_status(StatusCode::REQUEST_TIMEOUT))
+/// Reads a body, and takes its size from `budget` as it arrives.
+async fn read<'b>(
+    body: &mut Body,
+    budget: &'b Semaphore,
+) -> Result<(Vec<u8>, SemaphorePermit<'b>), Problem> {
+    let deadline = Instant::now() + HTTP_BODY_TIMEOUT;
+    let mut text = Vec::new();
+    loop {
+        let room = reserve(budget, text.len())?;
+        if text.len() as u64 + body.size_hint().lower().min(u32::MAX.into())
+            > CLIENT_MESSAGE_BYTES_MAX as u64
+        {
+            return Err(too_large(format!(
+                "it has more than {CLIENT_MESSAGE_BYTES_MAX} bytes"
+            )));
+        }
+        match timeout_at(deadline, body.frame()).await {
+            Ok(None) => return Ok((text, room)),
+            Ok(Some(Ok(frame))) => text.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Ok(Some(Err(_))) => return Err(Problem::invalid("body", "it is incomplete")),
+            Err(_) => {
+                let late = format!("it did not arrive within {HTTP_BODY_TIMEOUT:?}");
+                return Err(Problem::invalid("body", late).with_status(StatusCode::REQUEST_TIMEOUT));
+            }
         }
     }
 }
@@ -147,16 +151,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_body_that_stalls_or_never_ends_is_refused() {
-        for (chunks, status) in [
-            (1, StatusCode::REQUEST_TIMEOUT),
-            (usize::MAX, StatusCode::PAYLOAD_TOO_LARGE),
+    async fn a_body_that_stalls_never_ends_or_finds_no_room_is_refused() {
+        for (chunks, budget, status) in [
+            (1, 8 << 20, StatusCode::REQUEST_TIMEOUT),
+            (usize::MAX, 8 << 20, StatusCode::PAYLOAD_TOO_LARGE),
+            (3, 2 << 20, StatusCode::TOO_MANY_REQUESTS),
         ] {
-            let chunk = Ok::<_, std::convert::Infallible>(Bytes::from(vec![b' '; 1 << 20]));
+            let chunk = Ok::<_, std::convert::Infallible>(bytes::Bytes::from(vec![b' '; 1 << 20]));
             let chunks = stream::repeat(chunk).take(chunks).chain(stream::pending());
-            let body = Body::new(axum::body::Body::from_stream(chunks));
+            let mut body = Body::new(axum::body::Body::from_stream(chunks));
+            let budget = Semaphore::new(budget);
             assert_eq!(
-                read(body, HTTP_BODY_TIMEOUT).await.err().map(status_of),
+                read(&mut body, &budget).await.err().map(status_of),
                 Some(status)
             );
         }

@@ -23,7 +23,7 @@ use super::query::Query;
 use super::{Responded, response};
 use crate::limits;
 use crate::status::{ApiError, Operation};
-use crate::wire::page_size_within;
+use crate::wire::{filter_from_proto, page_size_within};
 
 pub(super) const LAST_ID_HEADER: &str = "Last-Event-ID";
 const EARLIEST: &str = "earliest";
@@ -99,12 +99,15 @@ fn filter(query: &Query) -> Result<v1::Filter, Problem> {
             .map(|it| number_of(it).ok_or_else(|| unknown(it)));
         numbers.collect::<Result<_, _>>()
     };
-    Ok(v1::Filter {
+    let filter = v1::Filter {
         hunts: query.list("hunt").map(str::to_owned).collect(),
         players: query.list("player").map(str::to_owned).collect(),
         types: numbers("type", |it| parse_event_type(it).map(Into::into))?,
         effects: numbers("effect", |it| parse_effect_type(it).map(Into::into))?,
-    })
+    };
+    // Its size is checked before it is copied for each partition.
+    filter_from_proto(Some(filter.clone())).map_err(ApiError::from)?;
+    Ok(filter)
 }
 
 /// Refuses the cursor of another cluster, unless this one was restored from it and has kept every

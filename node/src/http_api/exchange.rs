@@ -13,7 +13,7 @@ use tonic::metadata::MetadataMap;
 
 use super::problem::Problem;
 use super::query::Query;
-use super::{HttpApi, PortService, Responded, response};
+use super::{HttpApi, PortService, Responded, reserve, response};
 use crate::limits;
 use crate::routing::NodeContext;
 use crate::status::{ApiError, Resource};
@@ -105,7 +105,9 @@ impl Exchange {
         message: A,
         to_json: impl FnOnce(A) -> Value + Send + 'static,
     ) -> Responded {
-        let text = self.convert(message.encoded_len(), || line(&to_json(message)));
+        let bytes = message.encoded_len();
+        let _room = reserve(&self.api.waiting_bytes, bytes)?;
+        let text = self.convert(bytes, || line(&to_json(message)));
         Ok(response(
             "application/json",
             self.count(text.await?, false)?,

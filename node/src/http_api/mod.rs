@@ -16,17 +16,21 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use http::header::{ALLOW, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::header::{
+    ALLOW, AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, EXPECT, X_CONTENT_TYPE_OPTIONS,
+};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
 use huntlog_proto::CLUSTER_ID_HEADER;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::body::Body;
 use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
 use crate::auth::AuditLine;
 use crate::limits;
-use crate::status::{ApiError, Operation, Unauthenticated};
+use crate::status::{ApiError, Operation, Resource, Unauthenticated};
 use crate::transport::{AccessLayer, ConnectionInfo, is_foreign, is_known_host};
 use exchange::Exchange;
 use problem::Problem;
@@ -42,6 +46,8 @@ struct HttpApi {
     grpc: PortService,
     /// The permits to convert large documents.
     conversions: Arc<Semaphore>,
+    /// A permit for each byte of the large messages that wait for their conversion.
+    waiting_bytes: Semaphore,
 }
 
 /// Returns the service of the client port: `grpc`, and the HTTP routes on top of it.
@@ -50,6 +56,7 @@ pub(crate) fn with_http(grpc: PortService, access: AccessLayer) -> PortService {
         access,
         grpc,
         conversions: Arc::new(Semaphore::new(limits::HTTP_CONVERSIONS_MAX)),
+        waiting_bytes: Semaphore::new(limits::HTTP_WAITING_BYTES_MAX),
     });
     PortService::new(service_fn(move |request| match is_grpc(&request) {
         true => api.grpc.clone().oneshot(request).left_future(),
@@ -72,9 +79,20 @@ impl HttpApi {
             _ => Operation::Read,
         };
         let cluster_id = self.access.context.peers().identity().cluster_id;
-        let responded = self.dispatch(request).await;
+        let (head, mut body) = request.into_parts();
+        let (is_http1, awaits_consent) = (
+            head.version < Version::HTTP_2,
+            head.headers.contains_key(EXPECT),
+        );
+        let responded = self
+            .dispatch(Request::from_parts(head, ()), &mut body)
+            .await;
         let mut response = responded.unwrap_or_else(|problem| problem.into_response(operation));
         let headers = response.headers_mut();
+        let is_read = body.is_end_stream() || !awaits_consent && discard(body).await;
+        if is_http1 && !is_read {
+            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
         if let Some(id) = HeaderValue::try_from(cluster_id)
@@ -86,7 +104,7 @@ impl HttpApi {
         response
     }
 
-    async fn dispatch(self: Arc<Self>, mut request: Request<Body>) -> Responded {
+    async fn dispatch(self: Arc<Self>, mut request: Request<()>, body: &mut Body) -> Responded {
         let connection = request.extensions().get::<ConnectionInfo>();
         let connection = connection.expect("requests come by connections").clone();
         self.check_browser(&request, &connection)?;
@@ -112,7 +130,7 @@ impl HttpApi {
         self.access
             .admit(&connection.auth, route.rpc(), request.headers_mut())?;
         let _open = connection.usage.open();
-        let (head, body) = request.into_parts();
+        let (head, ()) = request.into_parts();
         let exchange = Exchange {
             query: Query::parse(head.uri.query().unwrap_or_default(), route.parameters)?,
             headers: head.headers,
@@ -126,7 +144,7 @@ impl HttpApi {
     /// Refuses requests that a web page could have made its visitor's browser send.
     fn check_browser(
         &self,
-        request: &Request<Body>,
+        request: &Request<()>,
         connection: &ConnectionInfo,
     ) -> Result<(), Problem> {
         let (security, auth) = (&self.access.security, &connection.auth);
@@ -156,6 +174,23 @@ impl HttpApi {
         });
         Err(Problem::from(error).with_status(status))
     }
+}
+
+/// Reads the rest of a body for a moment, and returns whether it has ended. Many clients miss a
+/// response that comes while they are still sending.
+async fn discard(mut body: Body) -> bool {
+    let rest = async { while let Some(Ok(_)) = body.frame().await {} };
+    tokio::time::timeout(limits::HTTP_DISCARD_TIME_MAX, rest)
+        .await
+        .is_ok()
+}
+
+/// Takes `bytes` from `budget`, unless they are few.
+fn reserve(budget: &Semaphore, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
+    let counted = bytes.saturating_sub(limits::HTTP_SMALL_BYTES_MAX);
+    let permit = budget.try_acquire_many(counted.try_into().unwrap_or(u32::MAX));
+    let resource = Resource::HttpBytes;
+    permit.map_err(|_| ApiError::TooMuch { resource })
 }
 
 fn response(content_type: &'static str, body: impl Into<axum::body::Body>) -> Response<Body> {

@@ -57,7 +57,8 @@ impl Query {
     }
 
     pub(super) fn moment(&self) -> Result<Option<v1::Moment>, Problem> {
-        let parse = |text| huntlog_json::parse_moment(text, "offset:N and rev:N");
+        let parse =
+            |text| huntlog_json::parse_moment(text, "offset:N and rev:N; a + in a URL is %2B");
         let moment = self.text("at").map(parse).transpose();
         moment.map_err(|error| Problem::invalid("at", error))
     }

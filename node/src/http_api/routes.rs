@@ -21,7 +21,7 @@ pub(super) struct Route {
     /// The gRPC method whose rights the route needs.
     pub(super) rpc: &'static str,
     pub(super) parameters: &'static [Parameter],
-    pub(super) handler: fn(Exchange, Body) -> BoxFuture<'static, Responded>,
+    pub(super) handler: fn(Exchange, &mut Body) -> BoxFuture<'_, Responded>,
 }
 
 impl Route {

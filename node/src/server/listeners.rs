@@ -195,8 +195,8 @@ fn by_version(
     let http2 = incoming.try_filter_map(move |connection| {
         future::ok(match connection.is_http1 {
             true => {
-                let idle = limits::HTTP_IDLE_TIMEOUT;
-                let _ = sender.unbounded_send(Ok(connection.or_fail_after(idle, idle)));
+                let (first, idle) = (limits::HANDSHAKE_TIMEOUT, limits::HTTP_IDLE_TIMEOUT);
+                let _ = sender.unbounded_send(Ok(connection.or_fail_after(first, idle)));
                 None
             }
             false => Some(connection.kept_alive(limits::CLIENT_SILENCE_MAX)),

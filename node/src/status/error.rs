@@ -242,7 +242,7 @@ impl ApiError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthenticated {
     #[error(
-        "this node wants an identity: present a certificate (--tls-cert) or a token (--token-file)"
+        "this node wants an identity: present a certificate (--tls-cert) or a token (--token-file, or the header `Authorization: Bearer`)"
     )]
     NoProof,
     #[error("the header `authorization` must be given once, as `Bearer` and a token")]
@@ -305,6 +305,7 @@ pub(crate) enum Resource {
     /// Requests about the past that wait for a fold.
     Folds,
     ScoreboardHistories,
+    HttpBytes,
 }
 
 impl Resource {
@@ -321,8 +322,9 @@ impl Resource {
             Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
-Self::ScoreboardHistories => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
-Self::Watchers => format!(
+            Self::HttpBytes => format!("this node has {} MiB of large HTTP messages in progress, its limit", limits::HTTP_WAITING_BYTES_MAX >> 20),
+            Self::ScoreboardHistories => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
+            Self::Watchers => format!(
                 "this node accepts at most {} watchers of the cluster, and {} on one connection",
                 limits::CLUSTER_WATCHERS_MAX,
                 limits::CLUSTER_WATCHERS_PER_CONNECTION_MAX

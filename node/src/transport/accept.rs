@@ -121,7 +121,16 @@ pub(crate) struct Connection {
 #[derive(Debug)]
 struct IdleTimeout {
     max: Duration,
+    /// Whether this is the time for the first request.
+    is_first: bool,
     over: Pin<Box<Sleep>>,
+}
+
+impl IdleTimeout {
+    fn restart(&mut self) {
+        self.is_first = false;
+        self.over.as_mut().reset(Instant::now() + self.max);
+    }
 }
 
 impl Connection {
@@ -186,11 +195,15 @@ impl Connection {
     }
 
     /// Makes reads fail if this node writes nothing to the connection for too long: for
-    /// `first` until the first write, and for `max` after each write. This disconnects
+    /// `first` until the first request or write, and for `max` after each write. This disconnects
     /// clients that never send a whole request.
     pub(crate) fn or_fail_after(mut self, first: Duration, max: Duration) -> Self {
         let over = Box::pin(sleep(first));
-        self.silence = Some(IdleTimeout { max, over });
+        self.silence = Some(IdleTimeout {
+            max,
+            is_first: true,
+            over,
+        });
         self
     }
 
@@ -219,7 +232,7 @@ impl Connection {
         if let Some(silence) = &mut self.silence
             && matches!(written, Poll::Ready(Ok(1..)))
         {
-            silence.over.as_mut().reset(Instant::now() + silence.max);
+            silence.restart();
             self.place.usage.touch();
         }
     }
@@ -282,10 +295,14 @@ impl AsyncRead for Connection {
                 return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
             }
         }
-        if let Some(silence) = &mut self.silence
+        let this = &mut *self;
+        while let Some(silence) = &mut this.silence
             && silence.over.as_mut().poll(context).is_ready()
         {
-            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            if !silence.is_first || !this.place.usage.was_used() {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            silence.restart();
         }
         read
     }

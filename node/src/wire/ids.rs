@@ -84,18 +84,19 @@ fn is_plain(id: &str) -> bool {
 /// batch as the client sent it.
 ///
 /// A retry of an applied batch only fetches the earlier answer from the machine. So a retry is
-/// not refused for ids and texts that a lower level accepted.
+/// not refused for ids and texts that a lower level or an earlier state accepted.
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
 pub fn settled_batch_command(
     mut requested: v1::Batch,
     view: &View,
+    is_key_used: bool,
 ) -> Result<NamedCommand, InvalidRequest> {
     name_rule_for_new_letters(&mut requested);
     let session = view.session(&requested.session);
-    let is_repeated =
-        session.is_some_and(|it| (1..=it.last_sequence).contains(&requested.sequence));
+    let is_repeated = is_key_used
+        || session.is_some_and(|it| (1..=it.last_sequence).contains(&requested.sequence));
     let mut settled = requested.clone();
     let mut faults = Faults::default();
     settle_batch_ids(&mut settled, view, &mut faults);

@@ -18,7 +18,7 @@ fn batch(sequence: u64, events: Vec<v1::Event>) -> v1::Batch {
 
 fn settle(replica: &Replica, batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
     assert!(!is_settled(&batch));
-    settled_batch_command(batch, replica.machine.view())
+    settled_batch_command(batch, replica.machine.view(), false)
 }
 
 fn result_of(replica: &mut Replica, named: &NamedCommand) -> CommandResult {

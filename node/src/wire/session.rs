@@ -34,7 +34,6 @@ pub fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequ
             "a batch with a key has no `session`, `epoch`, `sequence` or `acks`",
         );
     }
-    // The state machine would refuse these too, and use the key up.
     let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
     let expected = batch
         .expected_revisions

@@ -41,7 +41,10 @@ impl FieldError {
 
     /// Puts the field that holds this one in front of the path.
     pub(crate) fn within(self, outer: &str) -> Self {
-        Self::new(&format!("{outer}.{}", self.path), self.message)
+        Self::new(
+            format!("{outer}.{}", self.path).trim_end_matches('.'),
+            self.message,
+        )
     }
 }
 

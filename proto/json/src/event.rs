@@ -2,6 +2,7 @@
 
 use huntlog_proto::v1::{self as proto, event::Kind};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 use crate::error::FieldError;
 use crate::field::time;
@@ -24,6 +25,8 @@ macro_rules! kinds {
             $(#[serde(skip_serializing_if = "Option::is_none")]
             $field: Option<payload::$kind>,)*
         }
+
+        const KINDS: &[&str] = &[$(stringify!($field)),*];
 
         /// Returns the name of the field that holds the event's kind, such as `clue_attempted`.
         pub fn kind_name(event: &proto::Event) -> &'static str {
@@ -108,7 +111,12 @@ pub fn event_schemas() -> serde_json::Map<String, serde_json::Value> {
     settings.definitions_path = "/components/schemas".into();
     let mut generator = settings.into_generator();
     generator.subschema_for::<Event>();
-    generator.take_definitions(true)
+    let mut schemas = generator.take_definitions(true);
+    // The parser checks these rules after serde, so they are not derived.
+    let kinds = KINDS.iter().map(|kind| json!({"required": [kind]}));
+    schemas["Event"]["oneOf"] = kinds.collect();
+    schemas["Event"]["required"] = json!(["hunt"]);
+    schemas
 }
 
 fn exactly_one(mut kinds: Vec<Kind>) -> Result<Kind, FieldError> {

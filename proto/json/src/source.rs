@@ -23,14 +23,20 @@ pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
     let mut events = Vec::new();
     for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
         let raw = raw.map_err(|error| json_error(text, 0, &error))?;
-        for raw in serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]) {
+        let items = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
+        for (index, raw) in items.iter().enumerate() {
             let (json, start) = (raw.get(), offset_in(text, raw));
             let Lenient(value) =
                 serde_json::from_str(json).map_err(|error| json_error(text, start, &error))?;
             let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
             events.push(event.map_err(|error| {
                 let offset = start + Syntax::Json.find(json, &error.path);
-                ParseError::Field(LineColumn::of(text, offset).line, error)
+                let line = LineColumn::of(text, offset).line;
+                // Programs write a whole array on one line.
+                match items.len() {
+                    1 => ParseError::Field(line, error),
+                    _ => ParseError::Field(line, error.within(&format!("[{index}]"))),
+                }
             })?);
         }
     }
@@ -339,5 +345,8 @@ mod tests {
             let error = parse_events(text.as_bytes()).expect_err(fields);
             assert_eq!(error.to_string(), fault);
         }
+        let array = br#"[{"hunt":"h","hunt_opened":{}},{"hunt":5},{}]"#;
+        let error = parse_events(array).expect_err("a hunt is text").to_string();
+        assert!(error.starts_with("line 1: [1].hunt: "), "{error}");
     }
 }

@@ -323,7 +323,8 @@ fn compare(
             ));
         }
     }
-    if session.is_empty() {
+    // The clock's events have no sequence, and an idempotency key may return after its window.
+    if sequence == 0 {
         return;
     }
     let place = (sequence, event.log_index);

@@ -80,11 +80,12 @@ async fn tls_sessions_are_not_resumed() {
     let provider = any_port_config(&secrets, None).crypto_provider().clone();
     for version in [&TLS12, &TLS13] {
         // Unlike the library, a client with rustls's defaults resumes whenever it can.
-        let config = ClientConfig::builder_with_provider(provider.clone())
+        let mut config = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[version])
             .expect("supported")
             .with_root_certificates(roots.clone())
             .with_no_client_auth();
+        config.alpn_protocols = vec![b"h2".into()];
         let config = Arc::new(config);
         for _ in 0..2 {
             let mut stream = shake_hands(&cluster.endpoints()[0], config.clone()).await;

@@ -104,7 +104,8 @@ impl<'e> ApplyContext<'_, 'e> {
         let acks = batch.acks().expect(VALIDATED);
         let kept = if let Some(position) = self.foreign_hunt(command) {
             self.scratch.record.not_here(position);
-            if planted!(NotHereNotRecorded) {
+            // A key stays unused, since the node that routed the batch may have been out of date.
+            if matches!(place, Place::Key(_)) || planted!(NotHereNotRecorded) {
                 return BatchResult::Refused(self.not_here(batch, position));
             }
             StoredOutcome::NotHere { position }
@@ -147,7 +148,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 result,
             }),
         }
-        if is_too_large {
+        if is_too_large && matches!(place, Place::Session { .. }) {
             self.sessions().drop_results_beyond(0);
         }
 

@@ -76,16 +76,17 @@ fn numbered(keys: &Keys, first: u32, number: u32) -> &UsedKey {
     &keys[number.wrapping_sub(first) as usize]
 }
 
-impl KeyTable<'_> {
-    fn find(&self, key: Key) -> Option<&UsedKey> {
-        let at = |number| numbered(self.keys, self.index.first, number);
-        let number = self.index.numbers.find(&key.id, |it| &at(it).key.id);
-        number.map(at)
+impl KeyIndex {
+    pub(crate) fn find<'k>(&self, keys: &'k Keys, key: Key) -> Option<&'k UsedKey> {
+        let at = |number| numbered(keys, self.first, number);
+        self.numbers.find(&key.id, |it| &at(it).key.id).map(at)
     }
+}
 
+impl KeyTable<'_> {
     /// Decides whether a batch may be applied.
     pub(crate) fn admit(&mut self, key: Key, payload_hash: u64) -> Admission {
-        if let Some(UsedKey { result, .. }) = self.find(key) {
+        if let Some(UsedKey { result, .. }) = self.index.find(self.keys, key) {
             return result.for_retry(payload_hash, Refusal::KeyReused);
         }
         let owned = self.index.counts_by_owner.get(&key.owner);
@@ -184,7 +185,10 @@ mod tests {
                 result,
             });
             for then_ms in 0..20 {
-                let found = table.find(key(then_ms)).map(|it| it.result.log_index);
+                let found = table
+                    .index
+                    .find(table.keys, key(then_ms))
+                    .map(|it| it.result.log_index);
                 let is_kept = (then_ms..then_ms + 5).contains(&now_ms);
                 assert_eq!(found, is_kept.then_some(then_ms));
             }

@@ -182,6 +182,9 @@ fn a_key_lasts_a_day_of_ticks_and_outlasts_a_jump_of_the_clock() {
     assert_repeats(note(&mut replica, 30 * DAY_MS, "game", "k"), &first);
     while let Some(due_ms) = replica.machine.view().keys_due_ms() {
         replica.apply(due_ms, &[]);
+        let is_held = replica.machine.holds_key(&key_session("game", "k"));
+        assert!(is_held || due_ms >= 31 * DAY_MS);
+        assert!(!is_held || replica.machine.view().key_count() == 1);
     }
     let kept_ms = replica.machine.view().time_ms() - 30 * DAY_MS;
     assert!((DAY_MS..DAY_MS + 3_600_000).contains(&kept_ms), "{kept_ms}");
@@ -221,6 +224,22 @@ fn a_full_table_refuses_new_keys_and_nothing_else() {
         refusal(note(&mut replica, 100, "game", "f")),
         Refusal::KeysFull { limit: 4 }
     );
+}
+
+#[test]
+fn a_batch_for_another_partition_leaves_its_key_unused() {
+    let (mut replica, _) = running(Limits::default());
+    replica.apply(0, &[huntlog_machine::encode_partitions(2)]);
+    let mut hunts = (0..).map(|it| format!("h{it}"));
+    let foreign = hunts
+        .find(|it| huntlog_ids::Layout::new(2).partition_of(it).0 == 1)
+        .unwrap();
+    let misrouted = keyed("game", "k", vec![custom(&foreign, b"x")]);
+    assert!(matches!(
+        refusal(send(&mut replica, 0, &misrouted)),
+        Refusal::NotHere { .. }
+    ));
+    applied(note(&mut replica, 0, "game", "k"));
 }
 
 #[test]

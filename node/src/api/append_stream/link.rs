@@ -162,16 +162,16 @@ impl LeaderStreams {
     }
 
     /// Polls for the response to the oldest in-flight batch on link `number`. The response must
-    /// name `session` and `sequence`.
+    /// have its `name`, which is a session or a key, and its `sequence`.
     pub(super) fn poll_response(
         &mut self,
         number: u64,
-        session: &str,
+        name: &str,
         sequence: u64,
         cx: &mut Context<'_>,
     ) -> Poll<Result<WireResult, ApiError>> {
         let link = self.link(number);
-        let response = ready!(link.poll_response(session, sequence, cx));
+        let response = ready!(link.poll_response(name, sequence, cx));
         link.settle_oldest(forward_result(&response));
         Poll::Ready(response)
     }
@@ -239,7 +239,7 @@ impl LeaderStream {
 
     fn poll_response(
         &mut self,
-        session: &str,
+        name: &str,
         sequence: u64,
         cx: &mut Context<'_>,
     ) -> Poll<Result<WireResult, ApiError>> {
@@ -248,11 +248,14 @@ impl LeaderStream {
             match responses.poll_next_unpin(cx) {
                 Poll::Pending => {}
                 Poll::Ready(Some(Ok(v1::AppendStreamResponse {
-                    session: echoed,
+                    session,
+                    idempotency_key: key,
                     sequence: number,
                     result: Some(result),
                     ..
-                }))) if echoed == session && number == sequence => {
+                }))) if name == if key.is_empty() { &session } else { &key }
+                    && number == sequence =>
+                {
                     return Poll::Ready(Ok(result));
                 }
                 Poll::Ready(Some(Ok(_))) => self.break_off(

@@ -340,11 +340,12 @@ where
                     .map_or_else(|error| Wire::Failure(error.into_failure()), Wire::Appended)
             }
             Pending::Forwarded { link, trace } => {
-                let response =
-                    ready!(
-                        self.links
-                            .poll_response(*link, &oldest.session, oldest.sequence, cx)
-                    );
+                let name = if oldest.key.is_empty() {
+                    &oldest.session
+                } else {
+                    &oldest.key
+                };
+                let response = ready!(self.links.poll_response(*link, name, oldest.sequence, cx));
                 trace.note_answer(matches!(response, Ok(Wire::Appended(_))));
                 response.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
             }

@@ -213,7 +213,8 @@ pub(crate) struct LoadArguments {
     #[arg(long)]
     pub verify: bool,
     /// Send each request with a new idempotency key, over this protocol. No session is opened, and
-    /// --sessions x --in-flight is the number of callers. The keys stay in the cluster for a day.
+    /// --sessions x --in-flight is the number of callers. The keys stay for a day, and a minute of
+    /// this can use up all that the identity may have.
     #[arg(long, value_enum, value_name = "PROTOCOL", conflicts_with_all = ["rate", "verify", "connections"])]
     pub keys: Option<Protocol>,
 }

@@ -113,7 +113,9 @@ pub fn event_schemas() -> serde_json::Map<String, serde_json::Value> {
     generator.subschema_for::<Event>();
     let mut schemas = generator.take_definitions(true);
     // The parser checks these rules after serde, so they are not derived.
-    let kinds = KINDS.iter().map(|kind| json!({"required": [kind], "properties": {*kind: {"type": "object"}}}));
+    let kinds = KINDS
+        .iter()
+        .map(|kind| json!({"required": [kind], "properties": {*kind: {"type": "object"}}}));
     schemas["Event"]["oneOf"] = kinds.collect();
     schemas["Event"]["required"] = json!(["hunt"]);
     schemas["Event"]["properties"]["hunt"] = json!({"type": "string", "minLength": 1});

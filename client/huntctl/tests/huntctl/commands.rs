@@ -139,7 +139,7 @@ async fn a_recording_is_replayed_in_order_and_every_verdict_agrees() {
             &ledger,
         ];
         let summary = json(&peers, &arguments).await;
-        assert_eq!(summary["agreements"], ROWS + 2, "{summary:#}");
+        assert_eq!(summary["agreements"], ROWS, "{summary:#}");
         assert_eq!(summary["disagreements"], 0);
         assert_eq!(summary["rejected_as_already_solved"], 2);
         let times: Vec<i64> = peers
@@ -325,7 +325,7 @@ async fn a_killed_replay_resumes_where_it_stopped() {
     let ledger = space.name("ledger");
     let again = [&arguments[..], &["--ledger", &ledger]].concat();
     let summary = json(&peers, &again).await;
-    assert_eq!(summary["agreements"], ROWS + 2, "{summary:#}");
+    assert_eq!(summary["agreements"], ROWS, "{summary:#}");
     let recovered = summary["events"]["recovered"].as_u64().expect("a number");
     assert!(recovered > 200, "{recovered}");
     let verified = json(&peers, &["verify", "--ledger", &ledger]).await;
@@ -336,7 +336,7 @@ async fn a_killed_replay_resumes_where_it_stopped() {
     // The third run finds nothing left to do.
     let before = peers.state().log.len();
     let summary = json(&peers, &arguments).await;
-    assert_eq!(summary["agreements"], ROWS + 2);
+    assert_eq!(summary["agreements"], ROWS);
     assert_eq!(summary["events"]["sent"], 0);
     assert_eq!(peers.state().log.len(), before);
     // The same command with other flags is a different replay. It finds that the hunt

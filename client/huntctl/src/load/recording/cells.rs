@@ -2,6 +2,7 @@
 
 use huntlog_json::time::{TimeError, parse_time, timestamp_of_ns};
 use jiff::civil::DateTime;
+use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use prost_types::Timestamp;
 
@@ -38,6 +39,20 @@ pub(super) fn looks_like_time(text: &str) -> bool {
             && digits >= 6)
 }
 
+/// Converts a time in a `format` of strptime to ISO 8601.
+pub(super) fn to_iso(text: &str, format: &str) -> Result<String, String> {
+    let iso = strtime::parse(format, text).and_then(|time| {
+        match time.offset().is_some() || time.iana_time_zone().is_some() {
+            true => time.to_zoned().map(|it| it.timestamp().to_string()),
+            false => time.to_datetime().map(|it| it.to_string()),
+        }
+    });
+    match iso {
+        Ok(iso) if iso.starts_with("00") => Err(format!("{text:?} needs %y for its short year")),
+        iso => iso.map_err(|error| format!("{text:?} does not fit --time-format: {error}")),
+    }
+}
+
 /// Parses a time, in `zone` if it has no offset. Also returns whether that zone has the time twice.
 pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestamp, bool), String> {
     if let Some(time) = unix_ns(text).and_then(timestamp_of_ns) {
@@ -64,7 +79,7 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
         (Err(TimeError::NoOffset(_)), ..) => Err(format!(
             "{text:?} has no UTC offset; give --timezone, such as UTC or Europe/Berlin"
         )),
-        (Err(error), ..) => Err(error.to_string()),
+        (Err(error), ..) => Err(format!("{error}, or give --time-format")),
     }
 }
 

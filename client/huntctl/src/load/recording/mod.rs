@@ -12,7 +12,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 use clap::Args;
@@ -29,13 +29,14 @@ use crate::output;
 use names::Names;
 pub(super) use names::{Named, is_id};
 pub(crate) use table::EXPORT_HEADER;
-use table::{Columns, Table};
+use table::{Columns, Fields, Table};
 
 /// The things about a file that it cannot tell itself.
 #[derive(Debug, Default, Args)]
 pub(crate) struct Layout {
     /// The file's own columns, each by its name or its number from 1, such as
-    /// guess=submission,verdict=6 [default: time, team, puzzle, guess, verdict].
+    /// guess=submission,verdict=6 [default: time, team, puzzle, guess, verdict]. With
+    /// points=COL, that column gives the points of each puzzle.
     #[arg(long, value_name = "time=COL,team=COL,...")]
     columns: Option<Columns>,
     /// The first row is a guess. The columns are then in the default order, or given by number.
@@ -44,6 +45,15 @@ pub(crate) struct Layout {
     /// The zone of times that have no offset, such as UTC, Europe/Berlin or +02:00.
     #[arg(long, value_parser = cells::parse_zone, value_name = "ZONE", allow_hyphen_values = true)]
     timezone: Option<TimeZone>,
+    /// The format of times that are not ISO 8601, as for strptime, such as '%d.%m.%Y %H:%M:%S'.
+    #[arg(long, value_name = "FORMAT")]
+    time_format: Option<String>,
+    /// Keep names apart that differ only in case, spacing or invisible characters.
+    #[arg(long)]
+    exact_names: bool,
+    /// Skip and report rows with an unusable field, such as an unknown verdict or too long a guess.
+    #[arg(long)]
+    skip_bad_rows: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -117,21 +127,28 @@ impl Recording {
         let mut rows = read_rows(table, layout, &mut notes)?;
         sort(&mut rows, &mut notes);
 
-        let mut teams = Names::new("team", is_export);
-        let mut puzzles = Names::new("puzzle", is_export);
-        let (mut team_names, mut points) = (HashMap::new(), HashMap::new());
+        let mut teams = Names::new("team", is_export || layout.exact_names);
+        let mut puzzles = Names::new("puzzle", is_export || layout.exact_names);
+        let solves = rows.iter().filter(|row| row.guess.right);
+        teams.keep_apart(solves.clone().map(|row| (&*row.team, &*row.puzzle)));
+        puzzles.keep_apart(solves.map(|row| (&*row.puzzle, &*row.team)));
+        let (mut team_names, mut points, mut differing) = (HashMap::new(), BTreeMap::new(), vec![]);
         let mut guesses = Vec::with_capacity(rows.len());
         for row in rows {
             let (guess, team) = (row.guess, teams.number(&row.team));
-            if is_export {
-                team_names.entry(team).or_insert(row.team_name);
-            }
+            team_names.entry(team).or_insert(row.team_name);
             if row.puzzle.is_empty() {
                 continue;
             }
             let puzzle = puzzles.number(&row.puzzle);
             if let Some(worth) = row.points {
-                points.entry(puzzle).or_insert(worth);
+                // A solve takes precedence, since some logs give 0 points for a wrong guess.
+                let known = points.entry(puzzle).or_insert((guess.right, worth));
+                match (*known, guess.right) {
+                    ((false, _), true) => *known = (true, worth),
+                    ((true, first), true) if first != worth => differing.push(guess.line),
+                    _ => {}
+                }
             }
             if puzzle == limits::HUNT_CLUES {
                 let line = guess.line;
@@ -145,16 +162,22 @@ impl Recording {
                 ..guess
             });
         }
+        let what = "the points differ from those of the puzzle's first solve, which are taken";
+        notes.extend(note(&differing, what));
         let mut digest = Sha256::new_with_prefix(bytes);
-        if layout.columns.is_some() || layout.no_header || layout.timezone.is_some() {
+        let has_times = layout.timezone.is_some() || layout.time_format.is_some();
+        if layout.columns.is_some() || layout.no_header || layout.exact_names || has_times {
             digest.update(format!("{guesses:?}"));
+        }
+        if layout.columns.is_some() && !points.is_empty() {
+            digest.update(format!("{points:?}"));
         }
         let mut teams = teams.finish(&mut notes);
         let mut puzzles = with_answers(puzzles.finish(&mut notes), &guesses, &mut notes);
-        for (team, name) in team_names {
+        for (team, name) in team_names.into_iter().filter(|_| is_export) {
             teams[team].name = name;
         }
-        for (puzzle, worth) in points {
+        for (puzzle, (_, worth)) in points {
             puzzles[puzzle].points = worth;
         }
         Ok(Self {
@@ -167,67 +190,106 @@ impl Recording {
     }
 }
 
-/// Reads and checks every row that has a verdict.
+/// Returns a note about some lines, if there are any.
+fn note(lines: &[usize], what: &str) -> Option<String> {
+    let (first, more) = lines.split_first()?;
+    let others = output::counted(more.len(), "other");
+    Some(match more {
+        [] => format!("line {first}: {what}"),
+        _ => format!("line {first} and {others}: {what}"),
+    })
+}
+
+/// Reads a row, and tells whether its zone has its time twice. A fault comes with its column.
+fn read_row(
+    (line, [time, team, puzzle, text, verdict], [team_name, points]): Fields,
+    layout: &Layout,
+    verdicts: &HashSet<String>,
+) -> Result<(Row, bool), (&'static str, String)> {
+    let only_registers = verdict.is_empty();
+    let right = !only_registers
+        && cells::read_verdict(&verdict, |it| verdicts.contains(it))
+            .map_err(|why| ("verdict", why))?;
+    for (column, field, max, is_needed) in [
+        ("team", &team, limits::TEXT_BYTES, true),
+        ("puzzle", &puzzle, limits::TEXT_BYTES, !only_registers),
+        ("guess", &text, limits::ANSWER_BYTES, right),
+        ("team_name", &team_name, limits::TEXT_BYTES, false),
+    ] {
+        let why = match field.len() {
+            0 if is_needed => "is empty".to_owned(),
+            bytes if bytes > max => format!("has {bytes} bytes, the limit is {max}"),
+            _ => continue,
+        };
+        return Err((column, why));
+    }
+    let iso = (layout.time_format.as_ref()).map(|format| cells::to_iso(&time, format));
+    let iso = iso.unwrap_or(Ok(time));
+    let time = iso.and_then(|iso| cells::read_time(&iso, layout.timezone.as_ref()));
+    let (time, is_twice) = time.map_err(|why| ("time", why))?;
+    let not_a_number = |_| ("points", format!("{points:?} is not a whole number"));
+    let whole = points.strip_suffix(".0").unwrap_or(&points);
+    let worth = (!points.is_empty()).then(|| whole.parse().map_err(not_a_number));
+    let guess = Guess {
+        line,
+        time,
+        team: 0,
+        puzzle: 0,
+        text,
+        right,
+    };
+    let row = Row {
+        guess,
+        team,
+        puzzle,
+        team_name,
+        points: worth.transpose()?,
+    };
+    Ok((row, is_twice))
+}
+
+/// Reads every row that has a verdict, or that registers a team in an export.
 fn read_rows(
     mut table: Table<'_>,
     layout: &Layout,
     notes: &mut Vec<String>,
 ) -> Result<Vec<Row>, String> {
-    let fields: Vec<_> = table.by_ref().collect::<Result<_, _>>()?;
-    let verdicts = HashSet::<_>::from_iter(fields.iter().map(|(_, it, _)| it[4].to_lowercase()));
+    let all: Vec<_> = table.by_ref().collect::<Result<_, _>>()?;
+    let verdicts = HashSet::<_>::from_iter(all.iter().map(|(_, it, _)| it[4].to_lowercase()));
 
-    let (mut rows, mut unjudged, mut free, mut twice) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    for (line, [time, team, puzzle, text, verdict], [team_name, points]) in fields {
-        let only_registers = table.is_export() && puzzle.is_empty() && verdict.is_empty();
+    let (mut rows, mut unjudged, mut free, mut twice) = (vec![], vec![], vec![], vec![]);
+    let mut faults = HashMap::new();
+    for fields in all {
+        let (line, [_, _, puzzle, _, verdict]) = (fields.0, &fields.1);
+        let only_registers = table.is_export() && puzzle.is_empty();
         if verdict.is_empty() && !only_registers {
             unjudged.push(line);
             continue;
         }
-        let fault =
-            |column: &'static str| move |why: String| format!("line {line}: {column} {why}");
-        let right = !only_registers
-            && cells::read_verdict(&verdict, |it| verdicts.contains(it))
-                .map_err(fault("verdict"))?;
-        for (column, field, max, is_needed) in [
-            ("team", &team, limits::TEXT_BYTES, true),
-            ("puzzle", &puzzle, limits::TEXT_BYTES, !only_registers),
-            ("guess", &text, limits::ANSWER_BYTES, right),
-            ("team_name", &team_name, limits::TEXT_BYTES, false),
-        ] {
-            match field.len() {
-                0 if is_needed => {
-                    return Err(fault(column)("is empty".to_owned()));
-                }
-                bytes if bytes > max => {
-                    return Err(fault(column)(format!(
-                        "has {bytes} bytes, the limit is {max}"
-                    )));
-                }
-                _ => {}
+        let verdict = verdict.to_lowercase();
+        match read_row(fields, layout, &verdicts) {
+            Ok((row, is_twice)) => {
+                twice.extend(is_twice.then_some(line));
+                free.extend((row.guess.right && verdict == "f").then_some(line));
+                rows.push(row);
+            }
+            // Each unknown verdict is reported, since one of them may mean a solve.
+            Err((column, why)) => {
+                let kind = faults.entry((column, (column == "verdict").then_some(verdict)));
+                let (lines, _) = kind.or_insert((Vec::new(), format!("{column} {why}")));
+                lines.push(line);
             }
         }
-        let (time, is_twice) =
-            cells::read_time(&time, layout.timezone.as_ref()).map_err(fault("time"))?;
-        let not_a_number = |_| fault("puzzle_points")(format!("{points:?} is not a whole number"));
-        let worth = (!points.is_empty()).then(|| points.parse().map_err(not_a_number));
-        twice.extend(is_twice.then_some(line));
-        free.extend((right && verdict.eq_ignore_ascii_case("f")).then_some(line));
-        let guess = Guess {
-            line,
-            time,
-            team: 0,
-            puzzle: 0,
-            text,
-            right,
-        };
-        rows.push(Row {
-            guess,
-            team,
-            puzzle,
-            team_name,
-            points: worth.transpose()?,
-        });
+    }
+    let mut faults = Vec::from_iter(faults.into_values());
+    faults.sort();
+    for (lines, why) in faults {
+        let fault = format!("line {}: {why}", lines[0]);
+        match (rows.is_empty(), layout.skip_bad_rows) {
+            (true, _) => return Err(fault),
+            (_, false) => return Err(format!("{fault}; --skip-bad-rows skips such rows")),
+            _ => notes.extend(note(&lines, &format!("skipped, {why}"))),
+        }
     }
     for (lines, what) in [
         (table.titles, "skipped as a title"),
@@ -245,11 +307,7 @@ fn read_rows(
             "the time occurs twice in that zone, and the earlier is taken",
         ),
     ] {
-        notes.extend(lines.split_first().map(|(first, more)| match more.len() {
-            0 => format!("line {first}: {what}"),
-            1 => format!("line {first} and 1 other: {what}"),
-            more => format!("line {first} and {more} others: {what}"),
-        }));
+        notes.extend(note(&lines, what));
     }
     match rows.iter().all(|row| row.puzzle.is_empty()) {
         true => Err("the file has no guess with a verdict".to_owned()),

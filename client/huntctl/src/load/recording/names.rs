@@ -28,27 +28,47 @@ fn visible(name: &str) -> String {
     shown.trim().to_owned()
 }
 
+/// Returns `spelling` without differences of case, spacing and Unicode.
+fn form(spelling: &str) -> String {
+    let form: String = visible(spelling).nfkc().collect();
+    let spaced = Vec::from_iter(form.split_whitespace()).join(" ");
+    spaced.replace(['‘', '’'], "'").to_lowercase()
+}
+
 /// The names of one column, in the order of their first guesses.
+#[derive(Default)]
 pub(super) struct Names {
     what: &'static str,
-    /// Whether names are ids already, so that different spellings are different names.
-    are_ids: bool,
+    /// Whether different spellings are always different names.
+    is_exact: bool,
+    /// The forms that the file shows to stand for several names.
+    shared_forms: HashSet<String>,
     names: Vec<String>,
     by_spelling: HashMap<String, usize>,
-    /// The same, by a form without differences of case, spacing and Unicode.
+    /// The same, by [`form`].
     by_form: HashMap<String, usize>,
     notes: Vec<String>,
 }
 
 impl Names {
-    pub(super) fn new(what: &'static str, are_ids: bool) -> Self {
+    pub(super) fn new(what: &'static str, is_exact: bool) -> Self {
         Self {
             what,
-            are_ids,
-            names: Vec::new(),
-            by_spelling: HashMap::new(),
-            by_form: HashMap::new(),
-            notes: Vec::new(),
+            is_exact,
+            ..Self::default()
+        }
+    }
+
+    /// Keeps the spellings of a form apart if two of them have the same partner in `solves`, since
+    /// a team solves a puzzle only once. Each solve is a name of this column, and one of the other.
+    pub(super) fn keep_apart<'a>(&mut self, solves: impl Iterator<Item = (&'a str, &'a str)>) {
+        let (what, mut spellings) = (self.what, HashMap::new());
+        for (name, partner) in solves.filter(|_| !self.is_exact) {
+            let first = *spellings.entry((form(name), partner)).or_insert(name);
+            if first != name && self.shared_forms.insert(form(name)) {
+                let why = format!("both have a solve with {partner:?}");
+                (self.notes).push(format!("{what}s {first:?} and {name:?} stay apart: {why}"));
+            }
         }
     }
 
@@ -57,19 +77,15 @@ impl Names {
         if let Some(number) = self.by_spelling.get(spelling) {
             return *number;
         }
-        let form: String = visible(spelling).nfkc().collect();
-        let form = Vec::from_iter(form.split_whitespace())
-            .join(" ")
-            .replace(['‘', '’'], "'");
-        let form = match self.are_ids {
-            true => spelling.to_owned(),
-            false => form.to_lowercase(),
+        let (form, what, next) = (form(spelling), self.what, self.names.len());
+        let number = match self.is_exact || self.shared_forms.contains(&form) {
+            true => next,
+            false => *self.by_form.entry(form).or_insert(next),
         };
-        let number = *self.by_form.entry(form).or_insert(self.names.len());
         match self.names.get(number) {
-            Some(name) => {
-                (self.notes).push(format!("{} {spelling:?} is taken for {name:?}", self.what))
-            }
+            Some(name) => self.notes.push(format!(
+                "{what} {spelling:?} is taken for {name:?}; --exact-names keeps them apart"
+            )),
             None => self.names.push(spelling.to_owned()),
         }
         self.by_spelling.insert(spelling.to_owned(), number);
@@ -78,11 +94,10 @@ impl Names {
 
     /// Gives each name an id: what can be seen of it, or else a number. Adds every change to `notes`.
     pub(super) fn finish(mut self, notes: &mut Vec<String>) -> Vec<Named> {
-        let seen = |name: &str| visible(name).nfc().collect::<String>();
-        let mut taken: HashSet<String> = self.names.iter().map(|name| seen(name)).collect();
+        let mut taken: HashSet<_> = self.names.iter().filter(|it| is_id(it)).cloned().collect();
         let named = (1..).zip(self.names).map(|(number, name)| {
-            let mut id = seen(&name);
-            if !is_id(&id) {
+            let mut id: String = visible(&name).nfc().collect();
+            if !is_id(&id) || (id != name && !taken.insert(id.clone())) {
                 id = format!("{}-{number}", self.what);
                 while !taken.insert(id.clone()) {
                     id.push('\'');

@@ -9,7 +9,9 @@ use huntlog_json::csv;
 use huntlog_json::input::{LineColumn, line_ends};
 use huntlog_json::text::fitted;
 
-pub(super) const COLUMNS: [&str; 5] = ["time", "team", "puzzle", "guess", "verdict"];
+const COLUMNS: [&str; 6] = ["time", "team", "puzzle", "guess", "verdict", "points"];
+/// The number of [`COLUMNS`] that every file has. The last is read only if `--columns` names it.
+const REQUIRED: usize = 5;
 /// The header of a file from `huntctl hunt export`, whose fields are taken as they stand.
 pub(crate) const EXPORT_HEADER: &str = "time,team,puzzle,guess,verdict,team_name,puzzle_points";
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
@@ -43,9 +45,9 @@ impl std::str::FromStr for Columns {
 
 impl Columns {
     /// Returns the place of each of [`COLUMNS`] in a first row, or the first that it lacks.
-    fn find(&self, fields: &[String], is_header: bool) -> Result<[usize; 5], String> {
-        let mut places = [0; 5];
-        for (index, name) in COLUMNS.into_iter().enumerate() {
+    fn find(&self, fields: &[String], is_header: bool) -> Result<Vec<usize>, String> {
+        let mut places = vec![0; REQUIRED + usize::from(self.0.contains_key("points"))];
+        for (index, name) in COLUMNS.into_iter().enumerate().take(places.len()) {
             let given = self.0.get(name).map(String::as_str);
             let wanted = given.unwrap_or(name).to_lowercase();
             let mut named =
@@ -125,7 +127,7 @@ impl Rows<'_> {
 
 /// Whether the fields of a line are those of a guess, and so no title, header or part of a field.
 fn is_guess<'a>(mut fields: impl Iterator<Item = &'a str> + Clone) -> bool {
-    fields.clone().count() >= COLUMNS.len() - 1 && fields.any(super::cells::looks_like_time)
+    fields.clone().count() >= REQUIRED - 1 && fields.any(super::cells::looks_like_time)
 }
 
 /// Splits a text after its closing quotation mark. Two quotation marks stand for one.
@@ -163,7 +165,7 @@ impl Iterator for Rows<'_> {
 /// The rows of a file after its title and its header.
 pub(super) struct Table<'a> {
     rows: Rows<'a>,
-    places: [usize; 5],
+    places: Vec<usize>,
     width: usize,
     /// The lines of the rows before the header.
     pub(super) titles: Vec<usize>,
@@ -247,22 +249,25 @@ impl<'a> Table<'a> {
     }
 }
 
+/// The line of a row, its required fields, and its team's name and its points, which may be empty.
+pub(super) type Fields = (usize, [String; REQUIRED], [String; 2]);
+
 impl Iterator for Table<'_> {
-    /// The line, the fields of [`COLUMNS`], and the further ones of an export.
-    type Item = Result<(usize, [String; 5], [String; 2]), String>;
+    type Item = Result<Fields, String>;
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(self.rows.next()?.and_then(|(line, mut fields)| {
             self.spaced.extend(self.rows.is_spaced.then_some(line));
             let (count, width) = (fields.len(), self.width);
-            let has_all = self.places.iter().all(|place| *place < count);
-            let further = [5, 6].map(|place| fields.get(place).filter(|_| self.is_export()));
-            let further = further.map(|field| field.cloned().unwrap_or_default());
+            let has_all = self.places[..REQUIRED].iter().all(|place| *place < count);
+            let exported = |place: usize| self.is_export().then_some(place);
+            let points = self.places.get(REQUIRED).copied().or(exported(6));
+            let further = [exported(5), points].map(|place| fields.get(place?).cloned());
             match has_all && fields.iter().skip(width).all(String::is_empty) {
                 true => Ok((
                     line,
-                    self.places.map(|place| std::mem::take(&mut fields[place])),
-                    further,
+                    std::array::from_fn(|it| std::mem::take(&mut fields[self.places[it]])),
+                    further.map(Option::unwrap_or_default),
                 )),
                 false => Err(format!(
                     "line {line}: {count} fields, and the first row has {width}"

@@ -95,6 +95,18 @@ fn every_dialect_gives_the_same_guesses() {
         ),
         (local.clone(), "--timezone Europe/Berlin", ""),
         (local.clone(), "--timezone +02:00", ""),
+        (
+            local.replace("2024-07-01 10", "7/1/2024-8"),
+            "--time-format %m/%d/%Y-%H:%M:%S --timezone UTC",
+            "",
+        ),
+        (
+            local
+                .replace("2024-07-01 ", "01.07.24-")
+                .replace(":00,", "+0200,"),
+            "--time-format %d.%m.%y-%H:%M%z",
+            "",
+        ),
         (local.replace(":00,", ":00 +0200,"), "", ""),
         (plain.replace("2024-07-01T08:00Z", "1719820800"), "", ""),
         (plain.replace("2024-07-01T08:00Z", "1719820800.00"), "", ""),
@@ -111,6 +123,17 @@ fn every_dialect_gives_the_same_guesses() {
     let numbered = "--columns time=1,team=2,puzzle=3,guess=4,verdict=5";
     for (text, flags, advice) in [
         (local.clone(), "", "give --timezone"),
+        (local.replace('-', "/"), "", "give --time-format"),
+        (
+            local.clone(),
+            "--time-format %D",
+            "does not fit --time-format",
+        ),
+        (
+            plain.replace("2024", "24"),
+            "--time-format %Y-%m-%dT%H:%MZ",
+            "needs %y",
+        ),
         (
             format!("{first},N\n{second},Y"),
             "",
@@ -174,6 +197,87 @@ fn an_invalid_team_name_gets_a_derived_id_and_a_note() {
     assert!(ids.eq(["a", "team-2'", "team-2", "We \u{2764} it", "\u{e9}"]));
     assert_eq!(names(&recording.teams), teams[..5]);
     assert_eq!(recording.notes.len(), 4, "{:?}", recording.notes);
+}
+
+/// Parses rows without a header, after giving each a time.
+fn parse_rows(rows: &[&str], flags: &str) -> Result<Recording, String> {
+    let rows = rows.iter().map(|row| format!("2024-07-01T10:00Z,{row}\n"));
+    parse_with(&String::from_iter(rows), &format!("--no-header {flags}"))
+}
+
+#[test]
+fn spellings_that_share_a_solve_are_different_names() {
+    let rows = [
+        "Owls,p,x,Y",
+        "owls,q,y,Y",
+        "Gulls,p,x,Y",
+        "gulls,q,y,Y",
+        "owls,p,x,Y",
+    ];
+    let recording = parse_rows(&rows, "").expect("valid");
+    assert_eq!(names(&recording.teams), ["Owls", "owls", "Gulls"]);
+    assert!(recording.notes[0].contains("stay apart"));
+    let exact = parse_rows(&rows, "--exact-names").expect("valid");
+    assert_eq!(names(&exact.teams), ["Owls", "owls", "Gulls", "gulls"]);
+    assert_ne!(exact.digest, recording.digest);
+    let puzzles = parse_rows(&["t,P,x,Y", "t,p,y,Y"], "").expect("valid");
+    assert_eq!(puzzles.puzzles.len(), 2);
+}
+
+#[test]
+fn teams_that_look_the_same_get_different_ids() {
+    let recording = parse_rows(&["a\u{200b},p,x,Y", "a,p,x,Y"], "").expect("valid");
+    assert!(recording.teams.iter().map(|it| &it.id).eq(["team-1", "a"]));
+}
+
+#[test]
+fn bad_rows_are_skipped_and_reported_only_on_request() {
+    let long = format!("t,p,{},incorrect", "x".repeat(14_000));
+    let rows = [
+        "t,p,a,ratelimited",
+        "t,p,b,partial",
+        "t,p,c,ratelimited",
+        &long,
+        "t,p,d,correct",
+    ];
+    let error = parse_rows(&rows, "").expect_err("unknown verdicts");
+    assert!(
+        error.starts_with("line 1: verdict") && error.contains("--skip-bad-rows"),
+        "{error}"
+    );
+    let recording = parse_rows(&rows, "--skip-bad-rows").expect("valid");
+    assert_eq!(sent(&recording), ["2024-07-01T10:00:00Z t p d true"]);
+    let notes = [
+        "line 1 and 1 other: skipped, verdict \"ratelimited\"",
+        "line 2: skipped, verdict \"partial\"",
+        "line 4: skipped, guess has 14000 bytes",
+    ];
+    assert_eq!(recording.notes.len(), notes.len());
+    for (note, start) in recording.notes.iter().zip(notes) {
+        assert!(note.starts_with(start), "{note}");
+    }
+    let error = parse_rows(&rows[..2], "--skip-bad-rows").expect_err("no row is left");
+    assert!(error.starts_with("line 1: verdict"), "{error}");
+}
+
+#[test]
+fn a_puzzle_gets_the_points_of_its_first_solve() {
+    let rows = [
+        "a,p,w,N,0",
+        "a,p,x,Y,30.0",
+        "b,p,x,Y,20",
+        "a,q,w,N,5",
+        "a,r,x,Y,",
+    ];
+    let points = |it: &Recording| Vec::from_iter(it.puzzles.iter().map(|it| it.points));
+    let recording = parse_rows(&rows, "--columns points=6").expect("valid");
+    assert_eq!(points(&recording), [30, 5, 1]);
+    assert!(recording.notes[0].starts_with("line 3: the points differ"));
+    let plain = parse_rows(&rows, "").expect("valid");
+    assert_eq!(points(&plain), [1, 1, 1]);
+    assert_ne!(plain.digest, recording.digest);
+    let error = parse_rows(&["a,p,x,Y,2.5"], "--columns points=6").expect_err("a fraction");
+    assert_eq!(error, "line 1: points \"2.5\" is not a whole number");
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //!
 //! A guess that solves its clue must have verdict Y, and a wrong guess must have N. If the team
 //! has already solved the clue, the cluster rejects the guess without judging it (CLUE_SOLVED).
-//! The verdict must then match the guess's text: Y for one of the puzzle's answers, N for
-//! anything else. Every other rejection counts as a disagreement.
+//! That is no agreement. It is a disagreement if the verdict is N and the text is one of the
+//! puzzle's answers. Every other rejection counts as a disagreement.
 
 use std::collections::HashSet;
 
@@ -67,11 +67,11 @@ impl Observed {
 pub(super) struct Judge<'a> {
     recording: &'a Recording,
     solved: HashSet<(usize, usize)>,
-    /// The number of guesses whose outcome matches the verdict. Fewer than all is a failure.
+    /// The number of guesses whose outcome matches the verdict.
     pub agreements: u64,
     /// The number of guesses whose outcome does not.
     pub disagreements: u64,
-    /// The number of guesses at clues that their teams had solved already.
+    /// The number of the other guesses, at clues that their teams had solved already.
     pub rejected_as_already_solved: u64,
     /// The first disagreements, each with `line`, `team`, `puzzle`, `guess`, `verdict`, `outcome`.
     pub first_disagreements: Vec<Value>,
@@ -125,9 +125,12 @@ impl<'a> Judge<'a> {
             Observed::Rejected(Some(proto::RejectReason::ClueSolved) | None)
                 if self.solved.contains(&key) =>
             {
-                self.rejected_as_already_solved += 1;
                 let answers = &self.recording.puzzles[guess.puzzle].answers;
-                guess.right == answers.contains(&guess.text)
+                if guess.right == answers.contains(&guess.text) {
+                    self.rejected_as_already_solved += 1;
+                    return;
+                }
+                false
             }
             Observed::Accepted | Observed::Rejected(_) => false,
         };

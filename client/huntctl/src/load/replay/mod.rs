@@ -63,18 +63,20 @@ pub(crate) async fn run(
     }
 
     let (hunt, agreements, disagreements) = (plan.hunt(), judge.agreements, judge.disagreements);
+    let late = judge.rejected_as_already_solved;
     let report = json!({
         "hunt": hunt,
         "guesses": total,
         "agreements": agreements,
         "disagreements": disagreements,
-        "rejected_as_already_solved": judge.rejected_as_already_solved,
+        "rejected_as_already_solved": late,
         "first_disagreements": judge.first_disagreements,
         "notes": recording.notes,
     });
     let mut lines = vec![format!(
         "hunt {hunt}: {agreements} of {total} guesses agree with their verdicts, {disagreements} disagree"
     )];
+    lines.extend((late > 0).then(|| format!("  {late} not judged: the puzzle was already solved")));
     lines.extend(judge.first_disagreements.iter().map(|it| {
         let [verdict, outcome] = ["verdict", "outcome"].map(|key| it[key].as_str().unwrap_or(""));
         format!(
@@ -83,7 +85,7 @@ pub(crate) async fn run(
         )
     }));
     run.finish(format, report, &lines)?;
-    match total.saturating_sub(agreements) {
+    match total.saturating_sub(agreements + late) {
         0 => Ok(()),
         count => Err(Failure::Refused(format!(
             "{count} of {total} guesses do not agree with their verdicts"

@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use huntlog_client::{event, limits, proto};
+use huntlog_machine::AnswerRule;
 use prost::Message;
 use sha2::{Digest, Sha256};
-use unicode_normalization::UnicodeNormalization as _;
 
 use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
@@ -225,8 +225,7 @@ fn hashed_bytes(mut definition: proto::HuntDefinition) -> usize {
 /// Returns the size of a guess's normal form (NFKC, upper case, letters and digits only). The
 /// log stores that form only if it differs from the guess.
 fn normalised_bytes(guess: &str) -> usize {
-    let upper = guess.nfkc().flat_map(char::to_uppercase).nfkc();
-    let normalised: String = upper.filter(|c| c.is_alphanumeric()).collect();
+    let normalised = AnswerRule::UpperCase.normalise(guess);
     match normalised == guess {
         true => 0,
         false => normalised.len(),

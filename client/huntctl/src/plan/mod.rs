@@ -40,7 +40,7 @@ pub(crate) struct PlanArguments {
     /// The costs, from `bench profile` [default: the built-in profile].
     #[arg(long, value_name = "FILE")]
     profile: Option<PathBuf>,
-    /// Write a configuration for each node into this directory.
+    /// Write a configuration for each node into this directory, if the cluster meets the targets.
     #[arg(long, value_name = "DIRECTORY", value_parser = destination_parser())]
     write: Option<PathBuf>,
     /// Draw each resource's use against the load into this SVG file.
@@ -129,7 +129,11 @@ pub(crate) async fn run(
             .map_err(|error| Failure::Other(format!("drawing the plot: {error}")))?;
         std::fs::write(file, svg).map_err(Failure::io(format!("writing {}", file.display())))?;
     }
-    if let Some(directory) = &arguments.write {
+    let fits = misses.is_empty() && (plan.recommended.is_some() || plan.load.nodes.is_some());
+    if arguments.write.is_some() && !fits {
+        misses.push("no configuration was written, since the load does not fit".to_owned());
+        json["written"] = json!([]);
+    } else if let Some(directory) = &arguments.write {
         let files = configs::write(&plan, directory)?;
         if format == Format::Table {
             let count = output::counted(files.len(), "configuration");

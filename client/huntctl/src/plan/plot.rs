@@ -18,10 +18,8 @@ pub(super) fn draw(plan: &Plan) -> Result<String, Box<dyn std::error::Error>> {
     {
         let area = SVGBackend::with_string(&mut svg, (1_000, 640)).into_drawing_area();
         area.fill(&WHITE)?;
-        let caption = format!(
-            "First bottleneck: {}, at {:.2} times the peak",
-            limit.resource, limit.multiple
-        );
+        let (resource, times) = (limit.resource, super::report::figure(limit.multiple));
+        let caption = format!("First bottleneck: {resource}, at {times} times the peak");
         let mut chart = ChartBuilder::on(&area)
             .caption(caption, ("sans-serif", 22))
             .margin(16)

@@ -21,7 +21,7 @@ fn time(duration: Duration) -> String {
 }
 
 /// Formats a number with three significant digits or more.
-fn figure(value: f64) -> String {
+pub(super) fn figure(value: f64) -> String {
     match value.abs() {
         0.0 => "0".to_owned(),
         ..0.1 => format!("{value:.4}"),
@@ -124,8 +124,10 @@ pub(super) fn plan_json(plan: &Plan, is_built_in: bool) -> Value {
         .iter()
         .zip(&plan.workers)
         .map(|(group, count)| (group.name.clone(), json!(count)));
-    let mut recommended = json!(plan.recommended);
-    recommended["has_headroom"] = json!(plan.has_headroom);
+    let (smallest, needs) = plan.smallest();
+    // The released fields of `recommended` stay numbers if nothing is recommended.
+    let mut recommended = json!(plan.recommended.unwrap_or(plan.deployment));
+    recommended["has_headroom"] = json!(plan.recommended.is_some());
     recommended["workers"] = Value::Object(workers.collect());
     recommended["retention_max_seconds"] = json!(plan.retention_max().as_secs());
     json!({
@@ -136,6 +138,7 @@ pub(super) fn plan_json(plan: &Plan, is_built_in: bool) -> Value {
         "cluster": plan.deployment,
         "states": Vec::from_iter(states),
         "growth_bytes_per_day": plan.model(0).growth(1.0) * DAY_SECONDS,
+        "smallest": {"cluster": smallest, "needs": needs},
         "recommended": recommended,
         "outside_profile": plan.extrapolations(),
         "misses": plan.misses(),
@@ -186,10 +189,17 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
         figure(load.average()),
         figure(load.peak())
     ))?;
-    output::line(&format!(
-        "Cluster: {}; {} cores for each node",
+    let (smallest, needs) = plan.smallest();
+    let need = |it: &Use| format!("{} {}", it.resource, capacity(it));
+    let needs = match Vec::from_iter(needs.iter().map(need)).join(", ") {
+        none if none.is_empty() => "these machines suffice".to_owned(),
+        needs => format!("each node needs {needs}\n  Batches or less retention may lower that."),
+    };
+    output::lines(&format!(
+        "Smallest cluster: {}; {needs}\nCluster: {}; {} for each node",
+        describe(&smallest),
         describe(&plan.deployment),
-        load.machine.cores
+        counted(load.machine.cores, "core")
     ))?;
     let down = format!("{} DOWN: AVERAGE#", plan.down());
     let columns = [
@@ -208,7 +218,7 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
             [
                 percent(&state.average),
                 percent(&state.peak),
-                format!("{}x", figure(state.limits[row].multiple)),
+                format!("{}x", figure(state.limits[row].multiple)).replace("-x", "-"),
             ]
         });
         [vec![it.resource.to_string(), capacity(it)], cells.collect()].concat()
@@ -225,13 +235,10 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
         } else {
             String::new()
         };
-        let (multiple, rate) = (
-            figure(bottleneck.multiple),
-            figure(bottleneck.multiple * load.peak()),
-        );
+        let (resource, times) = (&bottleneck.resource, figure(bottleneck.multiple));
+        let rate = figure(bottleneck.multiple * load.peak());
         output::line(&format!(
-            "First bottleneck{when}: {}, at {multiple} times the peak ({rate} events/s)",
-            bottleneck.resource
+            "First bottleneck{when}: {resource}, at {times} times the peak ({rate} events/s)"
         ))?;
     }
     let growth = plan.model(0).growth(1.0);
@@ -248,23 +255,22 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
         whole.unwrap_or_default()
     ))?;
 
-    output::lines(&format!("\nRecommended: {}", describe(&plan.recommended)))?;
-    if !plan.has_headroom {
-        output::line(
-            "  No cluster of these machines carries 1.5 times the peak; this one comes closest.",
-        )?;
-    }
-    if load.hunts < plan.recommended.partitions {
+    let none = "none; no cluster of these machines carries 1.5 times the peak";
+    let recommended = plan.recommended.as_ref().map_or(none.to_owned(), describe);
+    output::lines(&format!("\nRecommended: {recommended}"))?;
+    if (plan.recommended).is_some_and(|it| load.hunts < it.partitions) {
         output::line(
             "  There are fewer hunts than partitions, so put the frequent events on a track.",
         )?;
     }
     for (group, workers) in load.groups.iter().zip(&plan.workers) {
+        let workers = match plan.model(0).lacks_keys(group) {
+            true => "no number of workers suffices".to_owned(),
+            false => counted(workers, "worker"),
+        };
         output::line(&format!(
-            "  Group {}: {}, with a concurrency of {}",
-            group.name,
-            counted(workers, "worker"),
-            group.concurrency
+            "  Group {}: {workers}, with a concurrency of {}",
+            group.name, group.concurrency
         ))?;
     }
     output::line(&format!("  Retention: {}", retention(plan)))?;

@@ -148,6 +148,28 @@ async fn planned_configurations_pass_the_check() {
 }
 
 #[tokio::test]
+async fn a_load_that_no_cluster_carries_gets_no_recommendation_and_no_files() {
+    let dir = directory("");
+    let city = fs::read_to_string(dir.path().join("city.toml")).expect("copied");
+    let endless = city.replace("\nduration =", "\n# duration =");
+    fs::write(dir.path().join("load.toml"), endless).expect("written");
+    let output = huntctl(&dir, "plan load.toml --write out", 3).await;
+    assert_says(&output, "no configuration was written");
+    let text = String::from_utf8_lossy(&output.stdout);
+    for words in [
+        "Smallest cluster: 3 nodes, 1 partition, 3 replicas; each node needs disk space ",
+        "Recommended: none",
+    ] {
+        assert!(text.contains(words), "{text}");
+    }
+    assert!(!dir.path().join("out").exists());
+    let plan = json(&huntctl(&dir, "plan load.toml -o json", 3).await);
+    assert_eq!(plan["recommended"]["has_headroom"], false);
+    assert_eq!(plan["smallest"]["needs"][0]["resource"], "disk_space");
+    assert!(number(&plan, "/smallest/needs/0/capacity") > 40e9);
+}
+
+#[tokio::test]
 async fn plan_predicts_plots_and_measures_a_handler_bottleneck() {
     let dir = directory(&format!("{SMALL}handler = '200ms'\nconcurrency = 2"));
     let output = huntctl(

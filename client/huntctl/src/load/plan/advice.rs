@@ -2,14 +2,21 @@
 
 use std::time::Duration;
 
-use huntlog_client::limits;
-
-use super::load::HuntLoad;
-use super::model::{Deployment, Model, NODES_MAX, Resource, WORKERS_MAX};
+use super::load::{HuntLoad, Machine, partitions_max};
+use super::model::{CORES_USABLE, Deployment, Model, NODES_MAX, Resource, Use, WORKERS_MAX};
 use super::profile::{Profile, Terms};
+use crate::output::counted;
 
 /// The multiple of the peak that a recommended cluster carries. It covers the model's error.
 const HEADROOM: f64 = 1.5;
+/// A machine that no load exhausts.
+const UNLIMITED: Machine = Machine {
+    cores: 1e30,
+    memory_bytes: 1e30,
+    disk_bytes: 1e30,
+    disk_bytes_per_second: Some(1e30),
+    network_bytes_per_second: 1e30,
+};
 /// The pool that a plan adds for a track.
 pub(crate) const TRACK_POOL: &str = "tracks";
 
@@ -21,10 +28,8 @@ pub(crate) struct Plan {
     pub profile: Profile,
     /// The cluster: that of the load file, and the recommended one as far as the file is silent.
     pub deployment: Deployment,
-    /// The smallest cluster that has headroom, or the one that comes closest.
-    pub recommended: Deployment,
-    /// Whether it has headroom.
-    pub has_headroom: bool,
+    /// The smallest cluster of the load file's machines that has headroom, if there is one.
+    pub recommended: Option<Deployment>,
     /// The recommended workers of each group.
     pub workers: Vec<u32>,
 }
@@ -47,47 +52,37 @@ impl Deployment {
     }
 }
 
-/// Chooses the fewest nodes, and then the fewest partitions, unless they are given. Also returns
-/// whether that cluster has headroom.
+/// Returns the uses of a node at a `multiple` of the peak, after the load's failures.
+fn uses(load: &HuntLoad, profile: &Profile, healthy: Deployment, multiple: f64) -> Vec<Use> {
+    let deployment = Deployment {
+        down: load.failures.min(healthy.survives()),
+        ..healthy
+    };
+    let model = Model {
+        load,
+        profile,
+        deployment,
+    };
+    let mut uses = model.at_limit(multiple);
+    uses.retain(|it| !matches!(it.resource, Resource::Handlers(_)));
+    uses
+}
+
+/// Chooses the fewest nodes, and then the fewest partitions, that carry a `multiple` of the peak.
+/// Numbers that are given stay.
 fn choose(
     load: &HuntLoad,
     profile: &Profile,
-    nodes: Option<u32>,
-    partitions: Option<u32>,
-) -> (Deployment, bool) {
+    (nodes, partitions): (Option<u32>, Option<u32>),
+    multiple: f64,
+) -> Option<Deployment> {
     // Two nodes survive no more failures than one.
     let counts = (2 * load.failures + 1..=NODES_MAX).filter(|count| *count != 2);
     let counts = nodes.map_or_else(|| counts.collect(), |given| vec![given]);
-    let partitions = partitions.map_or(1..=limits::PARTITIONS, |given| given..=given);
-    let mut best: Option<(f64, Deployment)> = None;
-    for (nodes, partitions) in counts
-        .into_iter()
-        .flat_map(|it| partitions.clone().map(move |count| (it, count)))
-    {
-        let healthy = deployment(load, nodes, partitions);
-        let deployment = Deployment {
-            down: load.failures.min(healthy.survives()),
-            ..healthy
-        };
-        let uses = Model {
-            load,
-            profile,
-            deployment,
-        }
-        .at_limit(HEADROOM);
-        let of_nodes = uses
-            .iter()
-            .filter(|it| !matches!(it.resource, Resource::Handlers(_)));
-        let share = of_nodes.map(|it| it.share).fold(0.0, f64::max);
-        if share <= 1.0 {
-            return (healthy, true);
-        }
-        // A larger cluster has to be worth its size.
-        if best.is_none_or(|(least, _)| share < 0.95 * least) {
-            best = Some((share, healthy));
-        }
-    }
-    (best.expect("there is at least one candidate").1, false)
+    let partitions = partitions.map_or(1..=partitions_max(load.hunts), |given| given..=given);
+    let sizes = (counts.into_iter()).flat_map(|it| partitions.clone().map(move |n| (it, n)));
+    let mut clusters = sizes.map(|(nodes, partitions)| deployment(load, nodes, partitions));
+    clusters.find(|it| (uses(load, profile, *it, multiple).iter()).all(|it| it.share <= 1.0))
 }
 
 impl Plan {
@@ -103,15 +98,45 @@ impl Plan {
         for (group, workers) in load.groups.iter_mut().zip(&workers) {
             group.workers.get_or_insert(*workers);
         }
-        let (recommended, has_headroom) = choose(&load, &profile, None, None);
+        // Without headroom, a cluster is still judged: one that carries the peak, or the smallest.
+        let fitting = |multiple| choose(&load, &profile, (load.nodes, load.partitions), multiple);
+        let nodes = load.nodes.unwrap_or(2 * load.failures + 1);
+        let smallest = deployment(&load, nodes, load.partitions.unwrap_or(1));
         Self {
-            deployment: choose(&load, &profile, load.nodes, load.partitions).0,
-            recommended,
-            has_headroom,
+            deployment: (fitting(HEADROOM).or_else(|| fitting(1.0))).unwrap_or(smallest),
+            recommended: choose(&load, &profile, (None, None), HEADROOM),
             load,
             profile,
             workers,
         }
+    }
+
+    /// Returns the cluster with the fewest nodes, and the capacities that it needs for headroom
+    /// where the load file's machine has less.
+    pub(crate) fn smallest(&self) -> (Deployment, Vec<Use>) {
+        let (profile, nodes) = (&self.profile, 2 * self.load.failures + 1);
+        if let Some(cluster) = self.recommended.filter(|it| it.nodes == nodes) {
+            return (cluster, Vec::new());
+        }
+        // A larger machine writes more log entries, so the needs are those of an unlimited one.
+        let mut load = self.load.clone();
+        load.machine = UNLIMITED;
+        let widest = deployment(&load, nodes, partitions_max(load.hunts));
+        let cluster = choose(&load, profile, (Some(nodes), None), HEADROOM).unwrap_or(widest);
+        let given = uses(&self.load, profile, cluster, HEADROOM);
+        let mut needs = uses(&load, profile, cluster, HEADROOM);
+        needs.retain_mut(|need| {
+            let used = need.share * need.capacity;
+            // The need is rounded up to whole cores, or to two significant digits.
+            let step = 10_f64.powf(used.log10().floor() - 1.0);
+            need.capacity = match need.resource {
+                Resource::Cpu => (used / CORES_USABLE).ceil(),
+                _ => (used / step).ceil() * step,
+            };
+            let lacks = |it: &Use| it.resource == need.resource && it.capacity < used;
+            need.share > 1.0 || given.iter().any(lacks)
+        });
+        (cluster, needs)
     }
 
     /// Returns the model of the cluster while `down` nodes are down.
@@ -181,9 +206,13 @@ impl Plan {
                 None if healthy.multiple >= 1.0 => " while nodes are down",
                 _ => "",
             };
+            let times = match limit.multiple {
+                ..0.01 => "less than 0.01".to_owned(),
+                multiple => format!("{multiple:.2}"),
+            };
+            let resource = limit.resource;
             misses.push(format!(
-                "{}: enough for {:.2} times the peak{why}",
-                limit.resource, limit.multiple
+                "{resource}: enough for {times} times the peak{why}"
             ));
         }
         misses
@@ -218,10 +247,9 @@ impl Plan {
             ));
         }
         if deployment.replicas != profile.origin.replicas {
-            notes.push(format!(
-                "{} replicas, and the profile had {}",
-                deployment.replicas, profile.origin.replicas
-            ));
+            let replicas = counted(deployment.replicas, "replica");
+            let measured = profile.origin.replicas;
+            notes.push(format!("{replicas}, and the profile had {measured}"));
         }
         if deployment.partitions > 1 {
             notes.push(format!(

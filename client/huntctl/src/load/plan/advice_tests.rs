@@ -130,7 +130,7 @@ fn the_smallest_cluster_with_headroom_after_failures_is_recommended() {
             partitions,
             replicas,
             ..
-        } = plan(top, rate, "").recommended;
+        } = plan(top, rate, "").recommended.expect("one fits");
         (nodes, partitions, replicas)
     };
     assert_eq!(size("failures = 0", 100), (1, 1, 1));
@@ -165,9 +165,63 @@ fn workers_and_retention_have_headroom() {
 }
 
 #[test]
-fn insufficient_advice_is_marked() {
-    assert!(plan("", 10, "").has_headroom);
-    assert!(!plan("", 10_000, "").has_headroom);
+fn the_smallest_cluster_names_the_disk_that_saves_nodes() {
+    let with_disk = |bytes: f64| {
+        plan(
+            "duration = '1h'",
+            1,
+            &format!("[machine]\ndisk = '{bytes} B'"),
+        )
+    };
+    let small = with_disk(2e9);
+    assert!(small.recommended.expect("more nodes fit").nodes > 3);
+    let (cluster, needs) = small.smallest();
+    assert_eq!((cluster.nodes, cluster.partitions, needs.len()), (3, 1, 1));
+    assert_eq!(needs[0].resource, Resource::DiskSpace);
+    let enough = with_disk(needs[0].capacity);
+    assert_eq!(enough.recommended, Some(cluster));
+    assert_eq!(enough.smallest(), (cluster, Vec::new()));
+    assert_ne!(
+        with_disk(0.9 * needs[0].capacity).recommended,
+        Some(cluster)
+    );
+}
+
+#[test]
+fn an_overloaded_smallest_cluster_fits_once_its_needs_are_met() {
+    let mut load = plan("duration = '1d'", 3_000, "").load;
+    let (cluster, needs) = Plan::new(load.clone(), profile()).smallest();
+    let machine = &mut load.machine;
+    for need in needs {
+        match need.resource {
+            Resource::Cpu => machine.cores = need.capacity,
+            Resource::DiskWrites => machine.disk_bytes_per_second = Some(need.capacity),
+            Resource::Network => machine.network_bytes_per_second = need.capacity,
+            Resource::DiskSpace => machine.disk_bytes = need.capacity,
+            other => panic!("{other} suffices"),
+        }
+    }
+    let recommended = Plan::new(load, profile()).recommended;
+    assert_eq!(
+        (cluster.nodes, recommended.map(|it| it.nodes)),
+        (3, Some(3))
+    );
+}
+
+#[test]
+fn recommended_nodes_rise_with_the_load_until_none_are_recommended() {
+    let nodes = |rate| {
+        plan("", rate, "")
+            .recommended
+            .map_or(u32::MAX, |it| it.nodes)
+    };
+    let counts = [10, 300, 600, 1_000, 3_000, 10_000].map(nodes);
+    assert!(counts.is_sorted(), "{counts:?}");
+    assert_eq!((counts[0], counts[5]), (3, u32::MAX));
+}
+
+#[test]
+fn workers_beyond_the_keys_are_not_recommended() {
     // One hunt keeps one handler busy.
     assert_eq!(
         plan("", 10, "[[groups]]\nname = 'g'\nhandler = '1s'").workers,
@@ -203,7 +257,12 @@ fn each_missed_target_is_named() {
             "[[groups]]\nname = 'g'\norder = 'player'\nhandler = '512ms'\nconcurrency = 1",
             "handlers of g: enough for 0.50 times the peak; a group can have no more workers",
         ),
-        ("retention = '365d'", 10, "", "disk space: enough for 0.0"),
+        (
+            "retention = '365d'",
+            10,
+            "",
+            "disk space: enough for less than 0.01 times",
+        ),
         (
             "",
             1,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use huntlog_client::limits;
 use serde::Serialize;
 
 use super::profile::Terms;
@@ -70,6 +71,11 @@ pub(crate) struct Machine {
     /// The rate at which the disk writes; `None` for that of the profile.
     pub disk_bytes_per_second: Option<f64>,
     pub network_bytes_per_second: f64,
+}
+
+/// Returns the most partitions that these hunts can load. A track's pool leaves out partition 0.
+pub(super) fn partitions_max(hunts: u32) -> u32 {
+    limits::PARTITIONS - u32::from(hunts < limits::PARTITIONS)
 }
 
 impl Group {

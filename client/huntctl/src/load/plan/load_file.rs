@@ -10,7 +10,7 @@ use huntlog_json::text::{fitted, is_deceptive};
 use huntlog_json::time::parse_duration;
 use toml::de::DeValue;
 
-use super::load::{EventKind, Group, HuntLoad, Machine};
+use super::load::{EventKind, Group, HuntLoad, Machine, partitions_max};
 use super::model::{NODES_MAX, WORKERS_MAX};
 use crate::failure::Failure;
 use crate::load::bench::args::most_in_a_batch;
@@ -23,12 +23,12 @@ const RATE_MAX: f64 = 1e9;
 /// The longest duration, which is the longest retention that a node takes.
 const TIME_MAX: Duration = Duration::from_hours(36_600 * 24);
 
-const RATE: &str = r#"a rate for each player, such as "10/s", "6/min" or "2/h""#;
-const SIZE: &str = r#"a size such as "200 B", "4 KiB" or "100 GB""#;
+const RATE: &str = r#"a rate for each player, such as "10/s", "6/min" or "1/10s""#;
+const SIZE: &str = r#"a size such as "200 B" or "4 KiB""#;
+const SPACE: &str = r#"a size such as "4 GiB" or "100 GB""#;
 const SPEED: &str = r#"a speed such as "200 MB/s" or "1 Gbit/s""#;
 const TIME: &str = r#"a duration above zero, such as "20ms", "4h" or "30d", and at most 100 years"#;
 
-const RATES: &[(&str, f64)] = &[("/s", 1.0), ("/min", 1.0 / 60.0), ("/h", 1.0 / 3_600.0)];
 const BITS: &[(&str, f64)] = &[("Mbit", 125e3), ("Gbit", 125e6)];
 /// Case matters, since a `b` can be a bit or a byte.
 const SIZES: &[(&str, f64)] = &[
@@ -55,10 +55,19 @@ fn quantity(text: &str, units: &[(&str, f64)]) -> Option<f64> {
 }
 
 fn size(text: &str) -> Option<f64> {
-    quantity(text, SIZES)
+    quantity(&text.replace("bytes", "B"), SIZES)
+}
+
+/// Parses a rate such as `6/min` or `1/10s`, and returns it per second.
+fn per_second(text: &str) -> Option<f64> {
+    let (count, period) = text.split_once('/')?;
+    let is_unit = period.trim().starts_with(char::is_alphabetic);
+    let period = time(format!("{}{period}", if is_unit { "1" } else { "" }).trim())?;
+    Some(quantity(count, &[("", 1.0)])? / period.as_secs_f64())
 }
 
 fn speed(text: &str) -> Option<f64> {
+    let text = text.replace("bps", "bit/s");
     let amount = text.strip_suffix("/s")?;
     size(amount).or_else(|| quantity(amount, BITS))
 }
@@ -126,7 +135,7 @@ fn read_name(table: &mut Table<'_>, is_taken: impl Fn(&str) -> bool) -> String {
 fn read_kind(table: &mut Table<'_>, load: &HuntLoad) -> EventKind {
     let name = read_name(table, |name| load.kinds.iter().any(|it| it.name == name));
     let players = f64::from(load.players);
-    let rate = |text: &str| Some(quantity(text, RATES)? * players).filter(|it| *it <= RATE_MAX);
+    let rate = |text: &str| Some(per_second(text)? * players).filter(|it| *it <= RATE_MAX);
     let expected = format!("{RATE}, and at most a billion a second in all");
     let average: f64 = required(table, "rate", &expected, rate);
     // The same rate in another unit may be a rounding error lower.
@@ -183,8 +192,8 @@ fn read_machine(table: &mut Table<'_>) -> Machine {
     let cores = |text: &str| quantity(text, &[("", 1.0)]);
     Machine {
         cores: optional(table, "cores", "a number above zero", cores).unwrap_or(2.0),
-        memory_bytes: optional(table, "memory", SIZE, size).unwrap_or(4e9),
-        disk_bytes: optional(table, "disk", SIZE, size).unwrap_or(100e9),
+        memory_bytes: optional(table, "memory", SPACE, size).unwrap_or(4e9),
+        disk_bytes: optional(table, "disk", SPACE, size).unwrap_or(100e9),
         disk_bytes_per_second: optional(table, "disk_speed", SPEED, speed),
         network_bytes_per_second: optional(table, "network", SPEED, speed).unwrap_or(125e6),
     }
@@ -196,16 +205,17 @@ fn read_top(mut top: Table<'_>) -> HuntLoad {
     }
     let players: u32 = count(&mut top, "players", 1..=100_000_000).unwrap_or(1);
     let mut cluster = top.table("cluster");
+    let hunts = count(&mut top, "hunts", 1..=players.min(100_000)).unwrap_or(1);
     let mut load = HuntLoad {
         players,
-        hunts: count(&mut top, "hunts", 1..=players.min(100_000)).unwrap_or(1),
+        hunts,
         duration: optional(&mut top, "duration", TIME, time),
         retention: optional(&mut top, "retention", TIME, time),
         p99: optional(&mut top, "p99", TIME, time),
         failures: count(&mut top, "failures", 0..=2).unwrap_or(1),
         machine: read_machine(&mut top.table("machine")),
         nodes: count(&mut cluster, "nodes", 1..=NODES_MAX),
-        partitions: count(&mut cluster, "partitions", 1..=limits::PARTITIONS),
+        partitions: count(&mut cluster, "partitions", 1..=partitions_max(hunts)),
         ..HuntLoad::default()
     };
     let expected = |key: &str| format!("expected up to {SECTIONS_MAX} tables [[{key}]]");
@@ -295,11 +305,38 @@ mod tests {
     }
 
     #[test]
+    fn usual_spellings_of_units_are_read_and_ambiguous_ones_refused() {
+        let rates = [
+            "1/10s",
+            "6/sec",
+            "1800/hour",
+            "43200 / day",
+            "1/0s",
+            "6/",
+            "6/10",
+        ];
+        assert_eq!(
+            rates.map(per_second),
+            [Some(0.1), Some(6.0), Some(0.5), Some(0.5), None, None, None]
+        );
+        assert_eq!(["120 bytes", "4 Gb"].map(size), [Some(120.0), None]);
+        assert_eq!(["1 Gbps", "1 G/s"].map(speed), [Some(125e6), None]);
+    }
+
+    #[test]
     fn a_fault_names_its_line_its_key_and_the_unit() {
         for (rest, fault) in [
             (
                 "peak = 10",
                 r#"line 6: events.peak: expected a rate for each player, such as "10/s""#,
+            ),
+            (
+                "[cluster]\npartitions = 64",
+                "cluster.partitions: expected a whole number from 1 to 63",
+            ),
+            (
+                "[[events]]\nname = 'b'\nrate = '1/s'\nsize = '2MB'",
+                r#"such as "200 B" or "4 KiB", at most"#,
             ),
             ("peak = '1/h'", "and at least `rate`, not '1/h'"),
             ("peak = '1,5/s'", "line 6: events.peak: expected a rate"),

@@ -17,7 +17,7 @@ const ENTRY_EVENTS: f64 = 4_096.0;
 /// The growth of the index for each entry, which no metric shows. See "Sizing" in storage.md.
 const INDEX_BYTES_PER_ENTRY: f64 = 570.0;
 /// The share of a machine's cores that its node can keep busy.
-const CORES_USABLE: f64 = 0.9;
+pub(super) const CORES_USABLE: f64 = 0.9;
 /// The highest multiple of a load that is told apart from no limit.
 const MULTIPLE_MAX: f64 = 1e6;
 
@@ -68,12 +68,14 @@ impl std::fmt::Display for Resource {
     }
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 pub(crate) struct Use {
+    #[serde(flatten)]
     pub resource: Resource,
     /// The capacity, in cores, bytes, or bytes or events per second.
     pub capacity: f64,
     /// The share that is used; above 1 if it does not suffice.
+    #[serde(skip)]
     pub share: f64,
 }
 

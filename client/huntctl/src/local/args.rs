@@ -116,9 +116,9 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
     let is_valid = name.len() <= 64
         && name.chars().all(is_allowed)
         && name.starts_with(|first: char| first.is_ascii_alphanumeric());
-    is_valid
-        .then(|| name.to_owned())
-        .ok_or("use 1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit")
+    is_valid.then(|| name.to_owned()).ok_or(
+        "use 1 to 64 ASCII letters, digits, '.', '_' or '-', starting with a letter or digit",
+    )
 }
 
 fn parse_node(text: &str) -> Result<Which, &'static str> {

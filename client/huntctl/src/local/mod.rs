@@ -49,7 +49,7 @@ pub(crate) async fn run(
                 output::warn(&[store.describe_absence(name)]);
                 return Ok(());
             };
-            let summary = down(&cluster, purge).await?;
+            let summary = down(&store, &cluster, purge).await?;
             (cluster, summary)
         }
         LocalCommand::Logs { node, follow, .. } => {
@@ -131,7 +131,7 @@ async fn up(
     Ok((cluster, summary))
 }
 
-async fn down(cluster: &LocalCluster, purge: bool) -> Result<String, Failure> {
+async fn down(store: &Store, cluster: &LocalCluster, purge: bool) -> Result<String, Failure> {
     let name = &cluster.name;
     let processes = cluster.nodes.iter().map(Process::find);
     let processes = processes.collect::<Result<Vec<_>, _>>()?;
@@ -149,12 +149,21 @@ async fn down(cluster: &LocalCluster, purge: bool) -> Result<String, Failure> {
         ));
     }
     let mut contexts = ContextsFile::read(locate_file()?)?;
+    let mut summary = format!("cluster {name} is deleted; stopped {stopped}");
     if !cluster.name_is_taken(&contexts) && contexts.contexts.remove(name).is_some() {
-        contexts.current.take_if(|current| current == name);
+        // Only a running local cluster becomes current, so that no command reaches a remote one.
+        let next = store.all().into_iter().find(|it| {
+            let is_running = running_and_stopped(it).is_ok_and(|(up, _)| !up.is_empty());
+            is_running && contexts.contexts.contains_key(&it.name) && !it.name_is_taken(&contexts)
+        });
+        if let (Some(_), Some(next)) = (contexts.current.take_if(|it| it == name), next) {
+            summary = format!("{summary}\nthe current context is {}", next.name);
+            contexts.current = Some(next.name);
+        }
         contexts.save()?;
     }
     cluster.delete()?;
-    Ok(format!("cluster {name} is deleted; stopped {stopped}"))
+    Ok(summary)
 }
 
 async fn kill(cluster: &LocalCluster, node: &LocalNode) -> Result<String, Failure> {

@@ -134,7 +134,7 @@ impl Store {
     }
 
     /// Returns the clusters whose layout can be read, by name.
-    fn all(&self) -> Vec<LocalCluster> {
+    pub(super) fn all(&self) -> Vec<LocalCluster> {
         let entries = fs::read_dir(&self.clusters).into_iter().flatten().flatten();
         let found = entries.filter_map(|it| self.find(it.file_name().to_str()?).ok()?);
         let mut all = Vec::from_iter(found);

@@ -122,6 +122,20 @@ fn concurrent_and_repeated_starts_create_one_cluster() {
 }
 
 #[test]
+fn purging_the_current_cluster_makes_a_running_one_current() {
+    let (user, other) = (User::new(5), User::new(6));
+    user.succeed("cluster up --nodes 1 --port PORT");
+    user.succeed(&format!(
+        "cluster up --nodes 1 --name b --port {}",
+        other.port
+    ));
+    let summary = user.succeed("cluster down --purge --name b");
+    assert!(summary.contains("the current context is dev"), "{summary}");
+    let contexts = fs::read_to_string(user.home.path().join(".config/huntlog/contexts.toml"));
+    assert!(contexts.expect("saved").contains("current = \"dev\""));
+}
+
+#[test]
 fn nodes_do_not_inherit_their_callers_file_lock() {
     let user = User::new(4);
     let path = user.home.path().join("lock");

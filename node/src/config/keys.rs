@@ -133,7 +133,7 @@ keys! {
         /// The failure domain of this node, such as a rack or an availability zone: up to 64
         /// letters, digits, '.', '_' or '-'. Placement spreads each partition over zones.
         zone: String = Ok(String::new()),
-            text("up to 64 letters, digits, '.', '_' or '-', starting with a letter or digit", zone);
+            text("up to 64 ASCII letters, digits, '.', '_' or '-', starting with a letter or digit", zone);
         /// The pools to which placement dedicates this node; "default" stands for the partitions
         /// that the cluster was formed with. Empty: the node takes partitions of any pool that has
         /// too few dedicated nodes.
@@ -144,7 +144,7 @@ keys! {
         /// The cluster's name, the same on all its nodes; nodes with another name are rejected. 1
         /// to 64 letters, digits, '.', '_' or '-'.
         name: String = Err("use the same name on all nodes of the cluster"),
-            text("1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit", cluster_name);
+            text("1 to 64 ASCII letters, digits, '.', '_' or '-', starting with a letter or digit", cluster_name);
         /// The nodes that form the cluster, including this one; use the same list on all of them.
         /// Each has an `id`, and a `peer_address` and a `client_address` (host:port) at which other
         /// nodes and clients reach it. Three nodes tolerate one failure, five tolerate two. The

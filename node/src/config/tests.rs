@@ -217,7 +217,7 @@ format = "jsn"
         [
             "node.toml:3:6: error: node.id must be a whole number from 1 to 9223372036854775807, not 0",
             "node.toml:4:12: error: node.data_dir must be the path of a directory, not \"\"",
-            "node.toml:7:8: error: cluster.name must be 1 to 64 letters, digits, '.', '_' or '-', starting with a letter or digit, not \"the harbour\"",
+            "node.toml:7:8: error: cluster.name must be 1 to 64 ASCII letters, digits, '.', '_' or '-', starting with a letter or digit, not \"the harbour\"",
             "node.toml:9:5: error: cluster.initial_members[0].client_address is not set; every member needs an id, a peer_address and a client_address",
             "node.toml:9:30: error: cluster.initial_members[0].peer_address must be a host:port that other machines can connect to, not \"node1\" (the port is missing)",
             "node.toml:9:39: error: there is no key cluster.initial_members[0].client_adress; did you mean cluster.initial_members[0].client_address?",

@@ -36,7 +36,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The endpoint {{ $labels.endpoint }} has responded with 410"
+          summary: "The endpoint {{ $labels.endpoint }} has responded with a permanent error"
           description: "Its events wait. Correct its URL and reload, or remove the endpoint and delete its group."
       - alert: HuntlogNotifierReloadFailed
         expr: 'huntlog_notifier_reload_failed == 1'

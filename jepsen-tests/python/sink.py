@@ -11,6 +11,7 @@ NAME.mode says how to answer requests for /NAME:
     hang                never
     close               with half a status line
     cut                 with 200, and half a body
+    gateway             with 200 after 50 ms, but with 502 while two requests are in progress
     only TEXT MODE      by MODE if the body has TEXT, and otherwise with 200
     flaky               one request in ten by one of the above, and otherwise with 200
 """
@@ -30,6 +31,7 @@ from standardwebhooks import Webhook, WebhookVerificationError
 
 ip, port, *secrets = sys.argv[1:]
 lock = threading.Lock()
+places = threading.Semaphore(2)
 
 
 def choose_mode(name: str, body: bytes) -> list[str]:
@@ -38,6 +40,12 @@ def choose_mode(name: str, body: bytes) -> list[str]:
         mode = Path(f"{name}.mode").read_text().split()
     if mode[0] == "only":
         return mode[2:] if mode[1].encode() in body else ["200"]
+    if mode[0] == "gateway":
+        if not places.acquire(blocking=False):
+            return ["502"]
+        time.sleep(0.05)
+        places.release()
+        return ["200"]
     if mode[0] == "flaky":
         faults = [["500"], ["429", "0"], ["slow"], ["hang"], ["close"]]
         return random.choice(faults) if random.random() < 0.1 else ["200"]

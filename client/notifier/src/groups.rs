@@ -60,13 +60,21 @@ pub(crate) async fn init(
                 "{name} has several earlier groups, {earlier:?}; delete all but the one to continue"
             )));
         }
-        let done = match create(client, endpoint, earlier.first().copied(), beginning).await? {
+        let is_created = create(client, endpoint, earlier.first().copied(), beginning).await?;
+        let done = match is_created {
             false => "exists, and keeps its position",
             true if !earlier.is_empty() => "is created, and continues where the earlier one stands",
             true if beginning => "is created, and starts at the beginning of the log",
             true => "is created, and starts with the next event",
         };
         print(&format!("endpoint {name}: the group {group} {done}"))?;
+        // Only the operator knows which of the groups has been in use.
+        if !is_created && !earlier.is_empty() {
+            print_message(&format!(
+                "warning: if {name} returns to this filter, it repeats the events since it left \
+                 it; to avoid that, run `huntctl group delete {group}`, and then init again"
+            ));
+        }
         for group in earlier {
             print_message(&format!(
                 "{group} has an earlier filter of {name}; once every instance has reloaded and \

@@ -66,7 +66,7 @@ impl Metrics {
             delivery_age_seconds: add_histograms(it, "delivery_age_seconds", "Time from an event's commit to its delivery"),
             detached: add(it, "detached", "1 while the worker cannot attach to its group"),
             circuit_open: add(it, "circuit_open", "1 while the circuit breaker is open"),
-            paused: add(it, "paused", "1 from a response with status 410 until a reload"),
+            paused: add(it, "paused", "1 from a permanent error until a reload"),
             scoreboards_stale: add(it, "scoreboards_stale", "Scoreboards that cannot be read from the cluster"),
             browsers: ConnectionMetrics {
                 open: add(it, "browsers", "Open connections to the scoreboard's port"),

@@ -13,9 +13,10 @@ use huntlog_json::{parse_effect_type, parse_event_type, time};
 use huntlog_tls::Authorities;
 use huntlog_tls::rustls::RootCertStore;
 use hyper::Uri;
+use hyper::header::{HeaderName, HeaderValue};
 use ring::hmac;
 
-use super::parse_hunt;
+use super::{parse_hunt, read_text};
 use crate::delivery::address;
 use crate::limits;
 
@@ -40,6 +41,8 @@ pub(crate) struct Endpoint {
     pub format: Format,
     /// The current secret, and during a rotation the previous one.
     pub secrets: Vec<hmac::Key>,
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    pub proxy: Option<Uri>,
     pub filter: Filter,
     pub ordering: KeyOrdering,
     pub answers: bool,
@@ -68,14 +71,21 @@ impl Endpoint {
         });
 
         let is_webhook = format == Some(Format::CloudEvents) || !table.has("format");
-        if (is_webhook || table.has("previous_secret")) && !table.has("secret") {
+        let has = |key: &str| table.has(key) || table.has(&format!("{key}_file"));
+        if (is_webhook || has("previous_secret")) && !has("secret") {
             table.error("secret", &format!("this key is missing; {NEW_SECRET}"));
         }
-        let secrets = ["secret", "previous_secret"].map(|key| table.text(key, parse_secret));
+        if !has("url") {
+            table.require("url");
+        }
+        let previous = ["previous_secret", "previous_secret_file"];
+        let secrets = [["secret", "secret_file"], previous];
+        let secrets = secrets.map(|keys| read_secret(&mut table, keys, dir, parse_secret));
 
         let (allow_http, allow_private) = (table.flag("allow_http"), table.flag("allow_private"));
-        table.require("url");
-        let url = table.text("url", |url| parse_url(url, allow_http, allow_private));
+        let parse = |url: &str| parse_url(url, allow_http, allow_private);
+        let url = read_secret(&mut table, ["url", "url_file"], dir, parse);
+        let headers = read_secret(&mut table, ["headers", "headers_file"], dir, parse_headers);
         let roots = read_roots(&mut table, url.as_ref(), dir);
 
         let timeout = table.text("timeout", |it| parse_duration(it, limits::TIMEOUT_MAX));
@@ -85,6 +95,8 @@ impl Endpoint {
         let (filter, retry) = (read_filter(&mut table), read_retry_policy(&mut table));
         Some(Self {
             answers: table.flag("answers"),
+            headers: headers.unwrap_or_default(),
+            proxy: read_secret(&mut table, ["proxy", "proxy_file"], dir, parse_proxy),
             name: name?,
             url: url?,
             format: format.unwrap_or(Format::CloudEvents),
@@ -98,6 +110,25 @@ impl Endpoint {
             retry,
         })
     }
+}
+
+/// Reads the value of `key`, or the content of the file that `file_key` names.
+fn read_secret<T>(
+    table: &mut Table<'_>,
+    [key, file_key]: [&'static str; 2],
+    dir: &Path,
+    parse: impl Fn(&str) -> Result<T, String>,
+) -> Option<T> {
+    if table.has(key) && table.has(file_key) {
+        table.error(file_key, &format!("give this key or {key}, not both"));
+    }
+    let from_file = table.text(file_key, |path| {
+        // The path may be the secret itself, under the wrong key.
+        let path = dir.join(path);
+        let omit_path = |why: String| why.replacen(&path.display().to_string(), "reading it", 1);
+        parse(read_text(&path).map_err(omit_path)?.trim())
+    });
+    table.text(key, parse).or(from_file)
 }
 
 fn read_filter(table: &mut Table<'_>) -> Filter {
@@ -211,6 +242,34 @@ fn parse_url(text: &str, allow_http: bool, allow_private: bool) -> Result<Uri, S
         }
         _ => invalid.into(),
     })
+}
+
+fn parse_proxy(text: &str) -> Result<Uri, String> {
+    let needed = "a URL such as http://proxy.example.org:3128 is needed";
+    let rest = text.strip_prefix("http://").ok_or(needed)?;
+    let host = rest.rsplit_once('@').map_or(rest, |it| it.1);
+    // The operator has chosen the proxy, so it may have a private address.
+    let checked = parse_url(&format!("http://{host}"), true, true)?;
+    let url = text.parse::<Uri>().ok();
+    Ok(url.filter(|it| it.host() == checked.host()).ok_or(needed)?)
+}
+
+fn parse_headers(text: &str) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
+    let max = limits::HEADERS_MAX;
+    let needed = format!("up to {max} lines such as \"Authorization: Bearer TOKEN\" are needed");
+    let own = "connection content- host transfer- user-agent webhook-".split(' ');
+    let mut headers = Vec::new();
+    for line in text.lines().map(str::trim).filter(|it| !it.is_empty()) {
+        let (name, value) = line.split_once(':').unwrap_or_default();
+        match (name.parse::<HeaderName>(), value.trim().parse()) {
+            (Ok(name), _) if own.clone().any(|it| name.as_str().starts_with(it)) => {
+                return Err(format!("the header {name} cannot be set"));
+            }
+            (Ok(name), Ok(value)) if headers.len() < max => headers.push((name, value)),
+            _ => return Err(needed),
+        }
+    }
+    Ok(headers)
 }
 
 const NEW_SECRET: &str = "make one with: echo whsec_$(head -c 32 /dev/urandom | base64)";

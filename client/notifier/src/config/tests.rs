@@ -78,6 +78,43 @@ rows = 0
 }
 
 #[tokio::test]
+async fn secrets_come_from_files_and_their_errors_quote_none() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (name, text) in [
+        ("url", "http://a.invalid/hush\n"),
+        ("secret", SECRET),
+        ("headers", "A: hush\r\n\r\nB: b:c\r\n"),
+    ] {
+        std::fs::write(dir.path().join(name), text).expect("written");
+    }
+    let start = "[[endpoint]]\nname = 'a'\nallow_http = true\nurl_file = 'url'\n";
+    let parse = |more: &str| Config::parse(&format!("{start}{more}"), dir.path());
+    let config = parse("secret_file = 'secret'\nheaders_file = 'headers'");
+    let endpoint = config.expect("valid").endpoints.remove(0);
+    assert_eq!(endpoint.url.path(), "/hush");
+    assert_eq!((endpoint.secrets.len(), endpoint.headers.len()), (1, 2));
+
+    assert_errors(
+        with_url("http://a.invalid/", "headers = 'hush'"),
+        &["line 6, column 11: headers: up to 64 lines"],
+    );
+    let invalid = "\
+secret_file = 'whsec_hush'
+url = 'http://a.invalid/hush'
+headers = 'Host: hush'
+proxy = 'socks5://ada:hush@a.invalid'";
+    assert_errors(
+        parse(invalid),
+        &[
+            "line 4, column 12: url_file: give this key or url, not both",
+            "line 5, column 15: secret_file: reading it: No such file",
+            "line 7, column 11: headers: the header host cannot be set",
+            "line 8, column 9: proxy: a URL such as http://proxy",
+        ],
+    );
+}
+
+#[tokio::test]
 async fn urls_are_checked() {
     for (url, error) in [
         ("http://127.0.0.1/", "127.0.0.1 is not a public address"),

@@ -4,6 +4,7 @@
 //! refuses every request with 400, and one with a bug refuses one event with 500. So a failure
 //! counts against its event only if the endpoint has accepted another request since the event last
 //! failed. No outage fits that pattern. All other failures count towards opening the circuit.
+//! Overload does fit it, so only an attempt that runs alone can park its event.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -41,10 +42,10 @@ pub(super) struct Open {
 /// An attempt at an event, as things stood when it started.
 pub(super) struct Attempt<'a> {
     id: &'a str,
-    /// The event's counted failures, this one included if it counts.
-    number: u32,
     started: Instant,
     endpoint_worked: bool,
+    is_last: bool,
+    pub is_retry: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -80,7 +81,8 @@ impl Breaker {
 
     /// A receiver whose database is down may still accept pings, so that evidence has a limit.
     fn may_park(&self, cause: Cause) -> bool {
-        cause == Cause::Refused || self.parked_in_a_row < limits::PARKED_IN_A_ROW_MAX
+        matches!(cause, Cause::Refused | Cause::Invalid)
+            || self.parked_in_a_row < limits::PARKED_IN_A_ROW_MAX
     }
 
     /// Whether only a ping can show if the endpoint has worked since the event failed. Without
@@ -93,13 +95,23 @@ impl Breaker {
         })
     }
 
+    /// Whether a failure of this attempt can park the event. No other request may overlap it.
+    pub(super) fn is_last(&self, id: &str, number: u32) -> bool {
+        self.failing.get(id).is_some_and(|it| {
+            number >= self.policy.retries
+                || (it.cause == Cause::Invalid && number >= limits::INVALID_RETRIES_MAX)
+        })
+    }
+
+    /// `number` is the event's counted failures, this attempt included.
     pub(super) fn start<'a>(&self, id: &'a str, number: u32, now: Instant) -> Attempt<'a> {
         let failed_at = self.failing.get(id).map(|it| it.at);
         Attempt {
             id,
-            number,
             started: now,
             endpoint_worked: failed_at.is_some() && self.last_success >= failed_at,
+            is_last: self.is_last(id, number),
+            is_retry: failed_at.is_some(),
         }
     }
 
@@ -130,12 +142,13 @@ impl Breaker {
                 Cause::Invalid => earlier > 0,
                 Cause::Unavailable | Cause::Gone => false,
             };
-        self.failures_in_a_row = self.failures_in_a_row.saturating_add((!is_counted).into());
-        let is_outage = !is_counted && self.failures_in_a_row >= limits::FAILURES_TO_OPEN;
-        if is_outage || failed.retry_after.is_some() || self.open.is_some() {
+        let blames_endpoint = !is_counted && failed.cause != Cause::Invalid;
+        self.failures_in_a_row = (self.failures_in_a_row).saturating_add(blames_endpoint.into());
+        let is_outage = blames_endpoint && self.failures_in_a_row >= limits::FAILURES_TO_OPEN;
+        if is_outage || failed.retry_after > Some(limits::PAUSE_MAX) || self.open.is_some() {
             self.open_circuit(attempt.started, failed, now);
         }
-        if is_counted && attempt.number >= self.policy.retries {
+        if is_counted && attempt.is_last {
             self.parked_in_a_row = self.parked_in_a_row.saturating_add(1);
             return Verdict::Park;
         }
@@ -295,6 +308,30 @@ mod tests {
             });
             assert_eq!(parked, [true, true, true, is_fourth_parked]);
         }
+    }
+
+    #[test]
+    fn any_number_of_invalid_lines_is_parked_quickly_without_an_outage() {
+        let mut bench = Bench::new(8);
+        for id in ["a", "b", "c", "d", "e", "f"] {
+            let parked = [1, 1, 2].map(|number| {
+                let is_last = bench.0.is_last(id, number);
+                let attempt = bench.start(id, number);
+                let is_parked = bench.end(&attempt, Cause::Invalid, None) == Verdict::Park;
+                assert_eq!(is_parked, is_last);
+                is_parked
+            });
+            assert_eq!(parked, [false, false, true]);
+            assert!(bench.0.open().is_none());
+        }
+    }
+
+    #[test]
+    fn a_short_retry_after_leaves_the_circuit_closed() {
+        let mut bench = Bench::new(1);
+        let attempt = bench.start("a", 1);
+        bench.end(&attempt, Cause::Unavailable, Some(30 * SECOND));
+        assert!(bench.0.open().is_none());
     }
 
     #[test]

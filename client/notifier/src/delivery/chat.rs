@@ -3,6 +3,7 @@
 use huntlog_client::proto::{self, ErrorReason, effect::Effect, event::Kind};
 use huntlog_client::{CallError, Client};
 use huntlog_json::text::printable;
+use huntlog_json::time::format_time_if;
 use serde_json::{Value, json};
 
 use crate::groups::is_refused_as;
@@ -49,7 +50,8 @@ impl Context {
         let field = |key: &str| document[kind][key].as_str().unwrap_or_default();
 
         let hidden = if self.player.hidden { " (hidden)" } else { "" };
-        let who = name(&self.player.display_name, &event.player) + hidden;
+        let player = name(&self.player.display_name, &event.player);
+        let who = format!("{player}{hidden}");
         let clue = self
             .definition
             .clues
@@ -82,6 +84,24 @@ impl Context {
             Some(Kind::PlayerWithdrawn(_)) => format!("{who} withdrew"),
             Some(Kind::PlayerDisqualified(_)) => format!("{who} was disqualified"),
             Some(Kind::PointsAdjusted(it)) => format!("{who} got {:+} points{now}", it.delta),
+            // The name in the event may be one that a later event has replaced.
+            Some(Kind::PlayerRenamed(_)) => format!("player {} is now called {who}", event.player),
+            Some(Kind::PlayerVisibilityChanged(it)) if it.hidden => format!("{player} was hidden"),
+            Some(Kind::PlayerVisibilityChanged(_)) => format!("{player} was made visible"),
+            Some(Kind::ClueChanged(it)) => {
+                let values = [("points", it.points), ("max_attempts", it.max_attempts)];
+                let values = values.map(|(key, value)| value.map(|it| format!(", {key} = {it}")));
+                let values: String = values.into_iter().flatten().collect();
+                format!("clue changed ({clue}{values})")
+            }
+            Some(
+                Kind::HuntRescheduled(proto::HuntRescheduled { ends_at, .. })
+                | Kind::HuntReopened(proto::HuntReopened { ends_at, .. }),
+            ) => {
+                let end = format_time_if(ends_at.as_ref());
+                let end = end.map_or("no end".to_owned(), |it| format!("ends at {it}"));
+                format!("{} ({end})", kind.replace('_', " "))
+            }
             _ => {
                 let mut about = vec![who, clue, treasure];
                 about.retain(|it| !it.is_empty());
@@ -193,6 +213,35 @@ mod tests {
             [1, 2, 13, 23, 111].map(ordinal),
             ["1st", "2nd", "13th", "23rd", "111th"]
         );
+    }
+
+    #[test]
+    fn lines_about_changes_have_the_new_values_and_the_present_name() {
+        let renamed = Kind::PlayerRenamed(proto::PlayerRenamed {
+            display_name: "Rude".to_owned(),
+        });
+        let reopened = Kind::HuntReopened(proto::HuntReopened {
+            ends_at: huntlog_json::time::parse_time("2024-05-04T10:00:00Z").ok(),
+            reason: "fog".to_owned(),
+        });
+        let changed = Kind::ClueChanged(proto::ClueChanged {
+            clue: "tarn".to_owned(),
+            points: Some(0),
+            ..Default::default()
+        });
+        let shown = Kind::PlayerVisibilityChanged(Default::default());
+        for (kind, wanted) in [
+            (renamed, "player p is now called Ada"),
+            (
+                reopened,
+                "hunt reopened (ends at 2024-05-04T10:00:00Z): fog",
+            ),
+            (changed, "clue changed (tarn, points = 0)"),
+            (shown, "Ada was made visible"),
+        ] {
+            let line = line("Ada", event::of_kind("h", "p", kind));
+            assert_eq!(line, format!("[h] {wanted}"));
+        }
     }
 
     #[test]

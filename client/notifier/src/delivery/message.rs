@@ -50,7 +50,8 @@ pub(super) fn redact(committed: &mut proto::CommittedEvent) {
         Some(Kind::AnswersChanged(it)) => (it.add_hashes, it.remove_hashes) = Default::default(),
         Some(
             Kind::HuntCreated(proto::HuntCreated { definition })
-            | Kind::DefinitionReplaced(proto::DefinitionReplaced { definition }),
+            | Kind::DefinitionReplaced(proto::DefinitionReplaced { definition })
+            | Kind::DefinitionAmended(proto::DefinitionAmended { definition, .. }),
         ) => {
             for clue in definition.iter_mut().flat_map(|it| &mut it.clues) {
                 (clue.answer_hashes, clue.answer_salt) = Default::default();
@@ -94,4 +95,37 @@ pub(super) fn cloud_event(id: &str, committed: &proto::CommittedEvent) -> Value 
         document["subject"] = event.player.as_str().into();
     }
     document
+}
+
+#[cfg(test)]
+mod tests {
+    use huntlog_client::event;
+
+    use super::*;
+
+    #[test]
+    fn an_amended_definition_loses_its_answer_hashes() {
+        let amended = |hashes: usize| {
+            let clue = proto::Clue {
+                answer_hashes: vec![vec![7_u8; 32].into(); hashes],
+                ..Default::default()
+            };
+            let definition = proto::HuntDefinition {
+                clues: vec![clue],
+                ..Default::default()
+            };
+            let kind = Kind::DefinitionAmended(proto::DefinitionAmended {
+                definition: Some(definition),
+                ..Default::default()
+            });
+            proto::CommittedEvent {
+                event: Some(event::of_kind("h", "", kind)),
+                ..Default::default()
+            }
+        };
+        let mut committed = amended(1);
+        redact(&mut committed);
+        assert!(committed.redacted);
+        assert_eq!(committed.event, amended(0).event);
+    }
 }

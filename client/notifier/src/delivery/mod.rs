@@ -4,15 +4,19 @@
 //! |---|---|
 //! | `worker` | the worker of one endpoint's group |
 //! | `breaker` | the decisions to retry, to park, and to open the circuit |
+//! | `throttle` | the concurrency and the pace of requests |
 //! | `message`, `chat` | the bodies of requests |
 //! | `sender` | signing and sending them |
+//! | `quote` | the masking of secrets in responses |
 //! | `address` | the addresses that are refused |
 
 pub(crate) mod address;
 mod breaker;
 mod chat;
 mod message;
+mod quote;
 mod sender;
+mod throttle;
 mod worker;
 
 use huntlog_client::event;
@@ -64,5 +68,5 @@ pub(crate) async fn send_example(endpoint: &Endpoint) -> Result<StatusCode, Fail
     };
     let id = format!("example-{:016x}", rand::random::<u64>());
     let message = compose(endpoint, id, event, &chat::Context::default());
-    Sender::new(endpoint).send(&message).await
+    Ok(Sender::new(endpoint).send(&message).await?.0)
 }

@@ -1,8 +1,7 @@
-//! Signed requests to one endpoint. Redirects are not followed, and no proxy is used.
+//! Signed requests to one endpoint. Redirects are not followed.
 
 use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -14,29 +13,38 @@ use huntlog_json::text::printable;
 use huntlog_json::time::wall_ns;
 use huntlog_tls::rustls::{ClientConfig, crypto};
 use hyper::body::Incoming;
-use hyper::{Request, StatusCode, Uri, header};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::{HttpConnector, dns::Name};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::client::legacy::connect::{HttpConnector, proxy::Tunnel};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use percent_encoding::percent_decode_str;
 use ring::hmac;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tower::ServiceExt as _;
 use tower::util::BoxCloneSyncService;
 
 use super::address;
 use super::message::Message;
+use super::quote::quote;
 use crate::config::{Endpoint, Format};
 use crate::limits;
 
-type Resolver = BoxCloneSyncService<Name, std::vec::IntoIter<SocketAddr>, io::Error>;
+type Connector = BoxCloneSyncService<Uri, TokioIo<TcpStream>, io::Error>;
 
 pub(super) struct Sender {
-    client: Client<HttpsConnector<HttpConnector<Resolver>>, Full<Bytes>>,
+    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
     url: Uri,
     format: Format,
     secrets: Vec<hmac::Key>,
+    headers: Vec<(HeaderName, HeaderValue)>,
     timeout: Duration,
 }
+
+/// A status of success, and the time until the endpoint takes another request, if it has said so.
+type Accepted = (StatusCode, Option<Duration>);
 
 /// A request that the endpoint has not accepted.
 #[derive(Debug, Clone)]
@@ -63,13 +71,6 @@ pub(super) enum Cause {
 
 impl Sender {
     pub(super) fn new(endpoint: &Endpoint) -> Self {
-        let allow_private = endpoint.allow_private;
-        let resolver = tower::service_fn(move |name| address::resolve(name, allow_private));
-        let mut tcp = HttpConnector::new_with_resolver(Resolver::new(resolver));
-        tcp.enforce_http(false);
-        tcp.set_nodelay(true);
-        // This leaves time to report a host that never responds as unreachable.
-        tcp.set_connect_timeout(Some(endpoint.timeout / 2));
         #[expect(deprecated, reason = "aws-lc is a large C build")]
         let tls = ClientConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
@@ -79,17 +80,18 @@ impl Sender {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(limits::POOL_IDLE_TIMEOUT)
-            .build(HttpsConnector::from((tcp, tls)));
+            .build(HttpsConnector::from((connector(endpoint), tls)));
         Self {
             client,
             url: url_of(endpoint),
             format: endpoint.format,
             secrets: endpoint.secrets.clone(),
+            headers: endpoint.headers.clone(),
             timeout: endpoint.timeout,
         }
     }
 
-    pub(super) async fn send(&self, message: &Message) -> Result<StatusCode, Failed> {
+    pub(super) async fn send(&self, message: &Message) -> Result<Accepted, Failed> {
         let failed = |cause, reason| Failed {
             cause,
             reason,
@@ -112,13 +114,14 @@ impl Sender {
         };
         // The status decides, even if the rest of the response never arrives.
         let (head, body) = response.into_parts();
-        let (status, quoted) = (head.status, read_start(body, &self.url).await);
-        let retry_after = head.headers.get(header::RETRY_AFTER);
-        let retry_after =
-            retry_after.and_then(|it| parse_retry_after(it.to_str().ok()?, SystemTime::now()));
+        let (status, body) = (head.status, read_start(body).await);
+        let is_discord = self.format == Format::Discord;
+        let pause = is_discord.then(|| discord_reset(&head.headers)).flatten();
         let cause = match status.as_u16() {
-            200..300 => return Ok(status),
+            200..300 => return Ok((status, pause)),
             410 => Cause::Gone,
+            // A chat's webhook has been deleted, or has lost its token or its channel.
+            401 | 403 | 404 if self.format != Format::CloudEvents => Cause::Gone,
             429 | 503 => Cause::Unavailable,
             400 | 413 if self.format != Format::CloudEvents => Cause::Invalid,
             400 | 409 | 413 | 422 if self.format == Format::CloudEvents => Cause::Refused,
@@ -129,6 +132,11 @@ impl Sender {
         } else {
             ""
         };
+        let retry_after = match is_discord {
+            true => discord_retry_after(&head.headers, &body),
+            false => wait_in(&head.headers, "retry-after"),
+        };
+        let quoted = quote(&body, &self.url, &self.headers);
         let reason = format!("HTTP {}{note}: {quoted}", status.as_u16());
         Err(Failed {
             cause,
@@ -148,6 +156,9 @@ impl Sender {
                 header::USER_AGENT,
                 concat!("huntlog-notifier/", env!("CARGO_PKG_VERSION")),
             );
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
         if !self.secrets.is_empty() {
             let (id, seconds) = (&message.id, wall_ns() / 1_000_000_000);
             let sign = |secret| {
@@ -166,6 +177,31 @@ impl Sender {
     }
 }
 
+fn connector(endpoint: &Endpoint) -> Connector {
+    // A proxy resolves the endpoint's name itself, so only the proxy's own name is resolved here.
+    let allow_private = endpoint.allow_private || endpoint.proxy.is_some();
+    let resolver = tower::service_fn(move |name| address::resolve(name, allow_private));
+    let mut tcp = HttpConnector::new_with_resolver(BoxCloneSyncService::new(resolver));
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    // This leaves time to report a host that never responds as unreachable.
+    tcp.set_connect_timeout(Some(endpoint.timeout / 2));
+    let Some(proxy) = &endpoint.proxy else {
+        return Connector::new(tcp.map_err(io::Error::other));
+    };
+    let mut tunnel = Tunnel::new(proxy.clone(), tcp);
+    if let Some((user, _)) = (proxy.authority()).and_then(|it| it.as_str().rsplit_once('@')) {
+        let credentials = STANDARD.encode(Vec::from_iter(percent_decode_str(user)));
+        tunnel = tunnel.with_auth(format!("Basic {credentials}").parse().expect("ASCII"));
+    }
+    // The tunnel's default port is 443 for any scheme.
+    let add_port = |url: Uri| match (url.scheme_str(), url.host(), url.port_u16()) {
+        (Some("http"), Some(host), None) => format!("{host}:80").parse::<Uri>().expect("a host"),
+        _ => url.clone(),
+    };
+    Connector::new(tunnel.map_request(add_port).map_err(io::Error::other))
+}
+
 /// Without `wait`, Discord reports success even if it does not save the message.
 fn url_of(endpoint: &Endpoint) -> Uri {
     let url = &endpoint.url;
@@ -178,8 +214,8 @@ fn url_of(endpoint: &Endpoint) -> Uri {
     waiting.parse().unwrap_or_else(|_| url.clone())
 }
 
-/// Returns the start of a body as one line. The rest is read so that the connection can be reused.
-async fn read_start(mut body: Incoming, url: &Uri) -> String {
+/// Returns the start of a body. Enough of it is read so that the connection can be reused.
+async fn read_start(mut body: Incoming) -> Vec<u8> {
     let mut bytes = Vec::new();
     let read = async {
         while bytes.len() < limits::RESPONSE_BYTES_MAX
@@ -189,19 +225,7 @@ async fn read_start(mut body: Incoming, url: &Uri) -> String {
         }
     };
     let _ = timeout(limits::RESPONSE_BODY_TIMEOUT, read).await;
-    // Error pages often repeat the URL, which can be a secret.
-    let mut text = String::from_utf8_lossy(&bytes).into_owned();
-    for secret in [url.path(), url.query().unwrap_or_default()] {
-        if secret.len() > 1 {
-            text = text.replace(secret, "[url]");
-        }
-    }
-    text.truncate(text.floor_char_boundary(4 * limits::QUOTED_BYTES_MAX));
-    let line = printable(&Vec::from_iter(text.split_whitespace()).join(" "));
-    match line.floor_char_boundary(limits::QUOTED_BYTES_MAX) {
-        end if end < line.len() => format!("{}...", &line[..end]),
-        _ => line,
-    }
+    bytes
 }
 
 /// The outer errors of the HTTP library say nothing but the stage that has failed.
@@ -210,7 +234,35 @@ fn describe(stage: &str, error: &dyn Error) -> String {
     let innermost = causes
         .last()
         .map_or_else(|| error.to_string(), ToString::to_string);
-    format!("{stage}: {}", printable(&innermost))
+    let advice = match innermost.contains("CaUsedAsEndEntity") {
+        true => "; the receiver's certificate is marked as a CA, so issue one with CA:FALSE",
+        false => "",
+    };
+    format!("{stage}: {}{advice}", printable(&innermost))
+}
+
+fn wait_in(headers: &HeaderMap, name: &str) -> Option<Duration> {
+    parse_retry_after(headers.get(name)?.to_str().ok()?, SystemTime::now())
+}
+
+/// Returns the time until Discord's rate limit resets, if it is used up. Its unit is always seconds.
+fn discord_reset(headers: &HeaderMap) -> Option<Duration> {
+    let is_used_up = headers.get("x-ratelimit-remaining")? == "0";
+    wait_in(headers, "x-ratelimit-reset-after").filter(|_| is_used_up)
+}
+
+/// Returns the wait that Discord asks for, in seconds or, under its old API, in whole milliseconds.
+/// In doubt, the shorter reading costs a retry, while the longer one silences the channel.
+fn discord_retry_after(headers: &HeaderMap, body: &[u8]) -> Option<Duration> {
+    let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let in_body = parse_retry_after(&body["retry_after"].to_string(), SystemTime::now());
+    let reset = discord_reset(headers);
+    let asked = in_body.or(wait_in(headers, "retry-after")).map(|it| {
+        let is_too_long = it > reset.map_or(limits::PAUSE_MAX, |reset| reset * 10);
+        let is_ms = is_too_long && it.subsec_nanos() == 0;
+        if is_ms { it / 1_000 } else { it }
+    });
+    asked.max(reset)
 }
 
 /// Parses seconds or a date. The result is at most the longest delay of a group.
@@ -233,6 +285,61 @@ fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn discords_wait_is_understood_in_either_unit() {
+        for (retry_after, remaining, reset, body, ms) in [
+            ("1950", "0", "2", "", 2_000),
+            ("40", "0", "1", r#"{"retry_after":40}"#, 1_000),
+            ("1950", "", "", "", 1_950),
+            ("", "", "", r#"{"retry_after":1950}"#, 1_950),
+            ("2", "0", "1.5", r#"{"retry_after":1.5}"#, 1_500),
+            ("2", "", "", "", 2_000),
+            ("300", "0", "300", "", 300_000),
+            ("91", "4", "1", r#"{"retry_after":90.5}"#, 90_500),
+        ] {
+            let mut headers = HeaderMap::new();
+            for (name, value) in [
+                ("retry-after", retry_after),
+                ("x-ratelimit-remaining", remaining),
+                ("x-ratelimit-reset-after", reset),
+            ] {
+                headers.insert(name, HeaderValue::from_static(value));
+            }
+            let wait = discord_retry_after(&headers, body.as_bytes());
+            assert_eq!(wait, Some(Duration::from_millis(ms)), "{headers:?} {body}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_proxy_gets_only_the_host_and_its_credentials() {
+        use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+        let listener = listener.expect("a port");
+        let address = listener.local_addr().expect("bound");
+        let more = format!("proxy = 'http://ada:p%40ss@{address}'\nheaders = 'X-Key: hush'");
+        let sender = Sender::new(&crate::config::tests::endpoint(&more));
+        let proxy = async {
+            let mut stream = BufReader::new(listener.accept().await.expect("accepted").0);
+            let mut heads = [String::new(), String::new()];
+            for (head, status) in heads.iter_mut().zip(["200 OK", "204 No Content"]) {
+                while !head.ends_with("\r\n\r\n") {
+                    assert_ne!(stream.read_line(head).await.expect("read"), 0);
+                }
+                let response = format!("HTTP/1.1 {status}\r\n\r\n");
+                stream.write_all(response.as_bytes()).await.expect("sent");
+            }
+            (heads, stream)
+        };
+        let ping = Message::ping();
+        let send = async { sender.send(&ping).await.expect("accepted").0 };
+        let (status, ([connect, post], _stream)) = tokio::join!(send, proxy);
+        assert_eq!(status, StatusCode::NO_CONTENT);
+        assert!(connect.starts_with("CONNECT a.invalid:80 "), "{connect}");
+        assert!(connect.contains("Basic YWRhOnBAc3M=") && !connect.contains("hush"));
+        assert!(post.contains("x-key: hush") && !post.contains("Basic"));
+    }
 
     #[test]
     fn retry_after_is_seconds_or_a_date_and_is_bounded() {

@@ -1,10 +1,10 @@
-//! The worker of one endpoint. It never sleeps between attempts: it gives the event back to its
-//! group with a delay, so delays and counted attempts survive a restart.
+//! The worker of one endpoint. It gives an event that has failed back to its group with a delay,
+//! so delays and counted attempts survive a restart.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{
@@ -12,12 +12,13 @@ use huntlog_client::{
 };
 use huntlog_json::time::{ns_of, wall_ns};
 use parking_lot::Mutex;
-use tokio::sync::{MutexGuard, watch};
+use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 
 use super::breaker::{Breaker, Verdict};
 use super::message::{Message, id_of};
 use super::sender::{Cause, Failed, Sender};
+use super::throttle::{Permit, Throttle};
 use super::{chat, compose};
 use crate::config::{Endpoint, Format};
 use crate::metrics::EndpointMetrics;
@@ -28,8 +29,7 @@ pub(crate) struct Worker {
     client: Client,
     sender: Sender,
     breaker: Mutex<Breaker>,
-    /// The lock of the one request that an open circuit lets through.
-    trial: tokio::sync::Mutex<()>,
+    throttle: Throttle,
     metrics: EndpointMetrics,
     /// One bit for each partition in which the worker is not attached.
     detached: AtomicU64,
@@ -43,7 +43,7 @@ impl Worker {
             client,
             sender: Sender::new(&endpoint),
             breaker: Mutex::new(Breaker::new(endpoint.retry)),
-            trial: tokio::sync::Mutex::new(()),
+            throttle: Throttle::new(&endpoint),
             metrics,
             detached: AtomicU64::new(u64::MAX),
             is_paused: AtomicBool::new(false),
@@ -146,33 +146,35 @@ impl Worker {
 
     async fn handle(self: Arc<Self>, delivery: Delivery) -> Result<Done, HandlerError> {
         for event in delivery.events {
-            let _trial = self.admit().await?;
             self.deliver(event, delivery.attempt).await?;
         }
         Ok(Done::default())
     }
 
-    /// Refuses a request while the circuit is open, unless it becomes the trial.
-    async fn admit(&self) -> Result<Option<MutexGuard<'_, ()>>, HandlerError> {
-        if self.breaker.lock().open().is_none() {
-            return Ok(None);
-        }
-        let trial = self.trial.try_lock().ok();
-        if trial.is_none() {
-            drop(self.trial.lock().await);
-        }
+    /// Waits for the event's turn. Fails if the worker stops, or if an open circuit allows no trial.
+    async fn admit(&self, id: &str, number: u32) -> Result<Permit<'_>, HandlerError> {
+        let is_alone = self.breaker.lock().is_last(id, number);
+        let permit = tokio::select! {
+            biased;
+            () = self.stopped() => return Err(HandlerError::Unavailable {
+                reason: "the worker has stopped".to_owned(),
+                delay: Some(Duration::from_millis(1)),
+            }),
+            permit = self.throttle.acquire(is_alone) => permit,
+        };
         let (now, breaker) = (Instant::now(), self.breaker.lock());
         match breaker.open() {
-            None => Ok(None),
-            Some(open) if open.until <= now && trial.is_some() => Ok(trial),
-            Some(open) => Err(HandlerError::Unavailable {
+            Some(open) if now < open.until => Err(HandlerError::Unavailable {
                 reason: format!("circuit open: {}", open.reason),
                 delay: breaker.pause(now),
             }),
+            _ => Ok(permit),
         }
     }
 
     async fn deliver(&self, event: proto::CommittedEvent, number: u32) -> Result<(), HandlerError> {
+        let id = id_of(&event);
+        let permit = self.admit(&id, number).await?;
         let committed_ns = ns_of(event.committed_at.unwrap_or_default());
         let context = match (self.endpoint.format, &event.event) {
             (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
@@ -187,7 +189,7 @@ impl Worker {
                 delay: None,
             }
         })?;
-        let message = compose(&self.endpoint, id_of(&event), event, &context);
+        let message = compose(&self.endpoint, id, event, &context);
 
         let pinged = self.ping_if_needed(&message.id).await;
         let attempt = (self.breaker.lock()).start(&message.id, number, Instant::now());
@@ -196,6 +198,7 @@ impl Worker {
             refused => refused,
         };
         let Err(failed) = sent else {
+            permit.note_success();
             self.update_breaker(|it| it.note_delivery(&attempt));
             let age_ns = (i128::from(wall_ns()) - committed_ns).max(0);
             self.metrics
@@ -203,6 +206,10 @@ impl Worker {
                 .observe(age_ns as f64 / 1e9);
             return Ok(());
         };
+        // A bad event fails at any load, so its retries say nothing about the load.
+        if !attempt.is_retry && matches!(failed.cause, Cause::Unavailable | Cause::Unknown) {
+            permit.note_failure();
+        }
         let verdict = self.update_breaker(|it| it.note_failure(&attempt, &failed, Instant::now()));
         Err(self.settle(&message.id, failed, verdict))
     }
@@ -234,16 +241,23 @@ impl Worker {
             Ok(_) => self.metrics.delivered.inc(),
             Err(_) => self.metrics.failed.inc(),
         };
-        sent.map(drop)
+        if let Some(wait) = sent?.1 {
+            debug!(endpoint = self.name(), ?wait, "the rate limit is used up");
+            self.throttle.pause(wait);
+        }
+        Ok(())
     }
 
-    /// Logs it if `update` opens or closes the circuit.
+    /// Logs it if `update` opens or closes the circuit. Trials run one at a time.
     fn update_breaker<T>(&self, update: impl FnOnce(&mut Breaker) -> T) -> T {
         let (endpoint, mut breaker) = (self.name(), self.breaker.lock());
         let was_open = breaker.open().is_some();
         let result = update(&mut breaker);
         match breaker.open() {
-            Some(open) if !was_open => warn!(endpoint, reason = open.reason, "the circuit is open"),
+            Some(open) if !was_open => {
+                self.throttle.restart();
+                warn!(endpoint, reason = open.reason, "the circuit is open");
+            }
             None if was_open => info!(endpoint, "the circuit is closed"),
             _ => {}
         }
@@ -253,6 +267,10 @@ impl Worker {
     fn settle(&self, id: &str, failed: Failed, verdict: Verdict) -> HandlerError {
         let (endpoint, reason) = (self.name(), failed.reason);
         debug!(endpoint, id, reason, ?verdict, "an attempt has failed");
+        if let Some(wait) = failed.retry_after {
+            info!(endpoint, reason, ?wait, "the endpoint asks for a pause");
+            self.throttle.pause(wait);
+        }
         // A worker may not pause its group, so it leaves it. The events wait there.
         if failed.cause == Cause::Gone && !self.is_paused.swap(true, Relaxed) {
             error!(

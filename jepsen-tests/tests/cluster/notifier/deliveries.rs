@@ -198,6 +198,8 @@ async fn reloads_and_stops_lose_and_duplicate_no_delivery() {
         json!(Vec::from_iter(texts)),
         json!(["one", "two", "three", "four", null])
     );
+    stage.configure(PORT, &table);
+    stage.expect("init", 0, "it repeats the events since").await;
     stage.configure(PORT, &table.replace("announced", "custom"));
     stage.expect("init", 3, "several earlier groups").await;
 }

@@ -110,6 +110,26 @@ async fn outages(duration: Duration) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_for_a_small_gateway_arrives_with_few_repeats_and_nothing_parked() {
+    let stage = Stage::start(1, 1, false).await;
+    let Some(sink) = Sink::start(&stage).await else {
+        return;
+    };
+    sink.set_mode("a", "gateway");
+    let table = sink.endpoint("a", "ordering = 'player'\nretries = 1");
+    stage.configure(PORT, &table);
+    stage.expect("init", 0, "is created").await;
+    let events = (0..80).map(|it| custom(&format!("p{}", it % 40), "a"));
+    stage.append(events).await;
+    let _notifier = stage.run(PORT);
+
+    assert_eq!(stage.drain("a").await, 0);
+    sink.receives(&stage, "a", 80).await;
+    let requests = sink.requests("a").len();
+    assert!(requests <= 96, "{requests}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
     let stage = Stage::start(1, 1, false).await;
     let Some(sink) = Sink::start(&stage).await else {
@@ -121,6 +141,9 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
         ("busy", "429 2", "retries = 1"),
         ("gone", "410", "retries = 1"),
         ("cut", "cut", ""),
+        ("deleted", "404", "format = 'discord'"),
+        // The unit is milliseconds.
+        ("limited", "429 1950", "format = 'discord'"),
     ];
     let tables = tables.map(|(name, mode, more)| {
         sink.set_mode(name, mode);
@@ -150,7 +173,7 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
         let parked = stage.client.list_parked(request).await.expect("listed");
         let reason = &parked.events[0].reason;
         assert!(
-            reason.starts_with(&format!("HTTP {status}: mode {status} [url] ...")),
+            reason.starts_with(&format!("HTTP {status}: mode {status} /[masked] ...")),
             "{reason}"
         );
     }
@@ -177,12 +200,17 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
         assert!(next - first >= 2.0, "{pair:?}");
     }
 
+    assert!(!sink.requests("limited").is_empty());
+    sink.set_mode("limited", "200");
+    sink.receives(&stage, "limited", 2).await;
+
     // Seconds have passed, which is many backoffs.
     sink.receives(&stage, "cut", 2).await;
-    stage
-        .shows(&notifier, "/metrics", "paused{endpoint=\"gone\"} 1")
-        .await;
-    assert_eq!(sink.requests("gone").len(), 1);
+    for name in ["gone", "deleted"] {
+        let paused = format!("paused{{endpoint=\"{name}\"}} 1");
+        stage.shows(&notifier, "/metrics", &paused).await;
+        assert_eq!(sink.requests(name).len(), 1);
+    }
     sink.set_mode("gone", "200");
     notifier.signal(Signal::HUP);
     sink.receives(&stage, "gone", 2).await;

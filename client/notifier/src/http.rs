@@ -14,7 +14,7 @@ use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -59,12 +59,12 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
     listen().map_err(|error| Failure::Refused(format!("cannot listen at {address}: {error}")))
 }
 
-/// Answers GET and HEAD with the response of `route` for the path.
+/// Answers GET and HEAD with the response of `route` for the path and query.
 pub(crate) async fn serve(
     listener: TcpListener,
     connections_max: usize,
     metrics: ConnectionMetrics,
-    route: impl Fn(&str) -> Response + Clone + Send + Sync + 'static,
+    route: impl Fn(&Uri) -> Response + Clone + Send + Sync + 'static,
 ) {
     let places = Arc::new(Semaphore::new(connections_max));
     loop {
@@ -95,7 +95,7 @@ pub(crate) async fn serve(
 
 async fn converse(
     stream: TcpStream,
-    route: impl Fn(&str) -> Response,
+    route: impl Fn(&Uri) -> Response,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     stream.set_nodelay(true)?;
     // The kernel ends the connection once the client has accepted no data for this long.
@@ -103,7 +103,7 @@ async fn converse(
     SockRef::from(&stream).set_send_buffer_size(limits::CLIENT_BUFFER_BYTES)?;
     let service = service_fn(move |request: Request<Incoming>| {
         let response = match *request.method() {
-            Method::GET | Method::HEAD => route(request.uri().path()),
+            Method::GET | Method::HEAD => route(request.uri()),
             _ => {
                 let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "This is read-only.");
                 (response.headers_mut())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use hyper::StatusCode;
+use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
@@ -84,7 +84,7 @@ pub(crate) async fn run(path: &Path) -> Result<(), Failure> {
 impl Service {
     fn listen(self: &Arc<Self>, (admin, scoreboard): Ports) -> Result<(), Failure> {
         let (open_files, service) = (raise_open_files(), self.clone());
-        let route = move |path: &str| service.route_admin(path);
+        let route = move |uri: &Uri| service.route_admin(uri.path());
         let max = limits::ADMIN_CONNECTIONS_MAX;
         tokio::spawn(http::serve(
             http::listen(admin)?,
@@ -106,7 +106,7 @@ impl Service {
             );
         }
         let (service, metrics) = (self.clone(), self.metrics.browsers.clone());
-        let route = move |path: &str| service.scoreboards.route(path);
+        let route = move |uri: &Uri| service.scoreboards.route(uri);
         tokio::spawn(http::serve(http::listen(address)?, max, metrics, route));
         info!("the scoreboard is at http://{address}/");
         Ok(())

@@ -29,10 +29,16 @@ pub(crate) struct Config {
 pub(crate) struct Scoreboard {
     pub listen: SocketAddr,
     pub hunts: Vec<String>,
-    pub rows: u32,
+    pub view: View,
     pub connections: u32,
     /// The cluster, with the scoreboard's own identity.
     pub cluster: Cluster,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct View {
+    pub rows: u32,
+    pub hides_ids: bool,
 }
 
 impl Config {
@@ -86,7 +92,10 @@ impl Scoreboard {
         Self {
             listen: listen.unwrap_or(([127, 0, 0, 1], 7655).into()),
             hunts,
-            rows: table.number("rows", 1..=1_000).unwrap_or(100),
+            view: View {
+                rows: table.number("rows", 1..=1_000).unwrap_or(100),
+                hides_ids: table.flag("hide_player_ids"),
+            },
             connections: table.number("connections", 1..=1_000_000).unwrap_or(10_000),
             cluster: cluster.for_public(&mut table, dir),
         }

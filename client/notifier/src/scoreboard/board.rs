@@ -9,29 +9,37 @@ use bytes::Bytes;
 use futures::Stream;
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{CallError, Client};
-use huntlog_json::time::format_time_if;
-use huntlog_json::{hunt_state, player_name, points};
+use huntlog_json::time::wall_ns;
 use hyper::body::Frame;
-use serde_json::{Value, json};
+use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{info, warn};
 
+use super::history::History;
+use super::standings::{Query, Standings};
+use crate::config::View;
 use crate::limits;
 
 #[derive(Default)]
 pub(super) struct Board {
-    /// The latest document as a server-sent event; empty until the hunt has been read.
+    standings: watch::Sender<Option<Standings>>,
+    history: Mutex<History>,
+    /// The first page as a server-sent event; empty until the hunt has been read.
     event: watch::Sender<Bytes>,
     /// Whether the last read has succeeded, or has found that there is no such hunt yet.
     is_current: AtomicBool,
 }
 
+/// A hunt as it was last read. While this stays the same, its standings are not read again.
+type Version = (proto::Hunt, Option<u128>);
+
 #[derive(Debug, thiserror::Error)]
-enum ReadError {
+pub(super) enum ReadError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("the hunt is frozen, and this node cannot confirm the public view; upgrade the nodes")]
+    #[error("this node cannot confirm the public view; upgrade the nodes")]
     NotPublic,
 }
 
@@ -40,10 +48,30 @@ impl Board {
         self.is_current.load(Relaxed)
     }
 
-    pub(super) fn json(&self) -> Option<Bytes> {
+    pub(super) fn head(&self) -> Option<Value> {
+        Some(self.standings.borrow().as_ref()?.head.clone())
+    }
+
+    fn page(&self, query: &Query) -> Option<Value> {
+        let mut document = self.standings.borrow().as_ref()?.page(query);
+        document["stale"] = (!self.is_current()).into();
+        Some(document)
+    }
+
+    pub(super) fn json(&self, query: &Query) -> Option<Bytes> {
+        if *query != Query::default() {
+            return Some(format!("{}\n", self.page(query)?).into());
+        }
         let event = self.event.borrow();
         let json = event.strip_prefix(b"data: ")?.strip_suffix(b"\n")?;
         Some(event.slice_ref(json))
+    }
+
+    pub(super) fn history_json(&self, query: &Query) -> Option<Bytes> {
+        let standings = self.standings.borrow();
+        let rows = &standings.as_ref()?.rows;
+        let document = self.history.lock().to_json(rows, query);
+        Some(format!("{document}\n").into())
     }
 
     /// Returns the present document and each later one. A client that reads slowly skips some.
@@ -62,16 +90,16 @@ impl Board {
     }
 
     /// Keeps the board current. While the hunt cannot be read, the last document stays, as `stale`.
-    pub(super) async fn follow(self: Arc<Self>, client: Client, hunt: String, rows: u32) {
+    pub(super) async fn follow(self: Arc<Self>, client: Client, hunt: String, view: View) {
         let mut ticks = interval(limits::SCOREBOARD_POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Only a change of the outcome is logged.
-        let mut last = None;
+        let (mut last, mut version) = (None, None);
         loop {
             ticks.tick().await;
-            let read = read(&client, &hunt, rows).await;
+            let read = self.read(&client, &hunt, view, version.take()).await;
             let is_missing = matches!(&read, Err(ReadError::Call(CallError::Refused(it))) if it.reason == ErrorReason::NotFound);
-            let is_missing = is_missing && self.json().is_none();
+            let is_missing = is_missing && self.head().is_none();
             self.is_current.store(read.is_ok() || is_missing, Relaxed);
             let outcome = Some((read.is_ok(), is_missing));
             match &read {
@@ -79,7 +107,8 @@ impl Board {
                 Ok(_) => info!(hunt, "the scoreboard is current"),
                 Err(error) => warn!(hunt, %error, "the scoreboard cannot be read"),
             }
-            let Some(document) = read.ok().or_else(|| self.as_stale()) else {
+            version = read.ok();
+            let Some(document) = self.page(&Query::default()) else {
                 continue;
             };
             let new = Bytes::from(format!("data: {document}\n\n"));
@@ -87,65 +116,64 @@ impl Board {
         }
     }
 
-    fn as_stale(&self) -> Option<Value> {
-        let mut document: Value = serde_json::from_slice(&self.json()?).ok()?;
-        document["stale"] = true.into();
-        Some(document)
-    }
-}
-
-/// Reads the public view, which a node gives on request even if the identity has more rights.
-async fn read(client: &Client, hunt: &str, rows: u32) -> Result<Value, ReadError> {
-    let (state, board) = tokio::try_join!(
-        client.hunt(proto::GetHuntRequest {
+    /// Reads the public view, which a node gives on request even if the identity has more rights.
+    async fn read(
+        &self,
+        client: &Client,
+        hunt: &str,
+        view: View,
+        known: Option<Version>,
+    ) -> Result<Version, ReadError> {
+        let request = proto::GetHuntRequest {
             hunt: hunt.to_owned(),
             public_view: true,
             ..Default::default()
-        }),
-        client.scoreboard(proto::GetScoreboardRequest {
-            hunt: hunt.to_owned(),
-            page_size: rows,
-            public_view: true,
-            ..Default::default()
-        })
-    )?;
-    to_json(hunt, state, &board)
+        };
+        let state = client.hunt(request).await?;
+        // A frozen hunt does not show that a player was renamed or hidden, so its version expires.
+        let period = u128::from(wall_ns()) / limits::FROZEN_POLL_INTERVAL.as_nanos();
+        let period = is_frozen(state.as_of)?.then_some(period);
+        let version = (state.hunt.unwrap_or_default(), period);
+        if known.as_ref() != Some(&version) {
+            let request = proto::GetScoreboardRequest {
+                hunt: hunt.to_owned(),
+                page_size: limits::LISTED_ROWS_MAX,
+                public_view: true,
+                ..Default::default()
+            };
+            let board = client.scoreboard(request).await?;
+            is_frozen(board.as_of)?;
+            let new = Some(Standings::new(&version.0, board, view));
+            (self.standings).send_if_modified(|it| std::mem::replace(it, new) != *it);
+        }
+        Ok(version)
+    }
+
+    /// Reads the history after the standings have changed. If that fails, the last one stays.
+    pub(super) async fn follow_history(self: Arc<Self>, client: Client, hunt: String) {
+        let mut changes = self.standings.subscribe();
+        while changes.wait_for(Option::is_some).await.is_ok() {
+            match History::read(&client, &hunt).await {
+                Ok(history) => {
+                    *self.history.lock() = history;
+                    let _ = tokio::join!(sleep(limits::HISTORY_INTERVAL), changes.changed());
+                }
+                Err(error) => {
+                    info!(hunt, %error, "the ranks over time cannot be read");
+                    sleep(limits::HISTORY_RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
 }
 
-fn to_json(
-    id: &str,
-    state: proto::GetHuntResponse,
-    board: &proto::GetScoreboardResponse,
-) -> Result<Value, ReadError> {
-    // Hidden players have no rows in any view, so only a freeze makes a difference here.
-    let points_in_log = [state.as_of, board.as_of].map(Option::unwrap_or_default);
-    if points_in_log.iter().any(|it| it.frozen && !it.public_view) {
-        return Err(ReadError::NotPublic);
+/// Fails if a node has ignored the request for the public view. Hidden players have no rows in any
+/// view, so only a freeze makes a difference.
+fn is_frozen(as_of: Option<proto::AsOf>) -> Result<bool, ReadError> {
+    match as_of.unwrap_or_default() {
+        as_of if as_of.frozen && !as_of.public_view => Err(ReadError::NotPublic),
+        as_of => Ok(as_of.frozen),
     }
-    let hunt = state.hunt.unwrap_or_default();
-    let title = hunt
-        .definition
-        .map(|it| it.title)
-        .filter(|it| !it.is_empty());
-    let rows = board.rows.iter().map(|row| {
-        json!({
-            "rank": row.rank,
-            "player": row.player,
-            "name": player_name(row).to_owned() + if row.display_name_cut { "…" } else { "" },
-            "points": points(row.points, row.signed_points),
-            "solved": row.solved,
-            "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-        })
-    });
-    Ok(json!({
-        "hunt": id,
-        "title": title.as_deref().unwrap_or(id),
-        "state": hunt_state(hunt.state),
-        "frozen": points_in_log[1].frozen,
-        "stale": false,
-        "total": board.total,
-        "rows": Vec::from_iter(rows),
-    }))
 }
 
 #[cfg(test)]
@@ -153,13 +181,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frozen_hunt_is_not_shown_from_a_node_that_ignores_the_request_for_the_public_view() {
-        let is_shown = |frozen, public_view| {
-            let mut board = proto::GetScoreboardResponse::default();
-            let as_of = board.as_of.insert(Default::default());
-            (as_of.frozen, as_of.public_view) = (frozen, public_view);
-            to_json("h", Default::default(), &board).is_ok()
+    fn a_node_that_ignores_the_request_for_the_public_view_gives_no_frozen_hunt_and_no_history() {
+        let as_of = |frozen, public_view| {
+            Some(proto::AsOf {
+                frozen,
+                public_view,
+                ..Default::default()
+            })
         };
+        let is_shown = |frozen, public_view| is_frozen(as_of(frozen, public_view)).is_ok();
         assert!(is_shown(false, false) && is_shown(true, true) && !is_shown(true, false));
+        for public_view in [false, true] {
+            let frame = proto::ScoreboardFrame {
+                as_of: as_of(false, public_view),
+                ..Default::default()
+            };
+            assert_eq!(History::of_frames(&[frame]).is_ok(), public_view);
+        }
     }
 }

@@ -1,20 +1,25 @@
 //! The public scoreboards, as pages, JSON and server-sent events. No request reaches the cluster.
 
 mod board;
+mod history;
 mod pages;
+mod standings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
+use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
 use huntlog_client::ConfigError;
-use hyper::StatusCode;
 use hyper::header::HeaderValue;
+use hyper::{StatusCode, Uri};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
 use tokio::task::JoinSet;
 
 use board::Board;
+use standings::Query;
 
 use crate::config;
 use crate::http::{self, Response};
@@ -48,6 +53,7 @@ const HTML: &str = "text/html; charset=utf-8";
 pub(crate) struct Scoreboards {
     boards: Mutex<BTreeMap<String, Arc<Board>>>,
     readers: Mutex<JoinSet<()>>,
+    hides_ids: AtomicBool,
 }
 
 impl Scoreboards {
@@ -56,17 +62,16 @@ impl Scoreboards {
     pub(crate) fn show(&self, config: &config::Scoreboard) -> Result<(), ConfigError> {
         let client = config.cluster.connect()?;
         let (mut boards, mut readers) = (self.boards.lock(), self.readers.lock());
-        boards.retain(|hunt, _| config.hunts.contains(hunt));
+        // Copies with ids must go at once, even if the cluster cannot be read.
+        let is_kept = self.hides_ids.swap(config.view.hides_ids, Relaxed) == config.view.hides_ids;
+        boards.retain(|hunt, _| is_kept && config.hunts.contains(hunt));
         for hunt in &config.hunts {
             boards.entry(hunt.clone()).or_default();
         }
         *readers = JoinSet::new();
         for (hunt, board) in &*boards {
-            readers.spawn(
-                board
-                    .clone()
-                    .follow(client.clone(), hunt.clone(), config.rows),
-            );
+            readers.spawn(Arc::clone(board).follow(client.clone(), hunt.clone(), config.view));
+            readers.spawn(Arc::clone(board).follow_history(client.clone(), hunt.clone()));
         }
         Ok(())
     }
@@ -78,18 +83,21 @@ impl Scoreboards {
         stale.map(|(hunt, _)| hunt.clone()).collect()
     }
 
-    pub(crate) fn route(&self, path: &str) -> Response {
+    pub(crate) fn route(&self, uri: &Uri) -> Response {
         let unknown = || http::text(StatusCode::NOT_FOUND, "There is no such page.");
-        let mut response = self.find(path).unwrap_or_else(unknown);
+        let mut response = match Query::parse(uri.query().unwrap_or_default()) {
+            Some(query) => self.find(uri.path(), &query).unwrap_or_else(unknown),
+            None => http::text(StatusCode::BAD_REQUEST, "A page is from 1 to 65535."),
+        };
         for (name, value) in HEADERS {
             (response.headers_mut()).insert(name, HeaderValue::from_static(value));
         }
         response
     }
 
-    fn find(&self, path: &str) -> Option<Response> {
+    fn find(&self, path: &str, query: &Query) -> Option<Response> {
         if path == "/" {
-            return Some(http::content(HTML, pages::index(self.boards.lock().keys())));
+            return Some(http::content(HTML, pages::index(&self.boards.lock())));
         }
         if let Some((_, media_type, content)) = ASSETS.iter().find(|it| it.0 == path) {
             return Some(http::content(media_type, *content));
@@ -98,15 +106,19 @@ impl Scoreboards {
         let (hunt, part) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let hunt = percent_decode_str(hunt).decode_utf8().ok()?;
         let board = self.boards.lock().get(&*hunt)?.clone();
-        Some(match (part, board.json()) {
-            ("", _) => http::content(HTML, pages::scoreboard(&hunt, "..")),
-            ("/", _) => http::content(HTML, pages::scoreboard(&hunt, "../..")),
-            ("/scoreboard.json", Some(json)) => http::content("application/json", json),
-            ("/scoreboard.json", None) => http::text(
+        let data = |json: Option<Bytes>| match json {
+            Some(json) => http::content("application/json", json),
+            None => http::text(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "This hunt is not available yet.",
             ),
-            ("/events", _) => http::respond(
+        };
+        Some(match part {
+            "" => http::content(HTML, pages::scoreboard(&hunt, "..")),
+            "/" => http::content(HTML, pages::scoreboard(&hunt, "../..")),
+            "/scoreboard.json" => data(board.json(query)),
+            "/history.json" => data(board.history_json(query)),
+            "/events" => http::respond(
                 "text/event-stream",
                 StreamBody::new(board.events()).boxed_unsync(),
             ),

@@ -1,7 +1,5 @@
 //! The public scoreboard.
 
-use std::time::Instant;
-
 use huntlog_client::event;
 use huntlog_client::proto::{self, event::Kind};
 use rustix::process::Signal;
@@ -11,7 +9,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::process::Command;
 
 use super::{Notifier, PORT, Stage};
-use crate::support::{get, repository};
+use crate::support::{get, repository, try_get};
 
 const HUNT: &str = "the reef";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
@@ -44,6 +42,33 @@ impl Stage {
         let notifier = self.run(PORT);
         self.shows(&notifier, "/readyz", "200 OK").await;
         notifier
+    }
+
+    /// Waits until the document at `path` below the page of [`HUNT`] `is_wanted`.
+    async fn serves(&self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+        let path = format!("/hunts/the%20reef/{path}");
+        let document = async || {
+            let response = try_get(&self.site(), &path).await?;
+            let (_, body) = response.split_once("\r\n\r\n")?;
+            let document = serde_json::from_str::<Value>(body).ok();
+            document.filter(&is_wanted)
+        };
+        self.until(&path, document).await
+    }
+
+    async fn names(&self, query: &str) -> Value {
+        let path = format!("scoreboard.json?{query}");
+        column(&self.serves(&path, |_| true).await, "name")
+    }
+
+    async fn calls(&self, method: &str) -> u64 {
+        let metrics = get(&self.cluster.nodes()[0].spec().admin_address(), "/metrics").await;
+        let method = format!("{method}\"");
+        let lines = metrics.lines();
+        let lines = lines.filter(|it| it.contains("_total{") && it.contains(&method));
+        lines
+            .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok())
+            .sum()
     }
 }
 
@@ -87,6 +112,11 @@ impl Browser {
     }
 }
 
+fn column(board: &Value, field: &str) -> Value {
+    let rows = board["rows"].as_array().expect("rows").iter();
+    rows.map(|row| row[field].clone()).collect()
+}
+
 fn standings(board: &Value) -> Value {
     let rows = board["rows"].as_array().expect("rows").iter();
     rows.map(|row| json!([row["player"], row["points"]]))
@@ -122,11 +152,12 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
             event::hunt_finished(HUNT),
         ])
         .await;
-    let frozen = browser.sees("frozen", true).await;
+    let frozen = browser.sees("state", "finished").await;
     assert_eq!(
-        (&frozen["rows"], &frozen["state"]),
-        (&board["rows"], &json!("running"))
+        (&frozen["rows"], &frozen["frozen"]),
+        (&board["rows"], &json!(true))
     );
+    assert!(board["frozen_at"].is_null() && frozen["frozen_at"].is_string());
     stage
         .append([event::of_kind(
             HUNT,
@@ -161,7 +192,10 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
         ("/hunts/%ff", "404"),
         ("/metrics", "404"),
         ("/hunts/later/scoreboard.json", "503"),
+        ("/hunts/later/history.json", "503"),
         ("/hunts/later", "200"),
+        ("/hunts/the%20reef/scoreboard.json?page=0", "400"),
+        ("/hunts/the%20reef/scoreboard.json?page=x", "400"),
     ] {
         let response = get(&stage.site(), path).await;
         assert!(
@@ -172,27 +206,157 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_player_below_the_first_page_is_found_by_page_search_and_link() {
+    let stage = Stage::start(1, 1, false).await;
+    let _notifier = stage.serve_scoreboard("rows = 7").await;
+    // After `ada` and `bo`, these have the ranks from 3 on.
+    let names = [
+        "3",
+        "4",
+        "5",
+        "6",
+        "7",
+        "8",
+        "Équipe Zoë",
+        "\u{3164}",
+        "11",
+        "12",
+        "13",
+        "14",
+        "15",
+    ];
+    let players = names.iter().zip(3..);
+    stage
+        .append(
+            players.map(|(name, rank)| event::player_registered(HUNT, &format!("p{rank}"), name)),
+        )
+        .await;
+    let first = stage
+        .serves("scoreboard.json", |it| it["total"] == 15)
+        .await;
+    assert_eq!(column(&first, "rank"), json!([1, 2, 3, 4, 5, 6, 7]));
+    assert_eq!(
+        (&first["pages"], &first["unlisted"]),
+        (&json!(3), &json!(0))
+    );
+    for (query, names) in [
+        ("page=3", json!(["15"])),
+        ("page=4", json!([])),
+        ("search=+equipe+ZOE", json!(["Équipe Zoë"])),
+        ("search=p9", json!(["Équipe Zoë"])),
+        ("search=tester", json!([])),
+        (
+            "row=p11",
+            json!(["8", "Équipe Zoë", "p10", "11", "12", "13", "14"]),
+        ),
+        ("row=ada", json!(["Ada", MARKUP, "3", "4"])),
+        ("row=tester", json!([])),
+    ] {
+        assert_eq!(stage.names(query).await, names, "{query}");
+    }
+    assert!(get(&stage.site(), "/").await.contains("Harbour"));
+    // The hunt had two versions.
+    assert_eq!(stage.calls("GetScoreboard").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hidden_ids_are_in_no_response_and_match_no_query() {
+    let mut stage = Stage::start(1, 1, false).await;
+    stage
+        .append([
+            event::player_registered(HUNT, "cy@example.org", "Foxes"),
+            event::player_registered(HUNT, "di@example.org", ""),
+        ])
+        .await;
+    let hiding = format!("hunts = ['{HUNT}']\nhide_player_ids = true");
+    let notifier = stage.serve_scoreboard("").await;
+    assert_eq!(stage.names("search=cy@").await, json!(["Foxes"]));
+
+    stage.configure_scoreboard(&hiding);
+    notifier.signal(Signal::HUP);
+    let is_hidden = |it: &Value| it["rows"][0]["player"].is_null();
+    let board = stage.serves("scoreboard.json", is_hidden).await;
+    assert_eq!(
+        column(&board, "name"),
+        json!(["Ada", "Foxes", "(no name)", MARKUP])
+    );
+    let streamed = Browser::open(&stage).await.sees("total", 4).await;
+    let history = stage
+        .serves("history.json", |it| it["times"][0].is_string())
+        .await;
+    let linked = stage.serves("scoreboard.json?row=Foxes", |_| true).await;
+    for document in [board, streamed, history, linked] {
+        let text = document.to_string();
+        assert!(text.contains("Foxes") && !text.contains('@'), "{text}");
+    }
+    for query in ["search=cy@", "search=di@", "row=cy@example.org"] {
+        assert_eq!(stage.names(query).await, json!([]), "{query}");
+    }
+
+    // The last copy has ids, and cannot be replaced.
+    stage.configure_scoreboard(&format!("hunts = ['{HUNT}']"));
+    notifier.signal(Signal::HUP);
+    stage.serves("scoreboard.json", |it| !is_hidden(it)).await;
+    let mut browser = Browser::open(&stage).await;
+    browser.sees("total", 4).await;
+    stage.cluster.node(1).kill().await.expect("killed");
+    stage.configure_scoreboard(&hiding);
+    notifier.signal(Signal::HUP);
+    assert_eq!(browser.until(|_| false).await, None);
+    let response = get(&stage.site(), "/hunts/the%20reef/scoreboard.json").await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all notifier"]
+async fn a_frozen_history_ends_at_the_freeze_and_follows_renamed_and_hidden_players() {
+    let stage = Stage::start(1, 1, true).await;
+    let _notifier = stage.serve_scoreboard("").await;
+    stage
+        .append([
+            event::player_registered(HUNT, "cy", "Cy"),
+            event::of_kind(HUNT, "", Kind::ScoreboardFrozen(proto::ScoreboardFrozen {})),
+            event::clue_attempted(HUNT, "cy", "a", "seven"),
+            event::clue_attempted(HUNT, "cy", "b", "seven"),
+        ])
+        .await;
+    let last_rank = |history: &Value, row: usize| history["rows"][row]["ranks"][59].as_u64();
+    let history = stage
+        .serves("history.json", |it| last_rank(it, 2).is_some())
+        .await;
+    assert_eq!(column(&history, "player"), json!(["ada", "bo", "cy"]));
+    assert_eq!(
+        [0, 1, 2].map(|row| last_rank(&history, row)),
+        [1, 2, 3].map(Some)
+    );
+
+    let renamed = Kind::PlayerRenamed(proto::PlayerRenamed {
+        display_name: "Bo".to_owned(),
+    });
+    stage
+        .append([
+            event::of_kind(HUNT, "bo", renamed),
+            event::player_visibility_changed(HUNT, "ada", true),
+        ])
+        .await;
+    for path in ["scoreboard.json", "history.json"] {
+        stage
+            .serves(path, |it| column(it, "name") == json!(["Bo", "Cy"]))
+            .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn browsers_add_no_cluster_load_and_survive_reloads_and_outages() {
     let mut stage = Stage::start(1, 1, false).await;
-    let started = Instant::now();
     let notifier = stage.serve_scoreboard("connections = 300").await;
     let mut browsers = Vec::new();
     for _ in 0..300 {
         browsers.push(Browser::open(&stage).await);
         browsers.last_mut().expect("pushed").sees("total", 2).await;
     }
-    let admin = stage.cluster.node(1).spec().admin_address();
-    let metrics = get(&admin, "/metrics").await;
-    let lines = metrics
-        .lines()
-        .filter(|it| it.contains("_total{") && it.contains("GetScoreboard"));
-    let reads: u64 = lines
-        .filter_map(|it| it.rsplit(' ').next()?.parse::<u64>().ok())
-        .sum();
-    assert!(
-        (1..=2 * (started.elapsed().as_secs() + 2)).contains(&reads),
-        "{reads}"
-    );
+    // The hunt has not changed, so its standings were read once.
+    assert_eq!(stage.calls("GetScoreboard").await, 1);
     assert_eq!(Browser::open(&stage).await.until(|_| true).await, None);
     stage
         .shows(&notifier, "/metrics", "browsers_refused_total 1")
@@ -245,7 +409,7 @@ async fn a_browser_that_stops_reading_is_dropped() {
 #[ignore = "scripts/test --all notifier"]
 async fn the_page_works_in_a_browser() {
     let stage = Stage::start(1, 1, false).await;
-    let notifier = stage.serve_scoreboard("").await;
+    let notifier = stage.serve_scoreboard("rows = 2").await;
     let huntctl = huntlog_jepsen::binary("huntctl").expect("it is built");
     let site = json!({
         "url": format!("http://{}", stage.site()),

@@ -1,57 +1,166 @@
-// Fills the page from the stream of scoreboards. Names are only ever inserted as text.
+// Fills the page with the standings and their chart. Names are only ever inserted as text.
 
 const SILENCE_MS_MAX = 30_000; // Two of the server's heartbeats.
+const POLL_MS = 3_000;
+const CHART_POLL_MS = 10_000;
 const table = document.querySelector("table");
 const element = (id) => document.getElementById(id);
-const clock = new Intl.DateTimeFormat([], { weekday: "short", hour: "numeric", minute: "numeric" });
-let shownPoints = new Map();
+const clock = new Intl.DateTimeFormat([], { month: "short", day: "numeric", hour: "numeric", minute: "numeric" });
+const formatTime = (time) => clock.format(new Date(time));
+const query = new URLSearchParams(location.search);
+const isSelection = Boolean(query.get("search")) || query.has("row");
+const idOf = (row) => row.player ?? row.name;
+const isOwn = (row) => idOf(row) === query.get("row");
+let shown = { rows: [] };
 
-function toRow({ rank, player, name, points, solved, last_solve_at }) {
-  const row = document.createElement("tr");
-  const time = last_solve_at ? clock.format(new Date(last_solve_at)) : "–";
-  const isolated = Object.assign(document.createElement("bdi"), { textContent: name });
-  const cells = [[rank, "number"], [isolated, ""], [points, "number"], [solved, "number"], [time, "number wide"]];
-  for (const [content, className] of cells) {
-    Object.assign(row.insertCell(), { className }).append(content);
+function create(tag, properties, ...children) {
+  const node = Object.assign(document.createElement(tag), properties);
+  node.append(...children);
+  return node;
+}
+
+function toRow(entry) {
+  const { rank, name, points, solved, last_solve_at } = entry;
+  const row = create("tr", { ariaCurrent: isOwn(entry) ? "true" : null });
+  const link = create("a", { href: `?${new URLSearchParams({ row: idOf(entry) })}` }, create("bdi", {}, name));
+  for (const content of [rank, link, points, solved, last_solve_at ? formatTime(last_solve_at) : "–"]) {
+    row.append(create("td", { className: content === link ? "" : "number" }, content));
   }
-  row.classList.toggle("scored", points > shownPoints.get(player));
+  row.classList.toggle("leader", rank <= 3);
+  row.classList.toggle("scored", points > shown.rows.find((it) => idOf(it) === idOf(entry))?.points);
   return row;
 }
 
-function show({ title, state, frozen, stale, total, rows }) {
+function show(board) {
+  const { title, state, frozen, stale, total, unlisted, page, pages, rows } = board;
   document.title = title;
   element("title").textContent = title;
   element("state").textContent = state;
   element("state").classList.toggle("good", state === "running");
   element("frozen").hidden = !frozen;
   element("stale").hidden = !stale;
-  const players = `${total.toLocaleString("en")} ${total === 1 ? "player" : "players"}`;
-  element("total").textContent = rows.length < total ? `The first ${rows.length} of ${players}` : players;
-  table.tBodies[0].replaceChildren(...rows.map(toRow));
-  shownPoints = new Map(rows.map((row) => [row.player, row.points]));
+  const notes = [`${total.toLocaleString("en")} ${total === 1 ? "player" : "players"}`];
+  if (unlisted) notes.push(`The last ${unlisted.toLocaleString("en")} are not listed or searched`);
+  if (isSelection && !pages) notes.unshift("No such player");
+  element("total").textContent = notes.join(". ");
+  element("page").textContent = pages > 1 ? `Page ${page} of ${pages}` : "";
+  for (const [id, to] of [["previous", Math.min(page - 1, pages)], ["next", page + 1]]) {
+    element(id).href = `?${new URLSearchParams({ ...Object.fromEntries(query), page: to })}`;
+    element(id).hidden = to < 1 || to > pages;
+  }
+  // Unchanged rows stay in place, so that their links keep the focus.
+  const body = table.tBodies[0];
+  for (const [index, row] of rows.map(toRow).entries()) {
+    if (index === body.rows.length) body.append(row);
+    else if (!row.isEqualNode(body.rows[index])) body.rows[index].replaceWith(row);
+  }
+  while (body.rows.length > rows.length) body.deleteRow(-1);
+  shown = board;
+  showSchedule();
 }
 
-// EventSource gives up after a proxy's error page, and does not notice a dead network.
-function connect() {
-  const source = new EventSource(table.dataset.events);
-  let watchdog;
-  const reconnect = () => {
-    source.close();
-    clearTimeout(watchdog);
-    element("stale").hidden = false;
-    setTimeout(connect, 1000 + Math.random() * 4000);
+function showSchedule() {
+  const { state, starts_at, ends_at, freeze_at, frozen_at } = shown;
+  const countdown = (verb, time, states) => {
+    const seconds = Math.ceil((Date.parse(time) - Date.now()) / 1000);
+    if (!(seconds > 0 && states.includes(state))) return null;
+    const days = seconds < 86_400 ? "" : `${Math.floor(seconds / 86_400)} d `;
+    return `${verb} in ${days}${new Date(seconds * 1000).toISOString().slice(11, 19)} (${formatTime(time)})`;
   };
+  const underWay = ["running", "paused"];
+  const lines = [
+    countdown("Starts", starts_at, ["draft", "open"]),
+    countdown("Ends", ends_at, underWay),
+    frozen_at ? `Standings frozen since ${formatTime(frozen_at)}` : countdown("Freezes", freeze_at, underWay),
+  ];
+  element("schedule").replaceChildren(...lines.filter(Boolean).map((line) => create("span", {}, line)));
+}
+
+function shape(tag, attributes, ...children) {
+  const node = document.createElementNS("http://www.w3.org/2000/svg", tag);
+  for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
+  node.append(...children);
+  return node;
+}
+
+function showChart({ times, top, rows }) {
+  element("history").hidden = element("to-history").hidden = times[0] === times.at(-1) || !rows.length;
+  if (element("history").hidden) return;
+  // The scale is logarithmic, so that the first ranks stay apart.
+  const lowest = Math.max(2, ...rows.flatMap((row) => row.ranks));
+  const y = (rank) => (100 * Math.log(rank)) / Math.log(lowest);
+  const x = (index) => (100 * index) / (times.length - 1);
+  const styleOf = (row, index) => `series ${isOwn(row) ? "own" : `series-${index}`}`;
+  const toLine = (row, index) => {
+    const steps = row.ranks.map((rank, at) => (rank ? `${row.ranks[at - 1] ? "L" : "M"}${x(at)} ${y(rank)}h0` : ""));
+    return shape("g", { class: styleOf(row, index) }, shape("path", { d: steps.join("") }));
+  };
+  const ticks = [1, 2, 3, 5, 10, 20, 50, 100].filter((rank) => rank <= lowest);
+  document.querySelector(".chart svg").replaceChildren(
+    ...ticks.map((rank) => shape("line", { class: "grid", x2: "100%", y1: `${y(rank)}%`, y2: `${y(rank)}%` })),
+    ...ticks.map((rank) => shape("text", { x: "-0.6em", y: `${y(rank)}%`, dy: "0.3em", "text-anchor": "end" }, rank)),
+    shape("text", { y: "100%", dy: "1.5em" }, formatTime(times[0])),
+    shape("text", { x: "100%", y: "100%", dy: "1.5em", "text-anchor": "end" }, formatTime(times.at(-1))),
+    shape("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" }, ...rows.map(toLine)),
+  );
+  const toLabel = (row, index) => create("span", { className: styleOf(row, index) }, create("bdi", {}, row.name));
+  document.querySelector(".legend").replaceChildren(...rows.map(toLabel));
+  element("history-note").textContent = `Ranks beyond ${top} are not drawn. Select a name in the table to add its line.`;
+}
+
+async function load(file) {
+  const response = await fetch(`${table.dataset.path}/${file}?${query}`, { signal: AbortSignal.timeout(SILENCE_MS_MAX) });
+  return response.json();
+}
+
+// Runs `update` while the page is visible.
+async function repeat(pauseMs, update) {
+  for (;;) {
+    if (document.hidden) await new Promise((wake) => document.addEventListener("visibilitychange", wake, { once: true }));
+    await update();
+    await new Promise((wake) => setTimeout(wake, pauseMs * (0.5 + Math.random())));
+  }
+}
+
+// A browser has only six HTTP/1.1 connections to a site. So only the newest tab or frame keeps a
+// stream, and the others poll, as do all pages but the first.
+const tabs = new BroadcastChannel("scoreboard");
+let mayStream = !isSelection && Number(query.get("page") ?? 1) === 1;
+let endStream = () => {};
+
+// Resolves when the stream has ended. EventSource itself does not notice a dead network.
+function stream() {
+  tabs.postMessage("streaming");
+  const source = new EventSource(`${table.dataset.path}/events`);
+  let watchdog;
   const keepAlive = () => {
     clearTimeout(watchdog);
-    watchdog = setTimeout(reconnect, SILENCE_MS_MAX);
+    watchdog = setTimeout(endStream, SILENCE_MS_MAX);
   };
-  source.addEventListener("error", reconnect);
+  const ended = new Promise((resolve) => { endStream = resolve; });
+  source.addEventListener("error", endStream);
   source.addEventListener("heartbeat", keepAlive);
   source.addEventListener("message", ({ data }) => {
     keepAlive();
     show(JSON.parse(data));
   });
   keepAlive();
+  return ended.then(() => {
+    clearTimeout(watchdog);
+    source.close();
+  });
 }
 
-connect();
+tabs.addEventListener("message", () => {
+  mayStream = false;
+  endStream();
+});
+document.addEventListener("visibilitychange", () => endStream());
+document.querySelector("input").value = query.get("search") ?? "";
+element("all").hidden = !isSelection;
+repeat(POLL_MS, async () => {
+  await load("scoreboard.json").then(show, () => { element("stale").hidden = false; });
+  if (mayStream && !document.hidden) await stream();
+});
+repeat(CHART_POLL_MS, () => load("history.json").then(showChart, () => {}));
+setInterval(showSchedule, 1000);

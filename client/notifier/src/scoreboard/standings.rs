@@ -1,0 +1,129 @@
+//! The copy of a hunt's standings from which all pages, searches and links are served.
+
+use huntlog_client::proto::{self, GetScoreboardResponse};
+use huntlog_json::text::is_deceptive;
+use huntlog_json::time::format_time_if;
+use huntlog_json::{hunt_state, player_name, points};
+use serde_json::{Value, json};
+use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
+
+use crate::config::View;
+use crate::limits;
+
+/// The rows that a browser asks for. The default is the top of the scoreboard.
+#[derive(Default, PartialEq)]
+pub(super) struct Query {
+    search: String,
+    pub row: Option<String>,
+    pages_skipped: usize,
+}
+
+impl Query {
+    /// Returns `None` if the page is not a number from 1 to 65,535.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut query = Self::default();
+        for (name, value) in form_urlencoded::parse(text.as_bytes()) {
+            match &*name {
+                "search" => query.search = searchable(value.trim()),
+                "row" => query.row = Some(value.into_owned()),
+                "page" => query.pages_skipped = value.parse::<u16>().ok()?.checked_sub(1)?.into(),
+                _ => {}
+            }
+        }
+        Some(query)
+    }
+}
+
+/// Returns `text` without its case, accents and invisible characters.
+fn searchable(text: &str) -> String {
+    let is_kept = |c: &char| !is_combining_mark(*c) && !is_deceptive(*c);
+    let kept = text.nfkd().filter(is_kept);
+    kept.flat_map(char::to_uppercase).collect()
+}
+
+#[derive(PartialEq)]
+pub(super) struct Row {
+    pub player: String,
+    /// The id, or the name if ids are hidden. A hash of the id would confirm guessed ids.
+    pub link: String,
+    searchable: String,
+    pub json: Value,
+}
+
+impl Row {
+    fn new(row: proto::ScoreboardRow, hides_ids: bool) -> Self {
+        let is_blank = (row.display_name.chars()).all(|c| c.is_whitespace() || is_deceptive(c));
+        let name = match is_blank {
+            true if hides_ids => "(no name)".to_owned(),
+            true => row.player.clone(),
+            false => player_name(&row).to_owned() + if row.display_name_cut { "…" } else { "" },
+        };
+        let mut json = json!({
+            "rank": row.rank,
+            "name": name,
+            "points": points(row.points, row.signed_points),
+            "solved": row.solved,
+            "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
+        });
+        if !hides_ids {
+            json["player"] = row.player.as_str().into();
+        }
+        let link = if hides_ids { &name } else { &row.player };
+        Self {
+            searchable: format!("{}\n{}", searchable(&name), searchable(link)),
+            link: link.clone(),
+            player: row.player,
+            json,
+        }
+    }
+}
+
+#[derive(PartialEq)]
+pub(super) struct Standings {
+    /// The fields that all pages share.
+    pub head: Value,
+    pub rows: Vec<Row>,
+    page_rows: usize,
+}
+
+impl Standings {
+    pub(super) fn new(hunt: &proto::Hunt, board: GetScoreboardResponse, view: View) -> Self {
+        let as_of = board.as_of.unwrap_or_default();
+        let definition = hunt.definition.clone().unwrap_or_default();
+        let head = json!({
+            "hunt": hunt.id,
+            "title": if definition.title.is_empty() { &hunt.id } else { &definition.title },
+            "state": hunt_state(hunt.state),
+            "starts_at": format_time_if(definition.starts_at.as_ref()),
+            "ends_at": format_time_if(definition.ends_at.as_ref()),
+            "freeze_at": format_time_if(definition.freeze_at.as_ref()),
+            "frozen": as_of.frozen,
+            "frozen_at": format_time_if(as_of.time.as_ref().filter(|_| as_of.frozen)),
+            "total": board.total,
+            "unlisted": board.total.saturating_sub(board.rows.len() as u64),
+        });
+        let rows = board.rows.into_iter();
+        Self {
+            head,
+            rows: rows.map(|row| Row::new(row, view.hides_ids)).collect(),
+            page_rows: view.rows as usize,
+        }
+    }
+
+    pub(super) fn page(&self, query: &Query) -> Value {
+        let is_near = |index: usize, link: &String| {
+            let near = self.rows.iter().take(index + 1 + limits::NEIGHBOURS);
+            (near.skip(index.saturating_sub(limits::NEIGHBOURS))).any(|row| row.link == *link)
+        };
+        let rows = self.rows.iter().enumerate();
+        let rows = rows.filter(|(index, _)| query.row.iter().all(|link| is_near(*index, link)));
+        let rows = Vec::from_iter(rows.filter(|(_, row)| row.searchable.contains(&query.search)));
+        let mut pages = rows.chunks(self.page_rows);
+        let mut document = self.head.clone();
+        document["page"] = (query.pages_skipped + 1).into();
+        document["pages"] = pages.len().into();
+        let page = pages.nth(query.pages_skipped).unwrap_or_default();
+        document["rows"] = page.iter().map(|(_, row)| row.json.clone()).collect();
+        document
+    }
+}

@@ -2,7 +2,16 @@
 
 use std::fmt::Write as _;
 
-use unicode_width::UnicodeWidthStr as _;
+use unicode_properties::{GeneralCategory, UnicodeEmoji as _, UnicodeGeneralCategory as _};
+use unicode_segmentation::UnicodeSegmentation as _;
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
+
+/// The flags of England, Scotland and Wales. Fonts draw no other tags, so those could hide text.
+const TAG_FLAGS: [&str; 3] = [
+    "🏴\u{e0067}\u{e0062}\u{e0065}\u{e006e}\u{e0067}\u{e007f}",
+    "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
+    "🏴\u{e0067}\u{e0062}\u{e0077}\u{e006c}\u{e0073}\u{e007f}",
+];
 
 /// Returns the printable form of `text`, within `width` columns. Long names often differ only in
 /// their ends, so an ellipsis replaces the middle.
@@ -11,7 +20,7 @@ pub fn fitted(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text;
     }
-    let starts = || text.char_indices().map(|(start, _)| start);
+    let starts = || text.grapheme_indices(true).map(|(start, _)| start);
     let tails = starts().rev().map(|start| &text[start..]);
     let tail = tails
         .take_while(|it| it.width() <= width / 3)
@@ -24,12 +33,12 @@ pub fn fitted(text: &str, width: usize) -> String {
     format!("{}…{tail}", head.unwrap_or_default())
 }
 
-/// Replaces each deceptive character of `text` with `\uXXXX`, because names and answers are
-/// untrusted input. JSON uses the same escapes, so a JSON document keeps its meaning.
+/// Replaces each deceptive character of `text` with `\uXXXX`, unless it is part of an emoji or of a
+/// script's spelling. JSON uses the same escapes, so a JSON document keeps its meaning.
 pub fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    for c in text.chars() {
-        if !is_deceptive(c) {
+    for (start, c) in text.char_indices() {
+        if !is_invisible(c) || is_spelling(&shown, c, &text[start..]) {
             shown.push(c);
             continue;
         }
@@ -40,8 +49,47 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
-/// Whether the character controls the terminal, is invisible, or reorders the text around
-/// it: control characters, line separators, zero-width and bidirectional characters.
+fn is_invisible(c: char) -> bool {
+    is_deceptive(c) || matches!(c, '\u{fe00}'..='\u{fe0f}')
+}
+
+/// Whether the invisible `c`, which starts `rest`, affects how its neighbours are drawn.
+fn is_spelling(shown: &str, c: char, rest: &str) -> bool {
+    let before = shown.chars().next_back().unwrap_or(' ');
+    let after = rest.chars().nth(1).unwrap_or(' ');
+    let is_emoji = |it: char| !it.is_ascii() && it.is_emoji_char();
+    let is_unspaced = |it| matches!(it, '\u{e01}'..='\u{109f}' | '\u{1780}'..='\u{17f9}');
+    match c {
+        // The joiner and the non-joiner. Malayalam also has them at the end of a word.
+        '\u{200c}' | '\u{200d}' if is_shaped(before) || is_shaped(after) => true,
+        '\u{200d}' => is_emoji(after) && shown.trim_end_matches('\u{fe0f}').ends_with(is_emoji),
+        // The zero-width space separates the words of Thai, Lao, Burmese and Khmer.
+        '\u{200b}' => is_unspaced(before) && is_unspaced(after),
+        // Variation selectors: of keycaps, of symbols, of Mongolian letters, and of ideographs.
+        '\u{fe0f}' if after == '\u{20e3}' => before.is_emoji_char(),
+        '\u{fe00}'..='\u{fe0f}' => !before.is_ascii() && !is_invisible(before),
+        '\u{180b}'..='\u{180f}' if matches!(before, '\u{1820}'..='\u{18aa}') => true,
+        '\u{e0100}'..='\u{e01ef}' => before.is_alphabetic() && before.width() == Some(2),
+        // The Mongolian vowel separator precedes a final A or E.
+        '\u{180e}' => matches!(after, '\u{1820}' | '\u{1821}'),
+        '\u{e0020}'..='\u{e007f}' => TAG_FLAGS.iter().any(|flag| {
+            let mut splits = flag.char_indices().map(|(at, _)| flag.split_at(at));
+            splits.any(|(head, tail)| shown.ends_with(head) && rest.starts_with(tail))
+        }),
+        _ => false,
+    }
+}
+
+/// Whether joiners can change the character's form: it is a narrow letter without case, or a mark,
+/// from Hebrew on. That includes Arabic and the Indic scripts, but not Latin, Cyrillic or Chinese.
+fn is_shaped(c: char) -> bool {
+    use GeneralCategory::{NonspacingMark, OtherLetter, SpacingMark};
+    let is_caseless = [OtherLetter, NonspacingMark, SpacingMark].contains(&c.general_category());
+    is_caseless && c >= '\u{590}' && c.width() < Some(2) && !is_invisible(c)
+}
+
+/// Whether the character, taken alone, controls the terminal, is invisible, or reorders the text
+/// around it: control characters, line separators, zero-width and bidirectional characters.
 pub fn is_deceptive(c: char) -> bool {
     c.is_control()
         || matches!(
@@ -82,6 +130,61 @@ mod tests {
     fn a_long_name_keeps_both_ends() {
         assert_eq!(fitted("The Puzzle Society No 17", 12), "The Puz…o 17");
         assert_eq!(fitted("宝宝宝宝宝宝宝1", 9), "宝宝…宝1");
+    }
+
+    const EMOJI: [&str; 7] = [
+        "🏴\u{200d}☠\u{fe0f}",
+        "🏳\u{fe0f}\u{200d}🌈",
+        "👩🏽\u{200d}🚀",
+        "👨\u{200d}👩\u{200d}👧\u{200d}👦",
+        "1\u{fe0f}\u{20e3}",
+        "❤\u{fe0f}",
+        "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
+    ];
+
+    #[test]
+    fn emoji_sequences_take_two_columns_and_are_never_split() {
+        for emoji in EMOJI {
+            assert_eq!(fitted(emoji, 2), emoji);
+            let cut = format!("{emoji}{emoji}…{emoji}");
+            assert_eq!(fitted(&emoji.repeat(5), 8), cut);
+        }
+    }
+
+    #[test]
+    fn invisible_characters_of_a_spelling_stay() {
+        for (script, name) in [
+            ("Persian", "علی\u{200c}رضا"),
+            ("a Persian suffix", "PDF\u{200c}ها"),
+            ("Sinhala", "ශ්\u{200d}රී"),
+            ("Devanagari", "क्\u{200c}ष क्\u{200d}ष"),
+            ("Bengali", "র\u{200d}্যাব"),
+            ("Malayalam", "അവന്\u{200d}"),
+            ("Khmer", "ក្រុម\u{200b}ខ្មែរ"),
+            ("Mongolian", "ᠨ\u{180b}ᠠ ᠬᠠᠷ\u{180e}ᠠ ᠨ\u{180c}\u{180e}ᠡ"),
+            ("Japanese", "葛\u{e0100}城 神\u{fe00}"),
+        ] {
+            assert_eq!(printable(name), name, "{script}");
+        }
+    }
+
+    #[test]
+    fn invisible_characters_outside_a_spelling_are_escaped() {
+        for (name, shown) in [
+            ("ad\u{200d}m\u{200c}i\u{200b}n", r"ad\u200dm\u200ci\u200bn"),
+            ("Ян\u{200c}а 宝\u{200d}宝", r"Ян\u200cа 宝\u200d宝"),
+            ("1\u{200d}2 🦆\u{200d}", r"1\u200d2 🦆\u200d"),
+            ("🦆\u{200d}\u{200d}🦆", r"🦆\u200d\u200d🦆"),
+            ("a\u{fe0f} b\u{e0100}", r"a\ufe0f b\udb40\udd00"),
+            ("c\u{180b} d\u{180e}", r"c\u180b d\u180e"),
+            ("葛\u{e0100}\u{e0101}", "葛\u{e0100}\\udb40\\udd01"),
+            ("❤\u{fe0f}\u{fe01}", "❤\u{fe0f}\\ufe01"),
+            ("🏴\u{e0068}\u{e007f}", r"🏴\udb40\udc68\udb40\udc7f"),
+            ("ع\u{202e}ل\u{200b}ی", "ع\\u202eل\\u200bی"),
+        ] {
+            assert_eq!(printable(name), shown);
+            assert_eq!(printable(shown), shown);
+        }
     }
 
     #[test]

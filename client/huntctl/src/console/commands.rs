@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use huntlog_json::text::is_deceptive;
+use huntlog_json::text::printable;
 
 use crate::context::{Context, find_context};
 use crate::diagnose::shell_word;
@@ -59,10 +59,10 @@ fn option(name: &str, value: &str) -> String {
     format!(" --{name}{separator}{}", quote(value))
 }
 
-/// Quotes a word for a shell. Invisible and control characters would not survive a page and a
-/// paste, so a word that has any is spelt in bytes.
+/// Quotes a word for a shell. A page's escapes would change the word, so one that needs any is
+/// spelt in bytes.
 fn quote(word: &str) -> String {
-    match word.contains(is_deceptive) {
+    match printable(word) != word {
         true => format!("$'{}'", word.as_bytes().escape_ascii()),
         false => shell_word(word),
     }
@@ -75,9 +75,15 @@ mod tests {
     #[test]
     fn suggested_commands_are_quoted_correctly_for_the_shell() {
         let commands = Commands::new(&Context::default(), Some("my context")).unwrap();
-        for word in ["-x", "-a b'c\"$(echo)`echo`\\!*", "-'\n\u{202e}é\u{1b}1\\"] {
+        for word in [
+            "-x",
+            "-a\u{fe0f}",
+            "-علی\u{200c}رضا",
+            "-a b'c\"$(echo)`echo`\\!*",
+            "-'\n\u{202e}é\u{1b}1\\",
+        ] {
             let line = commands.line("amend", &[word], &[("accept", word)]);
-            assert!(!line.contains(is_deceptive), "{line}");
+            assert_eq!(printable(&line), line);
             let script = format!("huntctl() {{ printf '%s|' \"$@\"; }}; {line}");
             let mut bash = std::process::Command::new("bash");
             let printed = bash.args(["-c", &script]).output().unwrap().stdout;

@@ -4,8 +4,8 @@ use huntlog_proto::v1::{self as proto, moment::Moment};
 
 use crate::time::parse_time;
 
-/// Parses a time, `offset:N`, `offset:PARTITION:N` or `rev:N`. The error for any other text
-/// suggests `other_forms`.
+/// Parses a time, a date (its start in UTC), `offset:N`, `offset:PARTITION:N` or `rev:N`. The error
+/// for any other text suggests `other_forms`.
 pub fn parse_moment(text: &str, other_forms: &str) -> Result<proto::Moment, String> {
     let not_a_number = |_| "a whole number has to follow the colon".to_owned();
     let mut partition = None;
@@ -17,6 +17,8 @@ pub fn parse_moment(text: &str, other_forms: &str) -> Result<proto::Moment, Stri
             (partition, offset) = (Some(named.parse().map_err(not_a_number)?), rest);
         }
         Moment::Offset(offset.parse().map_err(not_a_number)?)
+    } else if let Ok(midnight) = parse_time(&format!("{text}T00:00Z")) {
+        Moment::Time(midnight)
     } else {
         Moment::Time(parse_time(text).map_err(|it| format!("{it}; other forms are {other_forms}"))?)
     };
@@ -25,4 +27,19 @@ pub fn parse_moment(text: &str, other_forms: &str) -> Result<proto::Moment, Stri
         partition,
         without_cache: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_is_its_start_in_utc_but_a_time_needs_an_offset() {
+        let parse = |text| parse_moment(text, "");
+        let midnight = parse("2018-03-18T00:00:00Z").expect("a time");
+        assert_eq!(parse("2018-03-18"), Ok(midnight));
+        for wrong in ["2018-02-30", "18-03-18", "2018-03-18T10:00"] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
 }

@@ -46,6 +46,7 @@ const pages = {
   markup: ["/hunt?hunt=cove&clock=occurred", "Ranks over time"],
   large: ["/hunt?hunt=large", "too large for a node to compute its past"],
   player: ["/player?hunt=cove&player=bob", "1 of 1"],
+  players: ["/players?hunt=cove", "Ann"],
   whatif: [`/whatif?hunt=cove&clue=steps&answer=${encodeURIComponent(site.markup)}`, "▲ 1"],
   events: ["/events?hunt=cove", "clue_solved clue"],
   groups: ["/groups", "badges"],
@@ -91,6 +92,15 @@ test("the slider, moved by keyboard, equals `hunt scoreboard --at` at 20 positio
   await page.getByRole("heading", { name: "Now", exact: true }).waitFor();
 });
 
+test("a player is found by a part of the name", async () => {
+  await page.goto("/hunt?hunt=cove");
+  await page.getByRole("link", { name: "Find players" }).click();
+  await page.getByLabel("Part of a name or id").fill("ONERROR");
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/name=ONERROR/);
+  assert.deepEqual(await page.locator("tbody .id").allTextContents(), ["bob"]);
+});
+
 test("a what-if is entered in its form, and its command is copied", async () => {
   await page.goto("/hunt?hunt=cove");
   await page.getByRole("main").getByRole("link", { name: "What-if" }).click();
@@ -124,8 +134,13 @@ test("a killed leader shows on an open page", async (t) => {
 });
 
 test("a page says when the console is gone", async () => {
+  const symbol = () =>
+    page.locator(".good").first().evaluate((badge) => getComputedStyle(badge).getPropertyValue("--symbol"));
+  await page.locator("#trouble .notice").waitFor({ state: "detached" });
+  assert.match(await symbol(), /✓/);
   await context.setOffline(true);
   await see("The console does not answer");
+  assert.match(await symbol(), /○/);
   await context.setOffline(false);
   await page.getByText("The console does not answer").waitFor({ state: "hidden" });
   assert.ok(errors.splice(0).every((error) => error.includes("ERR_INTERNET_DISCONNECTED")));

@@ -59,7 +59,8 @@ impl maud::Render for Chart {
                         svg viewBox="0 0 1000 1000" preserveAspectRatio="none" { path d=(line.path()) {} }
                         @if let Some((y, label)) = &line.label {
                             circle cx="100%" cy=(percent(*y)) r="3.5" {}
-                            text x="100%" y=(percent(*y)) dx="10" dy="4" { (label) }
+                            // Unlike SVG text, HTML has an ellipsis and takes its direction from the name.
+                            foreignObject x="100%" y=(percent(*y)) width="117" height="18" { div dir="auto" { (label) } }
                         }
                     }
                 }

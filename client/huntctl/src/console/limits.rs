@@ -11,6 +11,8 @@ pub(super) const PAGE_ROWS: u32 = 50;
 
 /// The time for which all tabs share one rendering of a view.
 pub(super) const VIEW_LIFETIME: Duration = Duration::from_secs(1);
+/// The time after which a view that is not live is read again. Names change even in the past.
+pub(super) const SETTLED_VIEW_LIFETIME: Duration = Duration::from_secs(30);
 /// The least time between two live updates that read from the cluster, over all tabs. It allows as
 /// many as two tabs cause.
 pub(super) const REFRESH_GAP: Duration = Duration::from_millis(500);
@@ -24,6 +26,8 @@ pub(super) const ROSTER_INTERVAL: Duration = Duration::from_millis(300);
 pub(super) const ROSTER_TIMEOUT: Duration = Duration::from_millis(700);
 pub(super) const CLUSTER_PAGE_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const CHECKUP_INTERVAL: Duration = Duration::from_secs(2);
+/// The time for which a checkup without findings is evidence of health.
+pub(super) const CHECKUP_LIFETIME: Duration = Duration::from_secs(10);
 /// The time that a node has for a response that needs no fold.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time that the cluster's charts cover.
@@ -42,3 +46,7 @@ pub(super) const SLIDER_STEPS: u32 = 200;
 /// The time after which a search for events starts no further read.
 pub(super) const SEARCH_TIME: Duration = Duration::from_millis(300);
 pub(super) const FIELD_CHARS_MAX: usize = 200;
+/// The most reads in one search for players. Each returns up to 1,000 players, or 1 MiB.
+pub(super) const PLAYER_READS_MAX: usize = 5;
+/// The widest name or title in a list, in columns.
+pub(super) const LISTED_WIDTH: usize = 40;

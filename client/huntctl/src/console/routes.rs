@@ -6,6 +6,7 @@ pub(super) enum Page {
     Hunts,
     Hunt,
     Player,
+    Players,
     WhatIf,
     Events,
     Groups,
@@ -23,11 +24,12 @@ type Route = (
 );
 
 #[rustfmt::skip]
-const ROUTES: [Route; 9] = [
+const ROUTES: [Route; 10] = [
     (Page::Cluster, "/", "Cluster", Page::Cluster, &[]),
     (Page::Hunts, "/hunts", "Hunts", Page::Hunts, &["page"]),
     (Page::Hunt, "/hunt", "Hunt", Page::Hunts, &["hunt", "at", "clock", "skip", "clues"]),
     (Page::Player, "/player", "Player", Page::Hunts, &["hunt", "player", "at", "clock", "clues"]),
+    (Page::Players, "/players", "Players", Page::Hunts, &["hunt", "name", "status", "from", "skip"]),
     (Page::WhatIf, "/whatif", "What-if", Page::WhatIf, &["hunt", "clue", "answer", "skip"]),
     (Page::Events, "/events", "Events", Page::Events, &["hunt", "player", "kind", "before"]),
     (Page::Groups, "/groups", "Groups", Page::Groups, &["skip"]),

@@ -9,7 +9,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 
 use super::cache::Cache;
 use super::commands::Commands;
-use super::limits::{REFRESH_GAP, REFUSAL_PAUSE, RESPONSE_TIMEOUT, VIEW_LIFETIME};
+use super::limits::{
+    REFRESH_GAP, REFUSAL_PAUSE, RESPONSE_TIMEOUT, SETTLED_VIEW_LIFETIME, VIEW_LIFETIME,
+};
 use super::monitor::Monitor;
 use super::pages::{self, Sources, View};
 use super::pasts::Pasts;
@@ -74,7 +76,8 @@ impl Shown {
     fn is_due(&self) -> bool {
         let may_change = match self.view.body.as_ref().map_err(|problem| problem.kind) {
             Ok(_) | Err(Kind::Refused) => {
-                self.view.is_live || self.is_stale || self.failed.is_some()
+                let is_old = self.tried_at.elapsed() > SETTLED_VIEW_LIFETIME;
+                self.view.is_live || is_old || self.is_stale || self.failed.is_some()
             }
             Err(Kind::Unavailable | Kind::NotFound) => true,
             Err(Kind::Forbidden) => self.tried_at.elapsed() > REFUSAL_PAUSE,
@@ -186,5 +189,25 @@ impl Views {
             }
         };
         Shown::new(view, began, true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_of_the_past_is_read_again_after_its_lifetime() {
+        let is_due = |age| {
+            let view = View {
+                title: String::new(),
+                head: maud::html! {},
+                body: Ok(maud::html! {}),
+                is_live: false,
+            };
+            Shown::new(view, Instant::now() - age, false).is_due()
+        };
+        assert!(!is_due(2 * VIEW_LIFETIME));
+        assert!(is_due(SETTLED_VIEW_LIFETIME + VIEW_LIFETIME));
     }
 }

@@ -93,10 +93,10 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         SubscribersDropped => lately("huntlog_subscribers_dropped_total", 0.0, "disconnected"),
         FoldsRefused => lately("huntlog_folds_refused_total", 0.0, "refused"),
         GroupLagging => groups("huntlog_group_lag_seconds", GROUP_LAG_SECONDS, "s behind"),
-        GroupKeysHeld => groups("huntlog_group_held_keys", 0.0, "keys held"),
-        GroupEventsParked => groups("huntlog_group_parked_events", 0.0, "events parked"),
+        GroupKeysHeld => groups("huntlog_group_held_keys", 0.0, "held"),
+        GroupEventsParked => groups("huntlog_group_parked_events", 0.0, "parked"),
         GroupStalled => groups("huntlog_group_stalled", 0.0, "stalled"),
-        GroupGap => groups("huntlog_group_gap_offsets", 0.0, "offsets deleted"),
+        GroupGap => groups("huntlog_group_gap_offsets", 0.0, "deleted"),
         GroupDiffers => nodes(&|it| it.report_of(condition)),
         NearLimit => nodes(&node::near_limit),
         Insecure

@@ -126,23 +126,13 @@ impl Change<'_> {
             return self.control(request, Report("events to deliver", "")).await;
         }
         // The counts are only for information, so a failure to get them stops nothing.
-        let before = show::fetch(self.client, &request.group)
-            .await
-            .ok()
-            .map(|group| {
-                let is_reset = |state: &&proto::GroupPartition| {
-                    request
-                        .partitions
-                        .iter()
-                        .all(|it| Some(*it) == state.as_of.map(|it| it.partition))
-                };
-                let lags = group
-                    .partitions
-                    .iter()
-                    .filter(is_reset)
-                    .filter_map(|it| it.lag);
-                lags.map(|lag| lag.events).sum::<u64>()
-            });
+        let group = show::fetch(self.client, &request.group).await.ok();
+        let before = group.map(|group| {
+            let is_reset = |partition| request.partitions.iter().all(|it| *it == partition);
+            let states = group.partitions.iter();
+            let states = states.filter(|it| is_reset(show::partition_of(it)));
+            states.filter_map(|it| Some(it.lag?.events)).sum::<u64>()
+        });
         let dry_run = proto::ControlGroupRequest {
             dry_run: true,
             ..request.clone()

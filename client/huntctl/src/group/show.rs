@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use huntlog_client::{Client, Warning, proto};
+use huntlog_client::{CallError, Client, Warning, proto};
+use huntlog_conditions::thresholds::GROUP_LAG_SECONDS;
 use huntlog_json::time::format_time_if;
 use huntlog_json::{as_of, short_name};
 use serde_json::{Value, json};
@@ -22,20 +23,18 @@ const FIGURES: [(&str, &str); 9] = [
     ("PARKED#", "parked_events"),
     ("REJECTED#", "rejected_effects"),
     ("LOST#", "lost"),
-    ("STATE", "state"),
+    ("STATE", "warnings"),
 ];
 
-pub(super) async fn fetch(
+pub(crate) async fn fetch(
     client: &Client,
     group: &str,
-) -> Result<proto::GetGroupResponse, Failure> {
-    Ok(client
-        .get_group(proto::GetGroupRequest {
-            partitions: Vec::new(),
-            group: group.to_owned(),
-            consistency: None,
-        })
-        .await?)
+) -> Result<proto::GetGroupResponse, CallError> {
+    let request = proto::GetGroupRequest {
+        group: group.to_owned(),
+        ..Default::default()
+    };
+    client.get_group(request).await
 }
 
 /// Says what retention has deleted under `group` in one partition.
@@ -112,23 +111,26 @@ pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
         .iter()
         .flat_map(|state| &state.workers)
         .map(|it| &it.worker);
+    let any = |test: fn(&proto::GroupPartition) -> bool| states.iter().any(test);
+    let paused = pause_reason(states).map(|it| format!("paused {it}").trim_end().to_owned());
     let marks = [
-        pause_reason(states).map(|reason| format!("paused {reason}").trim_end().to_owned()),
-        states
-            .iter()
-            .any(|it| it.stalled)
-            .then(|| "stalled".to_owned()),
-        states
-            .iter()
-            .any(|it| loss_of(it).is_some())
-            .then(|| "gap".to_owned()),
-        lags()
-            .any(|lag| lag.estimated)
-            .then(|| "lag estimated".to_owned()),
+        paused.as_deref(),
+        any(|it| it.stalled).then_some("stalled"),
+        any(|it| loss_of(it).is_some()).then_some("gap"),
+        lags().any(|lag| lag.estimated).then_some("lag estimated"),
+    ];
+    let lag_seconds = lags().map(|lag| seconds(lag.age)).fold(0.0, f64::max);
+    // Scripts compare `state` with its released values, so only `warnings` has these.
+    let troubles = [
+        any(|it| it.workers.is_empty()).then_some("no worker"),
+        any(|it| it.retrying_keys > 0).then_some("retrying"),
+        any(|it| it.held_keys > 0).then_some("held keys"),
+        any(|it| it.parked_events > 0).then_some("parked events"),
+        (lag_seconds > GROUP_LAG_SECONDS).then_some("lagging"),
     ];
     json!({
         "lag_events": lags().map(|lag| lag.events).sum::<u64>(),
-        "lag_seconds": lags().map(|lag| seconds(lag.age)).fold(0.0, f64::max),
+        "lag_seconds": lag_seconds,
         "workers": workers.collect::<std::collections::BTreeSet<_>>().len(),
         "retrying_keys": sum(|it| it.retrying_keys),
         "held_keys": sum(|it| it.held_keys),
@@ -136,6 +138,7 @@ pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
         "rejected_effects": states.iter().map(|it| it.rejected_effects).sum::<u64>(),
         "lost": states.iter().filter_map(loss_of).map(|it| it.offsets + u64::from(it.parked_events)).sum::<u64>(),
         "state": marks.into_iter().flatten().collect::<Value>(),
+        "warnings": marks.into_iter().chain(troubles).flatten().collect::<Value>(),
     })
 }
 
@@ -238,12 +241,9 @@ pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(
             .concat(),
             &rows,
         )?;
-        for (state, gap) in group
-            .partitions
-            .iter()
-            .filter_map(|state| Some((state.as_of?, state.gap?)))
-        {
-            let (partition, from, last) = (state.partition, gap.from_offset, gap.to_offset - 1);
+        for state in &group.partitions {
+            let Some(gap) = state.gap else { continue };
+            let (partition, from, last) = (partition_of(state), gap.from_offset, gap.to_offset - 1);
             output::line(&format!(
                 "partition {partition}: retention deleted offsets {from} to {last} before they were settled"
             ))?;
@@ -263,11 +263,7 @@ pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(
 
 pub(super) async fn list(client: &Client, format: Format) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for name in client
-        .list_groups(proto::ListGroupsRequest::default())
-        .await?
-        .groups
-    {
+    for name in client.list_groups(Default::default()).await?.groups {
         let group = fetch(client, &name).await?;
         let warnings = [losses(&name, &group), differences(&group)].concat();
         output::warn(&Vec::from_iter(

@@ -21,6 +21,7 @@ async fn pages_show_the_cluster_until_it_is_gone() {
     tabs_share_their_reads(&site, &console).await;
     the_shown_command_amends(&console).await;
     recorded_times_follow_new_events(&site, &console).await;
+    players_are_found_by_name_and_status(&site, &console).await;
     outages_are_shown(&mut site, &console).await;
 }
 
@@ -109,6 +110,8 @@ async fn pages_have_their_content(console: &Console) {
     expect(&parked, 200, &["printer", "group parked replay badges"]);
     let cluster = wait_for(console, "/", "1 more failure").await;
     expect(&cluster, 200, &["Node 3", "GB free", "data-leader"]);
+    let finding = wait_for(console, "/", "badges: 1 parked").await;
+    expect(&finding, 200, &["<code><bdi>huntctl group parked list<"]);
     let replayed = wait_for(console, "/hunt?hunt=cove&clock=occurred", "id=\"slider\"").await;
     expect(
         &replayed,
@@ -124,7 +127,7 @@ async fn pages_have_their_content(console: &Console) {
         ("/player?hunt=cove&player=bob", &[ESCAPED, "1 of 1"]),
         ("/player?hunt=cove&player=bob&at=rev:6", &["0 of 1"]),
         ("/events?player=ann", &[ESCAPED, "answer_wrong"]),
-        ("/groups", &["/group?group=badges", "working"]),
+        ("/groups", &["/group?group=badges", ">parked events<"]),
         ("/console.js", &["text/javascript"]),
     ] {
         expect(&console.get(path).await, 200, parts);
@@ -170,6 +173,43 @@ async fn recorded_times_follow_new_events(site: &Site, console: &Console) {
     );
 }
 
+async fn players_are_found_by_name_and_status(site: &Site, console: &Console) {
+    let pirates = "🏴\u{200d}☠\u{fe0f} Équipe";
+    let register = |id: &str, name: &str| event::player_registered("quay", id, name);
+    let events = vec![
+        event::hunt_created("quay", hunt_of([clue("c", "a", 1)])),
+        event::hunt_started("quay"),
+        register("a", pirates),
+        register("b", "علی\u{200c}رضا\u{202e}"),
+        register("z", "Equipe Z"),
+        event::player_visibility_changed("quay", "a", true),
+        event::player_disqualified("quay", "b", "cheating"),
+    ];
+    append(&site.client, events).await;
+    for (search, ids, part) in [
+        ("name=EQUIPE", &["a", "z"][..], pirates),
+        ("name=equipe&status=hidden", &["a"], "active, hidden"),
+        ("status=disqualified", &["b"], "علی\u{200c}رضا\\u202e"),
+        ("name=nobody", &[], "No player matches"),
+    ] {
+        let page = console.get(&format!("/players?hunt=quay&{search}")).await;
+        expect(&page, 200, &[part]);
+        assert_eq!(players(&page), ids, "{search}");
+        assert!(!page.contains("This search covers"), "{page}");
+    }
+
+    // These come between `b` and `z`, and put `z` beyond the bound of one search.
+    for thousand in 0..5 {
+        let crowd = (0..1_000).map(|it| register(&format!("m{thousand}-{it}"), ""));
+        append(&site.client, crowd.collect()).await;
+    }
+    let first = console.get("/players?hunt=quay&name=equipe").await;
+    expect(&first, 200, &["covers 5,000 of 5,003 players"]);
+    assert_eq!(players(&first), ["a"]);
+    let next = between(&first, "ids. <a href=\"", "\"").remove(0);
+    assert_eq!(players(&console.get(&next).await), ["z"]);
+}
+
 async fn bad_input_is_explained(site: &Site, console: &Console) {
     for (path, status, part) in [
         ("/nothing", 404, "no such page"),
@@ -182,6 +222,8 @@ async fn bad_input_is_explained(site: &Site, console: &Console) {
         ("/hunt?hunt=cove&at=rev:99", 422, "OUT_OF_RANGE"),
         ("/hunt?hunt=cove&skip=4294967295", 200, "No player"),
         ("/whatif?hunt=cove&clue=bell&answer=a", 400, "bell"),
+        ("/players?hunt=cove&status=rude", 400, "is one of"),
+        ("/players?hunt=none", 404, "none"),
         ("/events?kind=party", 400, "not a kind of event"),
         ("/events?before=0:1", 400, "each of 2 partitions"),
         ("/group?group=none", 404, "none"),

@@ -10,7 +10,7 @@ use crate::command::placement::{describe_move, describe_progress, describe_setti
 use crate::command::pool::pool_of;
 use crate::console::chart::{Chart, Line};
 use crate::console::html::{Tone, badge, bar, cells, command, figure, number, panel, table, text};
-use crate::console::limits::CHART_SPAN;
+use crate::console::limits::{CHART_SPAN, CHECKUP_LIFETIME};
 use crate::console::monitor::Checkups;
 use crate::console::problem::{Kind, Problem};
 use crate::console::query::Query;
@@ -27,7 +27,7 @@ pub(in crate::console) fn view(roster: &Roster, checkups: &Checkups) -> View {
             (panel("Load, disks and the doctor's findings", Problem::new(Kind::Forbidden, refusal)))
         } @else {
             (load(checkups, checkup))
-            (panel("The doctor's findings", findings(checkup)))
+            (panel("The doctor's findings", findings(roster, checkup)))
         }
         (panel("Partitions", partitions(roster)))
     };
@@ -162,8 +162,17 @@ fn chart(what: &str, checkups: &Checkups, series: &[fn(&Checkup) -> Option<f64>]
     }
 }
 
-fn findings(checkup: &Checkup) -> Markup {
-    let words = |value: &Value| text(value.as_str().unwrap_or_default());
+/// Shows a text of the doctor's, in which backticks enclose code.
+fn words(value: &Value) -> Markup {
+    let parts = value.as_str().unwrap_or_default().split('`').enumerate();
+    html! { @for (index, part) in parts {
+        @if index % 2 == 1 { code { (text(part)) } } @else { (text(part)) }
+    } }
+}
+
+fn findings(roster: &Roster, checkup: &Checkup) -> Markup {
+    let is_whole = roster.is_led() && roster.nodes.iter().all(|it| it.status.is_ok());
+    let is_current = is_whole && checkup.taken.elapsed() < CHECKUP_LIFETIME;
     html! {
         @for finding in &checkup.findings {
             @let list = |key: &str| finding[key].as_array().into_iter().flatten();
@@ -186,7 +195,7 @@ fn findings(checkup: &Checkup) -> Markup {
             }
         }
         p.muted {
-            @if checkup.findings.is_empty() { (badge(Tone::Good, "healthy")) " " }
+            @if is_current && checkup.findings.is_empty() { (badge(Tone::Good, "healthy")) " " }
             "Examined " (checkup.taken.elapsed().as_secs()) " s ago."
         }
     }

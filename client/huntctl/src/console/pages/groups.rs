@@ -15,33 +15,23 @@ use crate::console::limits::PAGE_ROWS;
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
-use crate::group::show::{differences, figures, losses, partition_of};
-
-async fn fetch(sources: &Sources<'_>, name: &str) -> Result<proto::GetGroupResponse, Problem> {
-    let request = proto::GetGroupRequest {
-        partitions: Vec::new(),
-        group: name.to_owned(),
-        consistency: None,
-    };
-    Ok(sources.client.get_group(request).await?)
-}
+use crate::group::show::{differences, fetch, figures, losses, partition_of};
 
 fn state(group: &proto::GetGroupResponse, figures: &Value) -> Markup {
-    let marks = figures["state"].as_array().into_iter().flatten();
+    let marks = figures["warnings"].as_array().into_iter().flatten();
     let mut marks = Vec::from_iter(marks.filter_map(Value::as_str));
     marks.extend((!differences(group).is_empty()).then_some("partitions differ"));
-    marks.extend((figures["workers"] == 0).then_some("no worker"));
     html! {
         @for mark in &marks { (badge(Tone::Warning, mark)) " " }
-        @if marks.is_empty() { (badge(Tone::Good, "working")) }
+        // An attached worker may hang, so only an empty backlog is evidence of delivery.
+        @if marks.is_empty() && figures["lag_events"] == 0 { (badge(Tone::Good, "up to date")) }
+        @else if marks.is_empty() { (badge(Tone::Plain, "events pending")) }
     }
 }
 
 fn oldest(figures: &Value) -> String {
-    format!(
-        "{:.0} s",
-        figures["lag_seconds"].as_f64().unwrap_or_default()
-    )
+    let seconds = figures["lag_seconds"].as_f64().unwrap_or_default();
+    format!("{seconds:.0} s")
 }
 
 pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
@@ -49,7 +39,7 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
     let request = proto::ListGroupsRequest::default();
     let names = sources.client.list_groups(request).await?.groups;
     let row = async |name: &String| {
-        let group = fetch(sources, name).await?;
+        let group = fetch(&sources.client, name).await?;
         let figures = figures(&group.partitions);
         Ok::<_, Problem>(cells![
             link(&Query::to(Page::Group).with("group", name), text(name)),
@@ -57,6 +47,7 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
             number(&figures["lag_events"]),
             oldest(&figures),
             number(&figures["workers"]),
+            number(&figures["retrying_keys"]),
             number(&figures["held_keys"]),
             number(&figures["parked_events"]),
         ])
@@ -76,8 +67,9 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
         "Lag#",
         "~Oldest#",
         "~Workers#",
-        "Held#",
-        "Parked#",
+        "~Retrying#",
+        "~Held#",
+        "~Parked#",
     ];
     Ok(html! {
         section.panel {
@@ -89,7 +81,7 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
     let name = query.required("group")?;
-    let group = fetch(sources, name).await?;
+    let group = fetch(&sources.client, name).await?;
     let figures = figures(&group.partitions);
 
     // Keys and parked events are listed by partition. Start with one that needs attention.
@@ -118,6 +110,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         dl.figures {
             (figure("Lag in events", number(&figures["lag_events"])))
             (figure("Oldest waiting event", oldest(&figures)))
+            (figure("Retrying keys", number(&figures["retrying_keys"])))
             (figure("Held keys", number(&figures["held_keys"])))
             (figure("Parked events", number(&figures["parked_events"])))
         }
@@ -230,4 +223,42 @@ async fn parked_events(
             (command(&sources.commands.line("group parked replay", &[name], &[])))
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lag(seconds: i64) -> proto::GroupLag {
+        proto::GroupLag {
+            events: 1,
+            age: Some(prost_types::Duration { seconds, nanos: 0 }),
+            estimated: false,
+        }
+    }
+
+    #[test]
+    fn a_group_is_green_only_if_no_partition_has_anything_left() {
+        let check = |change: fn(&mut proto::GroupPartition), tone, words| {
+            let idle = proto::GroupPartition {
+                workers: vec![proto::GroupWorker::default()],
+                ..Default::default()
+            };
+            let mut group = proto::GetGroupResponse {
+                partitions: vec![idle; 2],
+                ..Default::default()
+            };
+            change(&mut group.partitions[1]);
+            let shown = state(&group, &figures(&group.partitions));
+            assert_eq!(shown.0.trim(), badge(tone, words).0);
+        };
+        check(|_| (), Tone::Good, "up to date");
+        check(|it| it.lag = Some(lag(1)), Tone::Plain, "events pending");
+        check(|it| it.lag = Some(lag(61)), Tone::Warning, "lagging");
+        check(|it| it.retrying_keys = 1, Tone::Warning, "retrying");
+        check(|it| it.held_keys = 1, Tone::Warning, "held keys");
+        check(|it| it.parked_events = 1, Tone::Warning, "parked events");
+        check(|it| it.workers.clear(), Tone::Warning, "no worker");
+        check(|it| it.stalled = true, Tone::Warning, "stalled");
+    }
 }

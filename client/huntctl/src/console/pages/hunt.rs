@@ -1,6 +1,7 @@
 //! One hunt: its scoreboard and its clues, now or at a past moment.
 
 use huntlog_client::proto;
+use huntlog_json::text::fitted;
 use huntlog_json::time::ns_of;
 use huntlog_json::{player_name, points};
 use maud::{Markup, html};
@@ -12,7 +13,7 @@ use super::{Sources, View};
 use crate::console::html::{
     Tone, badge, bar, cells, field, form, link, number, pager, panel, table, text, time,
 };
-use crate::console::limits::{PAGE_ROWS, PAST_WAIT};
+use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS, PAST_WAIT};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
@@ -89,6 +90,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         }
         p.muted.links {
             span { (counted(number(hunt.players), "player")) ", " (counted(number(hunt.revision), "event")) }
+            (link(&query.carry(Page::Players, &["hunt"]), "Find players"))
             (link(&query.carry(Page::Events, &["hunt"]), "Events"))
             (link(&query.carry(Page::WhatIf, &["hunt"]), "What-if"))
             @if hunt.titles_cut { span { "Long titles are cut." } }
@@ -143,9 +145,10 @@ fn scoreboard(
             Clock::Log => row.last_solve_at,
             Clock::Occurred => row.last_solve_occurred_at,
         };
+        let name = fitted(player_name(row), LISTED_WIDTH);
         cells![
             number(row.rank),
-            html! { a href=(to.url()) { (text(player_name(row))) @if row.display_name_cut { "…" } } },
+            html! { a href=(to.url()) title=(row.player) { (text(&name)) @if row.display_name_cut { "…" } } },
             html! { b { (number(points(row.points, row.signed_points))) } },
             html! { (bar("Clues solved", row.solved, board.clues.len())) span.count { (row.solved) } },
             html! { span.time { (time(last_solve)) } },
@@ -176,7 +179,7 @@ fn clues(
     board: &proto::GetScoreboardResponse,
 ) -> Result<Markup, Problem> {
     let (skip, clues) = page_of_clues(query, hunt)?;
-    // A draft's definition can be replaced, so a past moment may lack some of today's clues.
+    // A definition can change, so a past moment may lack some of today's clues.
     let rows = clues.filter_map(|clue| {
         let stats = board.clues.iter().find(|it| it.clue == clue.id)?;
         let solves = html! {

@@ -33,7 +33,7 @@ pub(super) struct View {
     /// The heading and the controls. They stay if the body fails, so that input can be corrected.
     pub head: Markup,
     pub body: Result<Markup, Problem>,
-    /// Whether the body can change, so that live updates read it again.
+    /// Whether every live update reads the body again.
     pub is_live: bool,
 }
 
@@ -60,6 +60,7 @@ pub(super) async fn read(sources: &Sources<'_>, query: &Query) -> View {
         Page::Hunts => Ok(hunts::view(sources, query).await),
         Page::Hunt => hunt::view(sources, query).await,
         Page::Player => player::view(sources, query).await,
+        Page::Players => player::search(sources, query).await,
         Page::WhatIf => Ok(what_if::view(sources, query).await),
         Page::Events => Ok(events::view(sources, query).await),
         Page::Groups => Ok(View::titled(

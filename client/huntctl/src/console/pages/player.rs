@@ -1,19 +1,91 @@
-//! One player's progress, now or at a past moment.
+//! The players of a hunt: the search for them, and one player's progress at any moment.
 
 use huntlog_client::proto;
-use huntlog_json::points;
+use huntlog_json::text::fitted;
+use huntlog_json::{player_points, points};
+use huntlog_machine::is_unseen;
 use maud::{Markup, html};
+use unicode_normalization::UnicodeNormalization as _;
 
 use super::hunt::{self, clues_of, named, page_of_clues};
 use super::timeline::Chosen;
 use super::{Sources, View};
 use crate::command::player::describe_status;
 use crate::console::html::{
-    Tone, badge, cells, figure, link, number, pager, panel, table, text, time,
+    Tone, badge, cells, field, figure, form, hunt_link, link, number, pager, panel, tab, table,
+    text, time,
 };
+use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS, PLAYER_READS_MAX};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
+
+const STATUSES: [&str; 4] = ["all", "hidden", "disqualified", "withdrawn"];
+
+pub(super) async fn search(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
+    let status = query.get("status").unwrap_or("all");
+    if !STATUSES.contains(&status) {
+        return Err(Problem::usage(format!("`status` is one of {STATUSES:?}")));
+    }
+    let kept = query.carry(Page::Players, &["hunt", "name"]);
+    let controls = html! {
+        p.muted { "In " (hunt_link(query.required("hunt")?)) }
+        (form(query, Page::Players, &["hunt", "status"], field(query, "name", "Part of a name or id", ""), "Find"))
+        nav.switch aria-label="Status" { @for it in STATUSES { (tab(&kept.with("status", it), it, it == status)) } }
+    };
+    Ok(View {
+        is_live: false,
+        ..View::titled(query, controls, list(sources, query, status).await)
+    })
+}
+
+/// Returns `text` without case, accents and invisible characters.
+fn folded(text: &str) -> String {
+    let is_kept = |c: &char| !is_unseen(*c) && !('\u{300}'..='\u{36f}').contains(c);
+    String::from_iter(text.nfkd().filter(is_kept)).to_uppercase()
+}
+
+async fn list(sources: &Sources<'_>, query: &Query, status: &str) -> Result<Markup, Problem> {
+    let skip: usize = query.parsed("skip")?.unwrap_or(0);
+    let part = folded(query.text("name").trim());
+    let mut request = proto::ListPlayersRequest {
+        hunt: query.text("hunt"),
+        page_size: 1_000,
+        page_token: query.text("from"),
+        ..Default::default()
+    };
+    let (mut found, mut total) = (Vec::new(), 0);
+    for _ in 0..PLAYER_READS_MAX {
+        let page = sources.client.players(request.clone()).await?;
+        found.extend(page.players);
+        (request.page_token, total) = (page.next_page_token, page.total);
+        if request.page_token.is_empty() {
+            break;
+        }
+    }
+    let searched = found.len();
+    found.retain(|it| status == "all" || describe_status(it).contains(status));
+    found.retain(|it| folded(&it.display_name).contains(&part) || folded(&it.id).contains(&part));
+
+    let to = query.carry(Page::Player, &["hunt"]);
+    let rows = found.iter().skip(skip).take(PAGE_ROWS as usize).map(|it| {
+        let name = named(&fitted(&it.display_name, LISTED_WIDTH), &it.id);
+        cells![
+            link(&to.with("player", &it.id), name),
+            describe_status(it),
+            number(player_points(it)),
+        ]
+    });
+    let next = query.without("skip").with("from", &request.page_token);
+    Ok(html! { section.panel {
+        @if (searched as u64) < total { p.notice.warning {
+            "This search covers " (number(searched)) " of " (number(total)) " players, in the order of their ids. "
+            @if !request.page_token.is_empty() { (link(&next, "Search the next ones")) }
+        } }
+        (table("Players", &["Player", "Status", "Points#"], rows, "No player matches."))
+        (pager(query, "skip", skip as u64, found.len() as u64))
+    } })
+}
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
     let id = query.required("player")?;

@@ -11,14 +11,11 @@ use super::{Sources, View};
 use crate::console::html::{
     cells, command, field, figure, form, hunt_link, link, number, pager, panel, table, text,
 };
-use crate::console::limits::PAGE_ROWS;
+use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
 use crate::past::what_if::verdict;
-
-/// The widest title in the list of clues, in columns.
-const TITLE_WIDTH: usize = 40;
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
     let choose_hunt = form(
@@ -57,8 +54,8 @@ fn question(query: &Query, hunt: &proto::Hunt) -> Markup {
     let fields = html! {
         label { "Clue" select name="clue" { @for clue in clues_of(hunt) {
             option value=(clue.id) selected[query.get("clue") == Some(&clue.id)] {
-                (fitted(&clue.id, TITLE_WIDTH))
-                @if !clue.title.is_empty() && clue.title != clue.id { ": " (fitted(&clue.title, TITLE_WIDTH)) }
+                (fitted(&clue.id, LISTED_WIDTH))
+                @if !clue.title.is_empty() && clue.title != clue.id { ": " (fitted(&clue.title, LISTED_WIDTH)) }
             }
         } } }
         (field(query, "answer", "Answer that should have counted", ""))
@@ -113,23 +110,15 @@ async fn answer(
     let listed = answer.ranks.len() as u64;
     let headings = ["Player", "Rank#", "Move#", "Points#", "~Solved#"];
     Ok(html! {
-        @for caveat in &answer.caveats { p.notice.warning { (text(caveat)) } }
+        @for caveat in &answer.caveats { @if !answer.refusals.iter().any(|it| caveat.contains(it)) {
+            p.notice.warning { (text(caveat)) }
+        } }
         dl.figures {
             (figure("Outcomes that change", number(answer.outcome_count)))
             (figure("Players whose places change", number(answer.rank_count)))
             (figure("Corrections to append", number(answer.event_count)))
         }
-        (panel("Make it count", html! {
-            @if answer.event_count == 0 {
-                p { "Nothing would change: this answer counts already." }
-            } @else {
-                (command(&amend))
-                p.muted.small {
-                    "The command asks before it appends. Only the events that were sent are judged; "
-                    "players might have gone on otherwise."
-                }
-            }
-        }))
+        (panel("Make it count", remedy(&answer, &amend)))
         .columns {
             (panel("Ranks before and after", html! {
                 (table("Ranks", &headings, ranks, "No place changes."))
@@ -149,6 +138,25 @@ async fn answer(
     })
 }
 
+fn remedy(answer: &proto::WhatIfResponse, amend: &str) -> Markup {
+    html! {
+        @if !answer.refusals.is_empty() {
+            .notice.bad {
+                strong { "This amendment would be refused" }
+                @for refusal in &answer.refusals { p { (text(refusal)) } }
+            }
+        } @else if answer.event_count == 0 {
+            p { "Nothing would change: this answer counts already." }
+        } @else {
+            (command(amend))
+            p.muted.small {
+                "The command asks before it appends. Only the events that were sent are judged; "
+                "players might have gone on otherwise."
+            }
+        }
+    }
+}
+
 async fn rank_row(
     sources: &Sources<'_>,
     query: &Query,
@@ -164,6 +172,7 @@ async fn rank_row(
     let name = player
         .map(|it| it.display_name)
         .filter(|it| !it.trim().is_empty());
+    let name = fitted(name.as_ref().unwrap_or(&change.player), LISTED_WIDTH);
     let to = query
         .carry(Page::Player, &["hunt"])
         .with("player", &change.player);
@@ -179,10 +188,26 @@ async fn rank_row(
         _ => html! {},
     };
     Ok(cells![
-        link(&to, text(name.as_ref().unwrap_or(&change.player))),
+        link(&to, text(&name)),
         both(|it| it.rank.into()),
         moved,
         both(|it| points(it.points, it.signed_points)),
         both(|it| it.solved.into()),
     ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refused_amendment_shows_its_reasons_and_no_command() {
+        let answer = proto::WhatIfResponse {
+            refusals: vec!["starts_at: the hunt has started".to_owned()],
+            ..Default::default()
+        };
+        let shown = remedy(&answer, "huntctl hunt amend").0;
+        assert!(shown.contains(&answer.refusals[0]), "{shown}");
+        assert!(!shown.contains("huntctl") && !shown.contains("counts already"));
+    }
 }

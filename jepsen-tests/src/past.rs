@@ -1,4 +1,4 @@
-//! The check of I21 as a client can make it, in the simulation and on real clusters.
+//! The checks of I21 and I36 as a client can make them, in the simulation and on real clusters.
 //!
 //! A round plays a small hunt, asks for its scoreboard at random moments, amends it, and asks
 //! again. The expected scoreboards come from the rules written out here, not from the machine's.
@@ -22,7 +22,7 @@ const MOMENTS_PER_ROUND: u64 = 8;
 /// The reason why a round has ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum Stop {
-    #[error("I21: {0}")]
+    #[error("{0}")]
     Violation(String),
     #[error(transparent)]
     Call(CallError),
@@ -39,7 +39,7 @@ impl From<CallError> for Stop {
             CallError::Refused(refusal)
                 if refusal.reason == Reason::Known(ErrorReason::Damaged) =>
             {
-                Self::Violation(format!("the past cannot be folded: {refusal}"))
+                Self::Violation(format!("I21: the past cannot be folded: {refusal}"))
             }
             _ => Self::Call(error),
         }
@@ -70,6 +70,29 @@ struct Mark {
     time: Timestamp,
     /// The number of attempts up to and including this event, rejected ones too.
     attempts: usize,
+}
+
+fn definition() -> proto::HuntDefinition {
+    let clues = CLUES.iter().enumerate().map(|(position, id)| proto::Clue {
+        id: (*id).to_owned(),
+        answers: vec![RIGHT.to_owned()],
+        points: 1,
+        requires: CLUES[..position]
+            .last()
+            .map(|it| (*it).to_owned())
+            .into_iter()
+            .collect(),
+        ..Default::default()
+    });
+    proto::HuntDefinition {
+        clues: clues.collect(),
+        // The clock starts the hunt, so that its history has an event that no batch has.
+        starts_at: Some(Timestamp {
+            seconds: 1,
+            nanos: 0,
+        }),
+        ..Default::default()
+    }
 }
 
 /// Returns the players who have solved something, best first, each with the number of solves.
@@ -137,29 +160,9 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         } else {
             (6, 12)
         };
-        let clues = CLUES.iter().enumerate().map(|(position, id)| proto::Clue {
-            id: (*id).to_owned(),
-            answers: vec![RIGHT.to_owned()],
-            points: 1,
-            requires: CLUES[..position]
-                .last()
-                .map(|it| (*it).to_owned())
-                .into_iter()
-                .collect(),
-            ..Default::default()
-        });
-        let definition = proto::HuntDefinition {
-            clues: clues.collect(),
-            // The clock starts the hunt, so that its history has an event that no batch has.
-            starts_at: Some(Timestamp {
-                seconds: 1,
-                nanos: 0,
-            }),
-            ..Default::default()
-        };
         let hunt = self.hunt;
         let mut opening = vec![
-            event::hunt_created(hunt, definition),
+            event::hunt_created(hunt, definition()),
             event::hunt_opened(hunt),
         ];
         opening
@@ -246,7 +249,36 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         Ok(())
     }
 
-    async fn amend(&self) -> Result<(), Stop> {
+    /// Amends the answer, alone or together with a title and a new first clue. A request for a
+    /// lower feature level makes those two impossible.
+    async fn amend(&mut self) -> Result<(), Stop> {
+        let feature_level = [10, 11][self.index_below(2)];
+        let mut whole = definition();
+        whole.title = "amended".to_owned();
+        whole.clues[0].answers.push(OVERLOOKED.to_owned());
+        let added = proto::Clue {
+            id: "added".to_owned(),
+            answers: vec![RIGHT.to_owned()],
+            ..Default::default()
+        };
+        whole.clues.insert(0, added);
+        let has_events = self
+            .bring_about(Change::Definition(whole), feature_level)
+            .await?;
+        let request = proto::GetHuntRequest {
+            hunt: self.hunt.to_owned(),
+            ..Default::default()
+        };
+        let hunt = self.client.hunt(request).await?.hunt.unwrap_or_default();
+        let proto::HuntDefinition { title, clues, .. } = hunt.definition.unwrap_or_default();
+        if [!title.is_empty(), clues.len() > CLUES.len()] != [has_events; 2] {
+            return Err(Stop::Violation(format!(
+                "I36: {} is amended in part: it has the title {title:?} and {} clues",
+                self.hunt,
+                clues.len()
+            )));
+        }
+
         let clue = proto::ClueChange {
             clue: CLUES[0].to_owned(),
             add_answers: vec![OVERLOOKED.to_owned()],
@@ -256,12 +288,25 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             clues: vec![clue],
             ..Default::default()
         };
+        if !has_events {
+            self.bring_about(Change::Changes(changes), 0).await?;
+        }
+        self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))
+            .await
+    }
+
+    /// Appends the events of a what-if, and returns whether it has any.
+    async fn bring_about(&self, change: Change, feature_level: u32) -> Result<bool, Stop> {
         let request = proto::WhatIfRequest {
             hunt: self.hunt.to_owned(),
-            change: Some(Change::Changes(changes)),
+            change: Some(change),
+            feature_level,
             ..Default::default()
         };
         let what_if = self.client.what_if(request).await?;
+        if what_if.events.is_empty() {
+            return Ok(false);
+        }
         let unchanged = vec![event::expect_state_revision(
             self.hunt,
             what_if.state_revision,
@@ -270,8 +315,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             .append_batch_expecting(what_if.events, unchanged)
             .await?
             .await?;
-        self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))
-            .await
+        Ok(true)
     }
 
     async fn check_scoreboard(
@@ -300,7 +344,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             .take_while(|(a, b)| a == b)
             .count();
         Err(Stop::Violation(format!(
-            "the scoreboard of {} {moment} has {:?} at rank {}, and the events give {:?}",
+            "I21: the scoreboard of {} {moment} has {:?} at rank {}, and the events give {:?}",
             self.hunt,
             rows.get(first),
             first + 1,

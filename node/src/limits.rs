@@ -732,6 +732,8 @@ pub const HISTORY_ROWS_DEFAULT: usize = 10;
 /// The number of a frame's marks beyond which solves are left out. Other marks have twice the room.
 pub const FRAME_SOLVES_MAX: usize = 256;
 pub const WHAT_IF_RANKS_MAX: usize = 2_000;
+/// The most changed or refused keys of a definition that a what-if lists.
+pub const WHAT_IF_KEYS_MAX: usize = 100;
 pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
 // A what-if's events fit into a batch, and its response into a message. A listed outcome has two ids
@@ -743,7 +745,7 @@ const _: () = {
     );
     let outcomes = PAGE_ITEMS_MAX * (2 * ID_FIELD_BYTES + WHAT_IF_ANSWER_BYTES_MAX + 64);
     let (ranks, matrix) = (WHAT_IF_RANKS_MAX * (ID_FIELD_BYTES + 64), 25 * 28 * 28 * 32);
-    assert!(WHAT_IF_EVENTS_BYTES_MAX + outcomes + ranks + matrix + 64 * KIB <= RESPONSE_BYTES_MAX);
+    assert!(WHAT_IF_EVENTS_BYTES_MAX + outcomes + ranks + matrix + 128 * KIB <= RESPONSE_BYTES_MAX);
 };
 
 // --- Configuration ----------------------------------------------------------

@@ -15,6 +15,16 @@ pub(crate) const FAILURES_TO_OPEN: u32 = 5;
 pub(crate) const PARKED_IN_A_ROW_MAX: u32 = 3;
 /// The failing events that an endpoint remembers. Forgetting one costs it an uncounted attempt.
 pub(crate) const FAILING_EVENTS_MAX: usize = 65_536;
+/// The retries of a line that a chat calls invalid. They rarely help, and hold up the line's hunt.
+pub(crate) const INVALID_RETRIES_MAX: u32 = 2;
+/// The requests in flight to an endpoint that has not responded yet.
+pub(crate) const FIRST_CONCURRENCY: u32 = 4;
+/// The successes for each rise of the concurrency after a failure. A rise can cost two repeats.
+pub(crate) const SUCCESSES_TO_RISE: u32 = 16;
+/// The longest `Retry-After` that counts as pacing. A longer one opens the circuit.
+pub(crate) const PAUSE_MAX: Duration = Duration::from_mins(1);
+pub(crate) const SLACK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const HEADERS_MAX: usize = 64;
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_mins(5);
 /// The part of a response that is read, and the time for it. Beyond either, the connection closes.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -35,6 +45,19 @@ const _: () = assert!(LINE_CHARS_MAX * "&amp;".len() <= 3_000 && LINE_CHARS_MAX 
 
 pub(crate) const SCOREBOARD_HUNTS_MAX: usize = 256;
 pub(crate) const SCOREBOARD_POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const FROZEN_POLL_INTERVAL: Duration = Duration::from_secs(3);
+/// The rows that can be paged and searched: as many as a node puts into one response.
+pub(crate) const LISTED_ROWS_MAX: u32 = 10_000;
+/// The rows that are shown above and below a linked row.
+pub(crate) const NEIGHBOURS: usize = 3;
+/// The least time between two reads of a hunt's history.
+pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
+/// The same after a failure. More frequent refusals by old nodes would fire HuntlogRequestsDenied.
+pub(crate) const HISTORY_RETRY_INTERVAL: Duration = Duration::from_mins(3);
+/// The moments of a history, the top ranks that are known at each, and the players in its chart.
+pub(crate) const HISTORY_FRAMES: u32 = 60;
+pub(crate) const HISTORY_RANKS: u32 = 100;
+pub(crate) const LEADERS: usize = 8;
 /// The time without a response from the cluster after which a scoreboard is marked as stale.
 pub(crate) const SCOREBOARD_READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest silence on a stream. The page's script reconnects after twice as long.

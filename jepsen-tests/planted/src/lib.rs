@@ -188,6 +188,8 @@ bugs! {
     SnapshotWithoutKeys "snapshot-without-keys" => "I3, I7",
     /// A full table of idempotency keys forgets its oldest key instead of refusing a new one.
     KeyEvictedWhenFull "key-evicted-when-full" => "I3",
+    /// An amendment with a key that cannot change still has the events for its other keys.
+    AmendmentInPart "amendment-in-part" => "I36",
 }
 
 /// The error for a name that no bug has.

@@ -71,7 +71,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.HuntService/GetHunt", Rule(Watch, Hunts)),
     ("huntlog.v1.HuntService/GetPlayer", Rule(Read, Hunts)),
     ("huntlog.v1.HuntService/GetScoreboard", Rule(Watch, Hunts)),
-    ("huntlog.v1.HuntService/GetScoreboardHistory", Rule(Read, Hunts)),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", Rule(Watch, Hunts)),
     ("huntlog.v1.HuntService/ListHunts", Rule(Read, Hunts)),
     ("huntlog.v1.HuntService/ListPlayers", Rule(Read, Hunts)),
     ("huntlog.v1.HuntService/LocateHunt", Rule(Connect, Hunts)),

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVEL_CORRECTIONS, LEVEL_RULINGS, LEVELS};
+use crate::level::{FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_RULINGS, LEVELS};
 use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
@@ -184,41 +184,30 @@ pub enum EventType {
     HintTaken = 13,
     Custom = 14,
     Announced = 15,
-    /// [`RulingKind::AnswersChanged`](crate::RulingKind::AnswersChanged)
+    /// The first of the kinds of [`Ruling`].
     AnswersChanged = 16,
-    /// [`RulingKind::ClueChanged`](crate::RulingKind::ClueChanged)
     ClueChanged = 17,
-    /// [`RulingKind::ClueCredited`](crate::RulingKind::ClueCredited)
     ClueCredited = 18,
-    /// [`RulingKind::ClueRevoked`](crate::RulingKind::ClueRevoked)
     ClueRevoked = 19,
-    /// [`RulingKind::PointsAdjusted`](crate::RulingKind::PointsAdjusted)
     PointsAdjusted = 20,
-    /// [`RulingKind::AttemptsGranted`](crate::RulingKind::AttemptsGranted)
     AttemptsGranted = 21,
-    /// [`RulingKind::PlayerVisibilityChanged`](crate::RulingKind::PlayerVisibilityChanged)
     PlayerVisibilityChanged = 22,
-    /// [`RulingKind::ScoreboardFrozen`](crate::RulingKind::ScoreboardFrozen)
     ScoreboardFrozen = 23,
-    /// [`RulingKind::ScoreboardThawed`](crate::RulingKind::ScoreboardThawed)
     ScoreboardThawed = 24,
-    /// [`RulingKind::ClueReleased`](crate::RulingKind::ClueReleased)
     ClueReleased = 25,
-    /// [`RulingKind::PlayerReinstated`](crate::RulingKind::PlayerReinstated)
     PlayerReinstated = 26,
-    /// [`RulingKind::ProgressCorrected`](crate::RulingKind::ProgressCorrected)
     ProgressCorrected = 27,
-    /// [`RulingKind::TreasureCorrected`](crate::RulingKind::TreasureCorrected)
     TreasureCorrected = 28,
-    /// [`RulingKind::HuntRescheduled`](crate::RulingKind::HuntRescheduled)
     HuntRescheduled = 29,
-    /// [`RulingKind::DefinitionReplaced`](crate::RulingKind::DefinitionReplaced)
     DefinitionReplaced = 30,
+    DefinitionAmended = 31,
+    PlayerRenamed = 32,
+    HuntReopened = 33,
 }
 
 impl EventType {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 33] = [
         Self::HuntCreated,
         Self::HuntOpened,
         Self::HuntStarted,
@@ -249,6 +238,9 @@ impl EventType {
         Self::TreasureCorrected,
         Self::HuntRescheduled,
         Self::DefinitionReplaced,
+        Self::DefinitionAmended,
+        Self::PlayerRenamed,
+        Self::HuntReopened,
     ];
 
     /// Returns the lowest feature level at which a log may hold the event.
@@ -256,13 +248,21 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
+            _ if self > Self::DefinitionReplaced => LEVEL_AMENDMENTS,
             _ if self > Self::ClueReleased => LEVEL_CORRECTIONS,
             _ if self > Self::Announced => LEVEL_RULINGS,
             _ => FIRST_LEVEL,
         }
     }
 
-    /// Returns the kind's number, 1 to 30.
+    pub(crate) fn is_play(self) -> bool {
+        matches!(
+            self,
+            Self::ClueAttempted | Self::TreasureClaimed | Self::HintTaken
+        )
+    }
+
+    /// Returns the kind's number, from 1.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8
@@ -307,6 +307,9 @@ impl EventType {
             Self::TreasureCorrected => "TreasureCorrected",
             Self::HuntRescheduled => "HuntRescheduled",
             Self::DefinitionReplaced => "DefinitionReplaced",
+            Self::DefinitionAmended => "DefinitionAmended",
+            Self::PlayerRenamed => "PlayerRenamed",
+            Self::HuntReopened => "HuntReopened",
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::codec::definition::{EncodedDefinition, put_definition};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::{EventType, HuntDefinition, Timestamp};
 
-/// A decision of the organisers. It needs feature level 6, and the last five kinds level 8.
+/// A decision of the organisers. [`EventType::level`] gives the feature level of each kind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ruling {
     /// The clue concerned, or the treasure; empty where the kind needs neither.
@@ -79,8 +79,21 @@ pub enum RulingKind {
         /// The new end, which has to be in the future.
         ends_at: Timestamp,
     },
-    /// Replaces the definition of a draft.
+    /// Replaces the definition of a hunt that nobody has played yet.
     DefinitionReplaced(Box<HuntDefinition>),
+    /// Changes the definition for later play. Points stay as they are.
+    DefinitionAmended {
+        definition: Box<HuntDefinition>,
+        /// The past log time from which timed clues count; `None` keeps it.
+        started_ms: Option<u64>,
+    },
+    PlayerRenamed {
+        display_name: String,
+    },
+    /// Lets a hunt that its end has finished run until a new one.
+    HuntReopened {
+        ends_at: Timestamp,
+    },
 }
 
 /// The record of a player's progress at one clue, besides the solve itself.
@@ -125,6 +138,9 @@ impl RulingKind {
             Self::TreasureCorrected(_) => EventType::TreasureCorrected,
             Self::HuntRescheduled { .. } => EventType::HuntRescheduled,
             Self::DefinitionReplaced(_) => EventType::DefinitionReplaced,
+            Self::DefinitionAmended { .. } => EventType::DefinitionAmended,
+            Self::PlayerRenamed { .. } => EventType::PlayerRenamed,
+            Self::HuntReopened { .. } => EventType::HuntReopened,
         }
     }
 }
@@ -183,12 +199,18 @@ impl Ruling {
                 out.put_varint(claim.offset);
                 out.put_varint(claim.rejected_position.into());
             }),
-            RulingKind::HuntRescheduled { ends_at } => out.put_timestamp(*ends_at),
-            RulingKind::DefinitionReplaced(definition) => {
-                let mut encoded = Vec::new();
-                put_definition(&mut encoded, definition);
-                out.put_bytes(&encoded);
+            RulingKind::HuntRescheduled { ends_at } | RulingKind::HuntReopened { ends_at } => {
+                out.put_timestamp(*ends_at);
             }
+            RulingKind::DefinitionReplaced(definition) => out.put_bytes(&encoded(definition)),
+            RulingKind::DefinitionAmended {
+                definition,
+                started_ms,
+            } => {
+                out.put_bytes(&encoded(definition));
+                out.put_option(*started_ms, Put::put_varint);
+            }
+            RulingKind::PlayerRenamed { display_name } => out.put_str(display_name),
             RulingKind::ClueRevoked
             | RulingKind::PlayerReinstated
             | RulingKind::ScoreboardFrozen
@@ -197,6 +219,12 @@ impl Ruling {
         }
         out
     }
+}
+
+fn encoded(definition: &HuntDefinition) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    put_definition(&mut encoded, definition);
+    encoded
 }
 
 /// A ruling, not yet decoded.
@@ -278,6 +306,16 @@ impl<'a> EncodedRuling<'a> {
                 let definition = EncodedDefinition(reader.bytes(what)?).decode()?;
                 RulingKind::DefinitionReplaced(Box::new(definition))
             }
+            EventType::DefinitionAmended => RulingKind::DefinitionAmended {
+                definition: Box::new(EncodedDefinition(reader.bytes(what)?).decode()?),
+                started_ms: reader.option(what, |reader| reader.varint(what))?,
+            },
+            EventType::PlayerRenamed => RulingKind::PlayerRenamed {
+                display_name: reader.string(what)?,
+            },
+            EventType::HuntReopened => RulingKind::HuntReopened {
+                ends_at: reader.timestamp()?,
+            },
             other => {
                 return Err(DecodeError::UnknownTag {
                     what,

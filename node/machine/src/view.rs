@@ -37,6 +37,7 @@ pub struct View {
     pub(crate) counted_from: Option<u64>,
     /// The first entry of feature level 8. A fold of the past has to know which rules an entry had.
     pub(crate) level_8_from: Option<u64>,
+    pub(crate) level_11_from: Option<u64>,
     pub(crate) forks: Forks,
     pub(crate) backup_time_ms: Option<u64>,
     pub(crate) digests: Digests,
@@ -61,6 +62,7 @@ impl View {
             topics: Topics::default(),
             counted_from: None,
             level_8_from: None,
+            level_11_from: None,
             forks: Forks::default(),
             backup_time_ms: None,
             digests: Digests::default(),

@@ -95,7 +95,7 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// finish too, which is when most mistakes come to light, and from feature level 8 on so is a
 /// disqualification. A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 30] = [
+const TABLE: [(EventType, [Step; 6]); 33] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -126,7 +126,10 @@ const TABLE: [(EventType, [Step; 6]); 30] = [
     (EventType::ProgressCorrected,  [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::TreasureCorrected,  [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::HuntRescheduled,    [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
-    (EventType::DefinitionReplaced, [Stay,          WRONG,         WRONG,         WRONG,         OVER,    OVER]),
+    (EventType::DefinitionReplaced, [Stay,          Stay,          WRONG,         WRONG,         OVER,    OVER]),
+    (EventType::DefinitionAmended,  [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::PlayerRenamed,      [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
+    (EventType::HuntReopened,       [WRONG,         WRONG,         WRONG,         WRONG,         To(Running), OVER]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due
@@ -204,14 +207,18 @@ mod tests {
     }
 
     #[test]
-    fn terminal_states_have_no_outgoing_transition() {
+    fn only_a_reopening_leaves_a_terminal_state() {
         for state in [Finished, Cancelled] {
             for kind in EventType::ALL {
                 // Only the organisers' decisions are accepted there.
                 let is_ruling =
                     kind >= EventType::AnswersChanged || kind == EventType::PlayerDisqualified;
                 let step = step(state, kind);
-                assert!(matches!(step, Step::Refuse(_)) || (is_ruling && step == Stay));
+                let is_kept = matches!(step, Step::Refuse(_)) || (is_ruling && step == Stay);
+                assert_eq!(
+                    !is_kept,
+                    (state, kind) == (Finished, EventType::HuntReopened)
+                );
             }
             assert_eq!(awaited(state), None);
         }

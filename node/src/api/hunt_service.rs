@@ -16,8 +16,8 @@ use crate::limits;
 use crate::routing::{Call, NodeContext};
 use crate::status::{ApiError, Operation};
 use crate::wire::{
-    Visibility, clue_stats_to_proto, fill_page, find_player, hunt_id, hunt_to_proto, page,
-    page_size_within, player_id, player_to_proto, rows_to_proto,
+    Visibility, clue_stats_to_proto, fill_page, find_player, frozen_hunt_to_proto, hunt_id,
+    hunt_to_proto, page, page_size_within, player_id, player_to_proto, rows_to_proto,
 };
 
 pub(crate) struct HuntApi {
@@ -57,7 +57,12 @@ impl HuntApi {
         call: &Call,
     ) -> Queried<v1::GetHuntResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
-        let Seen { hunt, as_of, .. } = past::see(
+        let Seen {
+            hunt,
+            present,
+            as_of,
+            ..
+        } = past::see(
             &self.context,
             partition,
             &request.hunt,
@@ -67,7 +72,10 @@ impl HuntApi {
             call,
         )
         .await?;
-        let mut response = hunt_to_proto(&hunt);
+        let mut response = match as_of.frozen && as_of.public_view {
+            true => frozen_hunt_to_proto(&present, &hunt),
+            false => hunt_to_proto(&hunt),
+        };
         let visibility = Visibility::of(&call.caller.identity).or_public(request.public_view);
         visibility.redact_hunt(&hunt, &mut response);
         Ok(v1::GetHuntResponse {
@@ -85,6 +93,7 @@ impl HuntApi {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let Seen {
             hunt,
+            present,
             as_of,
             time_ms,
         } = past::see(
@@ -103,7 +112,7 @@ impl HuntApi {
                 player: request.player.clone(),
             })?;
         Ok(v1::GetPlayerResponse {
-            player: Some(player_to_proto(player, time_ms)),
+            player: Some(player_to_proto(player, &present, time_ms)),
             as_of: Some(as_of),
         })
     }
@@ -118,8 +127,8 @@ impl HuntApi {
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
         let after = page.after.unwrap_or_default();
-        let players =
-            (seen.hunt.players_after(&after)).map(|player| player_to_proto(player, seen.time_ms));
+        let players = (seen.hunt.players_after(&after))
+            .map(|player| player_to_proto(player, &seen.present, seen.time_ms));
         let (players, next_page_token) = fill_page(players, page.size, |player| &player.id);
         Ok(v1::ListPlayersResponse {
             players,
@@ -136,7 +145,12 @@ impl HuntApi {
     ) -> Queried<v1::GetScoreboardResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
-        let Seen { hunt, as_of, .. } = past::see(
+        let Seen {
+            hunt,
+            present,
+            as_of,
+            ..
+        } = past::see(
             &self.context,
             partition,
             &request.hunt,
@@ -148,7 +162,7 @@ impl HuntApi {
         .await?;
         let scoreboard = hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {
-            rows: rows_to_proto(&scoreboard.rows),
+            rows: rows_to_proto(&scoreboard.rows, &present),
             total: scoreboard.total,
             clues: hunt.clue_stats().map(clue_stats_to_proto).collect(),
             as_of: Some(as_of),

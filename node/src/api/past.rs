@@ -27,6 +27,7 @@ pub(super) type Queried<T> = Result<T, QueryError>;
 /// A hunt as a caller may see it.
 pub(super) struct Seen {
     pub(super) hunt: Hunt,
+    pub(super) present: Hunt,
     pub(super) as_of: v1::AsOf,
     /// The time at which lockouts and timed clues are judged, milliseconds since 1970.
     pub(super) time_ms: u64,
@@ -56,6 +57,7 @@ pub(super) async fn see(
             let as_of = as_of_fold(as_of, past, &fold, point, Some(at.moment));
             Ok(Seen {
                 hunt: fold.hunt().clone(),
+                present: past.hunt().clone(),
                 as_of,
                 time_ms: match at.moment {
                     Moment::TimeMs(time_ms) => time_ms,
@@ -71,7 +73,8 @@ pub(super) async fn see(
 
     let (view, mut as_of) = read_view(context, partition, consistency, call).await?;
     check_not_pooled(&view, id)?;
-    let mut hunt = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
+    let present = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
+    let mut hunt = present;
     as_of.frozen = hunt.frozen().is_some();
     let visibility = Visibility::of(&call.caller.identity).or_public(public_view);
     as_of.public_view = visibility.is_public();
@@ -84,6 +87,7 @@ pub(super) async fn see(
     let now_ms = context.to_read(partition)?.replica().log_time_ms();
     Ok(Seen {
         hunt: hunt.clone(),
+        present: present.clone(),
         as_of,
         time_ms: now_ms.max(view.time_ms()),
     })
@@ -136,6 +140,7 @@ pub(super) async fn what_if(
 
     let present = question.as_of;
     let level = (question.partition.level()).min(request.feature_level.max(LEVEL_GROUP_CONTROLS));
+    let now_ms = question.partition.replica().log_time_ms();
     let judge = move |past: &mut Past<LogArchive>| {
         let moment = at.map(|at| at.moment);
         let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
@@ -147,7 +152,10 @@ pub(super) async fn what_if(
             listed,
             level,
         };
-        let what_if = past.what_if(point, fold.hunt(), &asked)?;
+        // The log's time stands still between entries, but a new start or end may have passed.
+        let mut end = point;
+        end.time_ms = moment.map_or(now_ms.max(point.time_ms), |_| point.time_ms);
+        let what_if = past.what_if(end, fold.hunt(), &asked)?;
         Ok(what_if_to_proto(
             what_if,
             as_of_fold(present, past, &fold, point, moment),
@@ -172,7 +180,7 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// Checks the caller's rights and the `moments`, and takes the hunt's past.
+    /// Checks the `moments` and the caller's right to them, and takes the hunt's past.
     pub(super) async fn open(
         context: &NodeContext,
         id: PartitionId,
@@ -181,7 +189,9 @@ impl Question {
         consistency: Option<v1::Consistency>,
         call: &Call,
     ) -> Result<(Self, Past<LogArchive>), ApiError> {
-        call.caller.check_past()?;
+        if !moments.is_empty() {
+            call.caller.check_past()?;
+        }
         let partition = context.to_read(id)?;
         if moments
             .iter()

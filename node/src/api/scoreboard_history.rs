@@ -3,13 +3,13 @@
 //! The fold takes a turn for each message, and none while the caller reads. So a slow caller holds
 //! up no other question.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use huntlog_machine::past::{Change, Fold, Moment, Past, Point};
-use huntlog_machine::{Effect, Effects, EventType, Hunt, KindRef};
+use huntlog_machine::{Effect, Effects, EventType, Hunt, KindRef, LEVEL_AMENDMENTS};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -39,6 +39,11 @@ pub(super) async fn start_history(
     call: &Call,
 ) -> Queried<HistoryStream> {
     let asked = history_from_proto(request)?;
+    match asked.is_public {
+        // The question may be passed on, and an earlier release would respond with the full view.
+        true => context.to_read(partition)?.check_level(LEVEL_AMENDMENTS)?,
+        false => call.caller.check_past()?,
+    }
     let moments = Vec::from_iter(asked.from.into_iter().chain(asked.to));
     let (question, past) = Question::open(
         context,
@@ -61,7 +66,10 @@ pub(super) async fn start_history(
     let place = place.ok_or(ApiError::TooMuch {
         resource: Resource::ScoreboardHistories,
     })?;
-    let present = question.as_of;
+    let present = v1::AsOf {
+        public_view: asked.is_public,
+        ..question.as_of
+    };
     let (mut past, mut builder) = question
         .run_for_call(Work::Fold, past, call, move |past| {
             FrameBuilder::begin(past, asked, present)
@@ -138,8 +146,14 @@ impl FrameBuilder {
             Some(from) => end_at(past, from.moment)?,
             None => past.start().map(|point| (point, point.time_ms))?,
         };
-        let mut last = match asked.to {
-            Some(to) => end_at(past, to.moment)?,
+        let hunt = past.hunt().clone();
+        let frozen = hunt.frozen().filter(|_| asked.is_public);
+        let freeze = frozen.map(|it| Moment::Offset(it.end_offset));
+        let players = frozen.map_or(&hunt, |it| &it.hunt).players();
+        let concealed = players.filter(|it| asked.is_public && it.row().is_none());
+        let concealed = concealed.map(|it| it.id().to_owned()).collect();
+        let mut last = match asked.to.map(|to| to.moment).or(freeze) {
+            Some(moment) => end_at(past, moment)?,
             None => past.last_change().map(|point| (point, point.time_ms))?,
         };
         if (last.0.end_offset, last.1) < (first.0.end_offset, first.1) {
@@ -183,9 +197,15 @@ impl FrameBuilder {
             follows_changes: asked.frames == Frames::Changes,
             shown: SentRows {
                 present,
+                hunt,
                 top: asked.top,
                 players: asked.players,
-                ..SentRows::default()
+                concealed,
+                rows: None,
+                marks: Vec::new(),
+                marks_left_out: 0,
+                frames: Vec::new(),
+                bytes: 0,
             },
         };
         builder.add_frame(past, first.0, first.1);
@@ -246,12 +266,15 @@ impl FrameBuilder {
 }
 
 /// The rows that the caller has so far, and the frames of the next message.
-#[derive(Default)]
 struct SentRows {
     /// The description of the view that the past was taken from.
     present: v1::AsOf,
+    /// The hunt in that view.
+    hunt: Hunt,
     top: usize,
     players: Vec<String>,
+    /// The players whom no frame of the public view has.
+    concealed: BTreeSet<String>,
     /// The rows by player; `None` before the first frame.
     rows: Option<BTreeMap<String, v1::ScoreboardRow>>,
     marks: Vec<v1::Mark>,
@@ -274,6 +297,7 @@ impl SentRows {
                     EventType::AttemptsGranted
                         | EventType::PlayerVisibilityChanged
                         | EventType::ProgressCorrected
+                        | EventType::PlayerRenamed
                 ) =>
             {
                 return;
@@ -283,10 +307,8 @@ impl SentRows {
             (_, Some(Effect::ClueSolved { clue, .. })) => (clue, limits::FRAME_SOLVES_MAX),
             _ => return,
         };
-        if hunt
-            .player(event.player)
-            .is_some_and(|player| player.is_hidden())
-        {
+        let is_hidden = hunt.player(event.player).is_some_and(|it| it.is_hidden());
+        if is_hidden || self.present.public_view {
             return;
         }
         if self.marks.len() >= marks_max {
@@ -319,14 +341,22 @@ impl SentRows {
 
     /// Returns the difference between `hunt` and the last frame, which `hunt` then replaces.
     fn next_frame(&mut self, hunt: &Hunt) -> v1::ScoreboardFrame {
-        let board = hunt.scoreboard(0, self.top);
+        let concealed = (self.concealed.iter()).filter_map(|id| hunt.player(id)?.row());
+        let concealed = concealed.count();
+        let mut board = hunt.scoreboard(0, self.top + concealed);
+        board.total -= concealed as u64;
+        (board.rows).retain(|row| !self.concealed.contains(row.player));
+        board.rows.truncate(self.top);
+        for (row, rank) in board.rows.iter_mut().zip(1..) {
+            row.rank = rank;
+        }
         let followed = self
             .players
             .iter()
             .filter_map(|id| find_player(hunt, id)?.row());
         let rows = board.rows.into_iter().chain(followed);
         let rows: BTreeMap<_, _> = rows
-            .map(|row| (row.player.to_owned(), row_to_proto(&row)))
+            .map(|row| (row.player.to_owned(), row_to_proto(&row, &self.hunt)))
             .collect();
 
         let whole = self.rows.is_none();

@@ -168,7 +168,28 @@ fn every_ruling() -> Vec<v1::Event> {
         event(
             "",
             Kind::DefinitionReplaced(v1::DefinitionReplaced {
+                definition: Some(hashed.clone()),
+            }),
+        ),
+        event(
+            "",
+            Kind::DefinitionAmended(v1::DefinitionAmended {
                 definition: Some(hashed),
+                started_at: time,
+                reason: "r".into(),
+            }),
+        ),
+        event(
+            "p",
+            Kind::PlayerRenamed(v1::PlayerRenamed {
+                display_name: "n".into(),
+            }),
+        ),
+        event(
+            "",
+            Kind::HuntReopened(v1::HuntReopened {
+                ends_at: time,
+                reason: "r".into(),
             }),
         ),
     ]

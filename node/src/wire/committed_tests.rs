@@ -359,7 +359,11 @@ fn hunt_and_player_responses_match_the_machine_state() {
         })
     );
     assert_eq!(hunt.treasures[0].winners, ["p"]);
-    let player = player_to_proto(machine.view().player("h", "p").expect("registered"), 0);
+    let player = player_to_proto(
+        machine.view().player("h", "p").expect("registered"),
+        machine.view().hunt("h").expect("created"),
+        0,
+    );
     assert_eq!(player.display_name, "Foxes");
     assert_eq!(player.status(), v1::PlayerStatus::Active);
     assert_eq!(player.solved_clues, ["c1", "c2"]);

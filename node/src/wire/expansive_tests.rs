@@ -248,7 +248,8 @@ proptest! {
         prop_assert_eq!(read + check_page(page)?, fan.players);
         // The player's state lists all open clues, even those whose names did not fit into the
         // append's answer.
-        let player = player_to_proto(replica.machine.view().player("h", "0").expect("registered"), 0);
+        let present = replica.machine.view().hunt("h").expect("created");
+        let player = player_to_proto(present.player("0").expect("registered"), present, 0);
         prop_assert_eq!(player.open_clues.len(), fan.clues - fan.gates);
         let head = limits::RESPONSE_HEAD_BYTES_MAX;
         prop_assert!(player.encoded_len() <= limits::PLAYER_BYTES_MAX + head);

@@ -122,7 +122,7 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             id(),
             time(),
             any::<(Option<u64>, i64, u32, bool)>(),
-            0..12_usize
+            0..14_usize
         )
             .prop_map(any_ruling),
     ]
@@ -196,6 +196,13 @@ fn any_ruling(
             ends_at: solved_at,
             reason,
             of_amendment,
+        }),
+        11 => Kind::PlayerRenamed(v1::PlayerRenamed {
+            display_name: reason,
+        }),
+        12 => Kind::HuntReopened(v1::HuntReopened {
+            ends_at: solved_at,
+            reason,
         }),
         _ => Kind::ClueReleased(v1::ClueReleased { clue }),
     })

@@ -9,6 +9,7 @@
 //! newest rule for comparing answers.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use huntlog_machine::committed::Filter;
@@ -25,7 +26,7 @@ use v1::event::Kind;
 
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{clue_of_ruling, hash_answers, is_ruling};
+use super::ruling::{clue_of_ruling, hash_answers, ruling_field};
 use super::work::acks_from_proto;
 use crate::limits;
 
@@ -43,7 +44,7 @@ pub fn is_settled(batch: &v1::Batch) -> bool {
                     Some(Kind::TreasureClaimed(claimed)) => is_plain(&claimed.treasure),
                     Some(Kind::HintTaken(taken)) => is_plain(&taken.clue) && is_plain(&taken.hint),
                     Some(Kind::Announced(announced)) => is_plain(&announced.clue),
-                    Some(kind) if is_ruling(kind) => false,
+                    Some(kind) if ruling_field(kind).is_some() => false,
                     _ => true,
                 }
         })
@@ -121,7 +122,8 @@ fn name_rule_for_new_letters(batch: &mut v1::Batch) {
     for event in batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX) {
         if let Some(
             Kind::HuntCreated(v1::HuntCreated { definition })
-            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }),
+            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
+            | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }),
         ) = &mut event.kind
             && let Some(definition) = definition
             && gets_case_folding(definition)
@@ -141,6 +143,9 @@ fn check_definitions(batch: &Batch) -> Result<(), InvalidRequest> {
             EventKind::HuntCreated(definition) => ("hunt_created", definition),
             EventKind::Ruling(ruling) => match &ruling.kind {
                 RulingKind::DefinitionReplaced(definition) => ("definition_replaced", definition),
+                RulingKind::DefinitionAmended { definition, .. } => {
+                    ("definition_amended", definition)
+                }
                 _ => continue,
             },
             _ => continue,
@@ -156,6 +161,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
     for one in &mut batch.expected_revisions {
         settle_id(&mut one.hunt, is_hunt);
     }
+    let mut redefined = BTreeSet::new();
     let events = batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX);
     for (position, event) in events.enumerate() {
         let path = format!("batch.events[{position}]");
@@ -167,6 +173,11 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
         let is_player = |id: &str| hunt.is_some_and(|hunt| hunt.player(id).is_some());
         settle_id(&mut event.player, is_player);
         let is_clue = |id: &str| hunt.is_some_and(|hunt| hunt.has_clue(id));
+        let field = event
+            .kind
+            .as_ref()
+            .and_then(ruling_field)
+            .unwrap_or_default();
         match &mut event.kind {
             // Only a new hunt is checked. If the hunt exists, the machine refuses to create
             // it again, or the request is a retry.
@@ -198,13 +209,24 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 });
             }
             Some(Kind::Announced(announced)) => settle_id(&mut announced.clue, is_clue),
-            Some(Kind::DefinitionReplaced(replaced)) => {
-                if let Some(definition) = &mut replaced.definition {
-                    let path = format!("{path}.definition_replaced.definition");
-                    settle_definition(definition, &path, faults);
+            Some(
+                Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
+                | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }),
+            ) => {
+                // Applying each of these visits every player.
+                if let Some(hunt) = hunt.filter(|it| it.player_count() > 0)
+                    && !redefined.insert(hunt.id())
+                {
+                    faults.add(
+                        &path,
+                        "a batch can have only one definition of a hunt with players",
+                    );
+                }
+                if let Some(definition) = definition {
+                    settle_definition(definition, &format!("{path}.{field}.definition"), faults);
                 }
             }
-            Some(kind) if is_ruling(kind) => {
+            Some(kind) if ruling_field(kind).is_some() => {
                 if let Some(clue) = clue_of_ruling(kind) {
                     settle_id(clue, is_clue);
                 }

@@ -57,8 +57,8 @@ pub use session::{check_keyed, open_session_command, open_session_response, sess
 pub(crate) use time::duration_to_proto;
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{
-    clue_stats_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto, row_to_proto,
-    rows_to_proto, session_to_proto, summary_to_proto,
+    clue_stats_to_proto, frozen_hunt_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto,
+    row_to_proto, rows_to_proto, session_to_proto, summary_to_proto,
 };
 pub(crate) use work::{
     Attach, Outcome, Receipt, WorkerMessage, attach_from_proto, receipt_to_proto, stale_name,

@@ -98,6 +98,7 @@ pub(crate) struct HistoryRequest {
     pub(crate) frames: Frames,
     pub(crate) top: usize,
     pub(crate) players: Vec<String>,
+    pub(crate) is_public: bool,
 }
 
 pub(crate) fn history_from_proto(
@@ -122,6 +123,13 @@ pub(crate) fn history_from_proto(
         }
         Frames::EveryMs(0) => faults.add("every", "it must be at least a millisecond"),
         _ => {}
+    }
+    let is_coarse = matches!(frames, Frames::Count(..=limits::HISTORY_FRAMES_DEFAULT));
+    let is_whole = request.first.or(request.last).is_none() && request.players.is_empty();
+    if request.public_view && !(is_coarse && is_whole) {
+        let max = limits::HISTORY_FRAMES_DEFAULT;
+        let message = format!("it can be combined only with `top`, and a `count` of at most {max}");
+        faults.add("public_view", message);
     }
     let rows_max = limits::HISTORY_ROWS_MAX;
     for (field, count) in [
@@ -148,6 +156,7 @@ pub(crate) fn history_from_proto(
             request.top as usize
         },
         players: request.players.clone(),
+        is_public: request.public_view,
     };
     faults.finish(checked)
 }
@@ -300,6 +309,8 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
         bytes += event.encoded_len();
         bytes <= limits::WHAT_IF_EVENTS_BYTES_MAX
     };
+    let refusals = first_keys(amendment.refusals);
+    let caveats = amendment.caveats.iter().map(ToString::to_string);
     v1::WhatIfResponse {
         as_of: Some(as_of),
         matrix: matrix.into_iter().map(cell).collect(),
@@ -321,8 +332,18 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
             .collect(),
         event_count: amendment.event_count,
         state_revision: amendment.state_revision,
-        caveats: amendment.caveats.iter().map(ToString::to_string).collect(),
+        caveats: refusals.iter().cloned().chain(caveats).collect(),
+        refusals,
+        changed_keys: first_keys(amendment.changed_keys),
     }
+}
+
+fn first_keys(mut keys: Vec<String>) -> Vec<String> {
+    if let more @ 1.. = keys.len().saturating_sub(limits::WHAT_IF_KEYS_MAX) {
+        keys.truncate(limits::WHAT_IF_KEYS_MAX);
+        keys.push(format!("and {more} more"));
+    }
+    keys
 }
 
 fn correction_to_proto(

@@ -62,7 +62,7 @@ pub(crate) fn check_scopes(
     Ok(())
 }
 
-/// Describes the organisers' events of `batch` for the audit log, without any answer of a clue.
+/// Describes the organisers' events of `batch` for the audit log, without answers and new names.
 /// Returns `None` if it has none. The session and the sequence identify the batch in the log.
 pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Option<String> {
     let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
@@ -89,6 +89,10 @@ pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Op
         let content = match kind {
             Kind::HuntCreated(_) => "HuntCreated".to_owned(),
             Kind::DefinitionReplaced(_) => "DefinitionReplaced".to_owned(),
+            Kind::DefinitionAmended(it) => {
+                format!("DefinitionAmended {{ reason: {:?} }}", it.reason)
+            }
+            Kind::PlayerRenamed(_) => "PlayerRenamed".to_owned(),
             Kind::AnswersChanged(it) => format!("AnswersChanged {{ clue: {:?} }}", it.clue),
             // The name of the variant repeats that of its message.
             _ => {
@@ -132,6 +136,9 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::ProgressCorrected(_)
         | Kind::TreasureCorrected(_)
         | Kind::HuntRescheduled(_)
+        | Kind::DefinitionAmended(_)
+        | Kind::PlayerRenamed(_)
+        | Kind::HuntReopened(_)
         | Kind::DefinitionReplaced(_) => true,
         Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
         Kind::PlayerWithdrawn(_)
@@ -160,6 +167,9 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::PlayerReinstated(_)
         | Kind::TreasureCorrected(_)
         | Kind::HuntRescheduled(_)
+        | Kind::DefinitionAmended(_)
+        | Kind::PlayerRenamed(_)
+        | Kind::HuntReopened(_)
         | Kind::DefinitionReplaced(_)
         | Kind::ClueCredited(_)
         | Kind::ClueRevoked(_)
@@ -338,6 +348,13 @@ impl<'a> Visibility<'a> {
                 self.redact_definition(definition);
                 committed.redacted = !self.identity.answers;
             }
+            Kind::DefinitionAmended(amended) => {
+                self.redact_definition(&mut amended.definition);
+                committed.redacted = !self.identity.answers;
+                if self.public {
+                    amended.reason.clear();
+                }
+            }
             Kind::AnswersChanged(changed) if !self.identity.answers => {
                 (changed.add_hashes, changed.remove_hashes) = Default::default();
                 committed.redacted = true;
@@ -349,6 +366,7 @@ impl<'a> Visibility<'a> {
             | Kind::PlayerReinstated(v1::PlayerReinstated { reason })
             | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
             | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
+            | Kind::HuntReopened(v1::HuntReopened { reason, .. })
                 if self.public =>
             {
                 reason.clear()

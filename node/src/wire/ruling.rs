@@ -5,7 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_CORRECTIONS, LEVEL_RULINGS, Progress, Ruling, RulingKind,
+    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_RULINGS, Progress, Ruling,
+    RulingKind, Timestamp,
 };
 use huntlog_proto::v1::{self, event::Kind};
 
@@ -18,8 +19,9 @@ use super::time::{
 };
 use crate::limits;
 
-pub(super) fn is_ruling(kind: &Kind) -> bool {
-    field_of(kind).is_some()
+/// Returns the field of `Event` that holds `kind`, if that is a ruling.
+pub(super) fn ruling_field(kind: &Kind) -> Option<&'static str> {
+    field_of(kind).map(|(field, ..)| field)
 }
 
 /// Returns the feature level that a log needs to hold `kind`, if that is a ruling.
@@ -46,6 +48,9 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
         Kind::TreasureCorrected(_) => ("treasure_corrected", true, LEVEL_CORRECTIONS),
         Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, LEVEL_CORRECTIONS),
         Kind::DefinitionReplaced(_) => ("definition_replaced", false, LEVEL_CORRECTIONS),
+        Kind::DefinitionAmended(_) => ("definition_amended", false, LEVEL_AMENDMENTS),
+        Kind::PlayerRenamed(_) => ("player_renamed", true, LEVEL_AMENDMENTS),
+        Kind::HuntReopened(_) => ("hunt_reopened", false, LEVEL_AMENDMENTS),
         _ => return None,
     })
 }
@@ -133,6 +138,13 @@ pub(super) fn ruling_from_proto(
     }
 
     let plain = |kind| (kind, String::new(), false);
+    let mut whole = |definition: Option<v1::HuntDefinition>| {
+        let (definition, path) = (
+            definition.unwrap_or_default(),
+            format_args!("{path}.definition"),
+        );
+        Box::new(definition_from_proto(hunt, definition, path, faults))
+    };
     let (kind, reason, of_amendment) = match kind {
         Kind::AnswersChanged(it) => {
             // Plain answers get here only in the form by which a retry is recognised. The log has
@@ -227,21 +239,30 @@ pub(super) fn ruling_from_proto(
             (kind, it.reason, it.of_amendment)
         }
         Kind::HuntRescheduled(it) => {
-            let path = format_args!("{path}.ends_at");
-            if it.ends_at.is_none() {
-                faults.add(path, "a time is needed");
-            }
-            let ends_at = timestamp_from_proto(it.ends_at?, path, faults)?;
+            let ends_at = end_from_proto(it.ends_at, path, faults)?;
             let kind = RulingKind::HuntRescheduled { ends_at };
             (kind, it.reason, it.of_amendment)
         }
-        Kind::DefinitionReplaced(it) => {
-            let (definition, path) = (
-                it.definition.unwrap_or_default(),
-                format_args!("{path}.definition"),
-            );
-            let definition = definition_from_proto(hunt, definition, path, faults);
-            plain(RulingKind::DefinitionReplaced(Box::new(definition)))
+        Kind::HuntReopened(it) => {
+            let ends_at = end_from_proto(it.ends_at, path, faults)?;
+            (RulingKind::HuntReopened { ends_at }, it.reason, false)
+        }
+        Kind::DefinitionReplaced(it) => plain(RulingKind::DefinitionReplaced(whole(it.definition))),
+        Kind::DefinitionAmended(it) => {
+            let definition = whole(it.definition);
+            let started_at = it.started_at.and_then(|time| {
+                timestamp_from_proto(time, format_args!("{path}.started_at"), faults)
+            });
+            let kind = RulingKind::DefinitionAmended {
+                definition,
+                started_ms: started_at.map(floor_ms),
+            };
+            (kind, it.reason, true)
+        }
+        Kind::PlayerRenamed(v1::PlayerRenamed { display_name }) => {
+            let path = format_args!("{path}.display_name");
+            faults.bytes(display_name.len(), limits::TEXT_BYTES_MAX, path);
+            plain(RulingKind::PlayerRenamed { display_name })
         }
         _ => return None,
     };
@@ -259,6 +280,18 @@ pub(super) fn ruling_from_proto(
         },
         has_player,
     ))
+}
+
+fn end_from_proto(
+    ends_at: Option<prost_types::Timestamp>,
+    path: fmt::Arguments<'_>,
+    faults: &mut Faults,
+) -> Option<Timestamp> {
+    let path = format_args!("{path}.ends_at");
+    if ends_at.is_none() {
+        faults.add(path, "a time is needed");
+    }
+    timestamp_from_proto(ends_at?, path, faults)
 }
 
 pub(super) fn ruling_to_proto(
@@ -354,6 +387,21 @@ pub(super) fn ruling_to_proto(
         }),
         RulingKind::DefinitionReplaced(it) => Kind::DefinitionReplaced(v1::DefinitionReplaced {
             definition: Some(definition_to_proto(&it)),
+        }),
+        RulingKind::DefinitionAmended {
+            definition,
+            started_ms,
+        } => Kind::DefinitionAmended(v1::DefinitionAmended {
+            definition: Some(definition_to_proto(&definition)),
+            started_at: started_ms.map(timestamp_of_ms),
+            reason,
+        }),
+        RulingKind::PlayerRenamed { display_name } => {
+            Kind::PlayerRenamed(v1::PlayerRenamed { display_name })
+        }
+        RulingKind::HuntReopened { ends_at } => Kind::HuntReopened(v1::HuntReopened {
+            ends_at: Some(timestamp_to_proto(ends_at)),
+            reason,
         }),
     }
 }

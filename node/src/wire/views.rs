@@ -1,5 +1,7 @@
 //! The answers about hunts, players and sessions.
 
+use std::collections::BTreeMap;
+
 use huntlog_ids::PartitionId;
 use huntlog_machine::{
     ClueStats, Hunt, PlayerRef, PlayerStatus, ScoreboardRow, SessionInfo, TreasureStats,
@@ -44,6 +46,28 @@ pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
     }
 }
 
+/// Converts a hunt with the statistics of its `frozen` copy. Its state and definition are no secret.
+pub fn frozen_hunt_to_proto(present: &Hunt, frozen: &Hunt) -> v1::Hunt {
+    let (mut hunt, then) = (hunt_to_proto(present), hunt_to_proto(frozen));
+    let clues = BTreeMap::from_iter(then.clues.iter().map(|it| (&it.clue, it)));
+    for stats in &mut hunt.clues {
+        let then = clues.get(&stats.clue);
+        (stats.attempts, stats.solves) = then.map_or((0, 0), |it| (it.attempts, it.solves));
+    }
+    let treasures = BTreeMap::from_iter(then.treasures.iter().map(|it| (&it.treasure, it)));
+    for stats in &mut hunt.treasures {
+        let then = treasures.get(&stats.treasure);
+        let winners = then.map(|it| (it.winners.clone(), it.winner_count));
+        (stats.winners, stats.winner_count) = winners.unwrap_or_default();
+    }
+    v1::Hunt {
+        revision: then.revision,
+        players: then.players,
+        state_revision: then.state_revision,
+        ..hunt
+    }
+}
+
 pub fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary {
     let title = beginning(hunt.title());
     v1::HuntSummary {
@@ -75,23 +99,22 @@ pub(super) fn treasure_stats_to_proto(stats: TreasureStats<'_>) -> v1::TreasureS
     }
 }
 
-/// Converts a player of a hunt, at log time `time_ms`.
-pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
+/// Converts a player of a hunt, at log time `time_ms`. Here and in rows, the name is that in the
+/// `present` hunt, so that a new name replaces the old one at every moment.
+pub fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u64) -> v1::Player {
     let status = match player.status() {
         PlayerStatus::Active => v1::PlayerStatus::Active,
         PlayerStatus::Withdrawn => v1::PlayerStatus::Withdrawn,
         PlayerStatus::Disqualified => v1::PlayerStatus::Disqualified,
     };
-    let display_name = beginning(player.display_name());
+    let name = present.name_of(player.id());
+    let display_name = beginning(name);
     v1::Player {
         id: player.id().to_owned(),
         display_name: display_name.to_owned(),
-        display_name_cut: display_name.len() < player.display_name().len(),
+        display_name_cut: display_name.len() < name.len(),
         status: status.into(),
-        row: player.row().map(|row| v1::ScoreboardRow {
-            display_name_cut: false,
-            ..row_within(&row, 0)
-        }),
+        row: player.row().map(|row| row_within(&row, "", 0)),
         solved_clues: owned(player.solved_clues()),
         open_clues: owned(player.open_clues(time_ms)),
         hidden: player.is_hidden(),
@@ -117,22 +140,28 @@ pub fn player_to_proto(player: PlayerRef<'_>, time_ms: u64) -> v1::Player {
     }
 }
 
-pub fn row_to_proto(row: &ScoreboardRow<'_>) -> v1::ScoreboardRow {
-    row_within(row, limits::TEXT_BYTES_MAX)
+pub fn row_to_proto(row: &ScoreboardRow<'_>, present: &Hunt) -> v1::ScoreboardRow {
+    row_within(row, present.name_of(row.player), limits::TEXT_BYTES_MAX)
 }
 
 /// Converts a page of the scoreboard. Long names are cut if the page has very many rows.
-pub fn rows_to_proto(rows: &[ScoreboardRow<'_>]) -> Vec<v1::ScoreboardRow> {
+pub fn rows_to_proto(rows: &[ScoreboardRow<'_>], present: &Hunt) -> Vec<v1::ScoreboardRow> {
     let share = limits::SCOREBOARD_NAMES_BYTES_MAX / rows.len().max(1);
-    rows.iter().map(|row| row_within(row, share)).collect()
+    rows.iter()
+        .map(|row| row_within(row, present.name_of(row.player), share))
+        .collect()
 }
 
-fn row_within(row: &ScoreboardRow<'_>, name_bytes_max: usize) -> v1::ScoreboardRow {
-    let name = beginning(row.display_name);
+fn row_within(
+    row: &ScoreboardRow<'_>,
+    whole_name: &str,
+    name_bytes_max: usize,
+) -> v1::ScoreboardRow {
+    let name = beginning(whole_name);
     let name = &name[..name.floor_char_boundary(name_bytes_max)];
     v1::ScoreboardRow {
         display_name: name.to_owned(),
-        display_name_cut: name.len() < row.display_name.len(),
+        display_name_cut: name.len() < whole_name.len(),
         signed_points: row.signed_points,
         tie_break_offset: row.tie_break_offset,
         rank: row.rank,

@@ -102,6 +102,9 @@ kinds! {
     treasure_corrected: TreasureCorrected,
     hunt_rescheduled: HuntRescheduled,
     definition_replaced: DefinitionReplaced,
+    definition_amended: DefinitionAmended,
+    player_renamed: PlayerRenamed,
+    hunt_reopened: HuntReopened,
 }
 
 /// Returns the JSON Schemas of [`Event`] and its parts by name, for `/components/schemas` of an

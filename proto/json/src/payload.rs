@@ -17,6 +17,7 @@ mirror! {
     HuntFinished {};
     HuntCancelled { #[serde(default)] reason: String };
     PlayerWithdrawn {};
+    PlayerRenamed { display_name: String };
     PlayerDisqualified { #[serde(default)] reason: String };
     ClueAttempted { clue: String, answer: String };
     TreasureClaimed { treasure: String };
@@ -78,6 +79,7 @@ rulings! {
         reason: String, of_amendment: bool
     };
     HuntRescheduled { reason: String, of_amendment: bool } ends_at;
+    HuntReopened { reason: String } ends_at;
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
@@ -133,11 +135,15 @@ impl From<proto::AnswersChanged> for AnswersChanged {
 
 /// Defines payloads that hold a definition. The path is that of the definition within the event.
 macro_rules! definitions {
-    ($($name:ident at $path:literal;)*) => {$(
+    ($($name:ident at $path:literal $(with $text:ident, $time:ident)?;)*) => {$(
         #[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub(super) struct $name {
             definition: Definition,
+            $(#[serde(default, skip_serializing_if = "is_default")]
+            $text: String,
+            #[serde(default, skip_serializing_if = "is_default")]
+            $time: Option<String>,)?
         }
 
         impl TryFrom<$name> for proto::$name {
@@ -145,14 +151,19 @@ macro_rules! definitions {
 
             fn try_from(document: $name) -> Result<Self, FieldError> {
                 let definition = proto::HuntDefinition::try_from(document.definition);
-                let definition = Some(definition.map_err(|it| it.within($path))?);
-                Ok(Self { definition })
+                Ok(Self {
+                    definition: Some(definition.map_err(|it| it.within($path))?),
+                    $($text: document.$text, $time: time(stringify!($time), document.$time)?)?
+                })
             }
         }
 
         impl From<proto::$name> for $name {
             fn from(message: proto::$name) -> Self {
-                Self { definition: (&message.definition.unwrap_or_default()).into() }
+                Self {
+                    definition: (&message.definition.unwrap_or_default()).into(),
+                    $($text: message.$text, $time: format_time_if(message.$time.as_ref()))?
+                }
             }
         }
     )*};
@@ -161,6 +172,7 @@ macro_rules! definitions {
 definitions! {
     HuntCreated at "hunt_created.definition";
     DefinitionReplaced at "definition_replaced.definition";
+    DefinitionAmended at "definition_amended.definition" with reason, started_at;
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]

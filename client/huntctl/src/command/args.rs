@@ -155,8 +155,8 @@ pub(crate) enum HuntCommand {
         #[command(flatten)]
         at: AtArgument,
     },
-    /// Change a hunt's rules, and correct its scores after confirmation. For a draft, --file
-    /// replaces the definition.
+    /// Change a hunt's rules, and correct its scores after confirmation. The change is applied
+    /// whole, or refused whole.
     Amend(AmendArguments),
     /// Freeze the public's view of the hunt, including the scoreboard.
     Freeze { hunt: String },
@@ -172,6 +172,16 @@ pub(crate) enum HuntCommand {
     Pause { hunt: String },
     /// Resume play after a pause.
     Resume { hunt: String },
+    /// Resume play in a hunt that its `ends_at` has finished. Rejected events stay rejected.
+    Reopen {
+        hunt: String,
+        /// The new end, in the future.
+        #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+        ends_at: prost_types::Timestamp,
+        /// The reason to record.
+        #[arg(long, default_value = "")]
+        reason: String,
+    },
     /// End the hunt, with its results.
     Finish { hunt: String },
     /// Cancel the hunt, without results.
@@ -217,6 +227,12 @@ pub(crate) enum PlayerCommand {
     Hide { hunt: String, player: String },
     /// Put a hidden player back.
     Unhide { hunt: String, player: String },
+    /// Give a player another name, also in frozen and past scoreboards.
+    Rename {
+        hunt: String,
+        player: String,
+        name: String,
+    },
     /// Give a player more attempts at a clue, and end a lockout.
     Grant {
         hunt: String,

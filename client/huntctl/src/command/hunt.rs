@@ -5,6 +5,7 @@ use std::path::Path;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
 use huntlog_json::further_winners;
+use huntlog_json::time::format_time_if;
 use serde_json::json;
 
 use super::args::HuntCommand;
@@ -79,6 +80,23 @@ pub(crate) async fn run(
         HuntCommand::Start { hunt } => event::hunt_started(&hunt),
         HuntCommand::Pause { hunt } => event::hunt_paused(&hunt),
         HuntCommand::Resume { hunt } => event::hunt_resumed(&hunt),
+        HuntCommand::Reopen {
+            hunt,
+            ends_at,
+            reason,
+        } => {
+            let ends_at = Some(ends_at);
+            let reopened = Kind::HuntReopened(proto::HuntReopened { ends_at, reason });
+            let reopened = vec![event::of_kind(&hunt, "", reopened)];
+            return match append_one(client, format, session, reopened, Vec::new()).await {
+                Err(Failure::Refused(why)) if why.contains("rejected") => {
+                    Err(Failure::Refused(format!(
+                        "{why}: only a hunt that its `ends_at` has finished can be reopened, and the new end must be in the future"
+                    )))
+                }
+                result => result,
+            };
+        }
         HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
         HuntCommand::Cancel { hunt, reason } => {
             let cancelled = event::hunt_cancelled(&hunt, &reason);
@@ -161,14 +179,25 @@ async fn get(
         hunt.revision,
         output::counted(hunt.players, "player")
     ))?;
-    let rows = hunt.clues.iter().map(|clue| {
+    let definition = hunt.definition.unwrap_or_default();
+    for (key, value) in [
+        ("title", Some(definition.title).filter(|it| !it.is_empty())),
+        ("starts_at", format_time_if(definition.starts_at.as_ref())),
+        ("freeze_at", format_time_if(definition.freeze_at.as_ref())),
+        ("ends_at", format_time_if(definition.ends_at.as_ref())),
+    ] {
+        value.map_or(Ok(()), |value| output::line(&format!("{key}: {value}")))?;
+    }
+    let clues = hunt.clues.iter().zip(&definition.clues);
+    let rows = clues.map(|(stats, clue)| {
         vec![
-            clue.clue.clone(),
-            clue.attempts.to_string(),
-            clue.solves.to_string(),
+            stats.clue.clone(),
+            stats.attempts.to_string(),
+            stats.solves.to_string(),
+            clue.points.to_string(),
         ]
     });
-    output::table(&["CLUE", "ATTEMPTS#", "SOLVES#"], rows)?;
+    output::table(&["CLUE", "ATTEMPTS#", "SOLVES#", "POINTS#"], rows)?;
     if hunt.treasures.is_empty() {
         return Ok(());
     }

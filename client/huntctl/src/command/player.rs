@@ -54,6 +54,10 @@ pub(crate) async fn run(
         PlayerCommand::Unhide { hunt, player } => {
             event::player_visibility_changed(&hunt, &player, false)
         }
+        PlayerCommand::Rename { hunt, player, name } => {
+            let renamed = proto::PlayerRenamed { display_name: name };
+            event::of_kind(&hunt, &player, Kind::PlayerRenamed(renamed))
+        }
         PlayerCommand::Grant {
             hunt,
             player,

@@ -18,8 +18,7 @@ use crate::output::{self, Format};
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
 
-/// Shows a what-if, and appends its events once they are confirmed. If the hunt has moved on
-/// meanwhile, the events are computed again, and confirmed again unless they are the same.
+/// Changes a hunt's definition, by replacing it or by correcting the play so far.
 pub(crate) async fn amend(
     client: &Client,
     session: &str,
@@ -41,147 +40,200 @@ pub(crate) async fn amend(
         .as_deref()
         .map(DefinitionFile::read)
         .transpose()?;
-    if let Some(file) = &file {
-        let hunt = get_hunt(client, &change.hunt).await?;
-        if hunt.state() == proto::HuntState::Draft {
-            let replaced = replace(client, session, format, &change.hunt, file, yes);
-            match submit_definition(file, replaced).await {
-                // Below feature level 8, answers, points and attempts can still be amended.
-                Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
-                result => return result,
-            }
-        }
-        check_no_new_clue(&hunt, file)?;
-    }
     let may_be_impossible = file.is_some() || change.starts_at.or(change.ends_at).is_some();
-    let request = request_of(client, change, file).await?;
-    let hunt = &request.hunt;
-    let (mut producer, mut confirmed) = (None, Vec::new());
-    let (mut appended, mut conflicts) = (0, 0);
-    let response = loop {
-        let response = client.what_if(request.clone()).await?;
-        // A change that alters play and no place has been paid for by an earlier amendment.
-        let alters_play = response.matrix.iter().any(|it| {
-            let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
-            is_play && it.before != it.after
-        });
-        let is_futile =
-            response.event_count == 0 && appended == 0 && (!alters_play || response.rank_count > 0);
-        if may_be_impossible && is_futile && !response.caveats.is_empty() {
-            let caveats = response.caveats.join("\n");
-            return Err(Failure::Refused(format!(
-                "this change cannot be made by appending events: {caveats}"
-            )));
-        }
-        if response.events.is_empty() || response.events != confirmed {
-            if format == Format::Table {
-                print(&response)?;
-                note_cuts(&response, format, request.outcomes_skip);
-            }
-            if response.events.is_empty() {
-                break response;
-            }
-            if !yes
-                && !ask(&format!(
-                    "Append these {} events to {hunt}?",
-                    response.events.len()
-                ))
-                .await?
-            {
-                return Err(Failure::Refused(format!(
-                    "not confirmed; {appended} events were appended"
-                )));
-            }
-            confirmed.clone_from(&response.events);
-        }
-
-        let producer = match &producer {
-            Some(producer) => producer,
-            None => producer.insert(open(client, session, hunt).await?),
-        };
-        let events = response
-            .events
-            .iter()
-            .map(|event| with_reason(event.clone(), &reason))
-            .collect();
-        let expected = vec![event::expect_state_revision(hunt, response.state_revision)];
-        match producer
-            .append_batch_expecting(events, expected)
-            .await?
-            .await
-            .map_err(Failure::from)
-        {
-            Ok(outcomes) => {
-                // The clock may have passed a new end meanwhile.
-                check_none_rejected(count_rejected(&outcomes), response.events.len())?;
-                (appended, conflicts) = (appended + response.events.len(), 0);
-            }
-            Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
-                output::print_message(
-                    "the hunt has changed meanwhile; computing the amendment again",
-                );
-                conflicts += 1;
-                continue;
-            }
-            Err(Failure::Conflict(why)) => {
-                return Err(Failure::Conflict(format!(
-                    "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again: {why}"
-                )));
-            }
-            Err(failure) => return Err(failure),
-        }
-        if response.event_count == response.events.len() as u64 {
-            break response;
-        }
+    let amendment = Amendment {
+        request: request_of(client, change, file.as_ref()).await?,
+        client,
+        session,
+        format,
+        reason,
+        yes,
+        may_be_impossible,
     };
-    match format {
-        Format::Json => output::json(&json!({"appended": appended, "what_if": to_json(&response)})),
-        Format::Table => output::line(&format!("{hunt}: {appended} events appended")),
+    let Some(file) = file else {
+        return amendment.correct().await;
+    };
+    let hunt = get_hunt(client, &amendment.request.hunt).await?;
+    let judged = client.what_if(amendment.request.clone()).await;
+    let correct = async {
+        if judged.as_ref().is_ok_and(|it| it.changed_keys.is_empty()) {
+            check_no_new_clue(&hunt, &file)?;
+        }
+        amendment.correct().await
+    };
+    let is_draft = hunt.state() == proto::HuntState::Draft;
+    if !is_draft && hunt.state() != proto::HuntState::Open {
+        return correct.await;
+    }
+    // A replacement needs neither the history nor the right to answers, and takes larger files.
+    submit_definition(&file, async {
+        if is_draft || judged.is_err() {
+            match (amendment.replace(&file).await, &judged) {
+                // Below feature level 8, answers, points and attempts can still be amended.
+                (Err(Failure::Refused(why)), _) if why.contains("FEATURE_LEVEL") => {
+                    output::warn(&[why])
+                }
+                (Err(Failure::Refused(why)), Err(_)) if why.contains("rejected") => {}
+                (result, _) => return result,
+            }
+        }
+        correct.await
+    })
+    .await
+}
+
+struct Amendment<'a> {
+    client: &'a Client,
+    session: &'a str,
+    format: Format,
+    request: proto::WhatIfRequest,
+    reason: String,
+    yes: bool,
+    /// Whether events below feature level 11 may be unable to make the change.
+    may_be_impossible: bool,
+}
+
+impl Amendment<'_> {
+    /// Shows the what-if, and appends its events once they are confirmed.
+    async fn correct(&self) -> Result<(), Failure> {
+        let mut appended = 0;
+        let response = self.append_all(&mut appended).await.inspect_err(|_| {
+        if appended > 0 {
+            output::warn(&[format!("the amendment is unfinished after {appended} events; repeat the command to complete it")]);
+        }
+    })?;
+        let (hunt, events) = (&self.request.hunt, output::counted(appended, "event"));
+        match self.format {
+            Format::Json => {
+                output::json(&json!({"appended": appended, "what_if": to_json(&response)}))
+            }
+            Format::Table => output::line(&format!("{hunt}: {events} appended")),
+        }
+    }
+
+    /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
+    /// confirmed again unless they are the same.
+    async fn append_all(&self, appended: &mut usize) -> Result<proto::WhatIfResponse, Failure> {
+        let (client, request, hunt) = (self.client, &self.request, &self.request.hunt);
+        let (mut producer, mut confirmed, mut conflicts) = (None, Vec::new(), 0);
+        loop {
+            let response = client.what_if(request.clone()).await?;
+            if !response.refusals.is_empty() {
+                let keys = response.refusals.join("\n");
+                return Err(Failure::Refused(format!(
+                    "the amendment is refused, since these keys cannot change:\n{keys}"
+                )));
+            }
+            // A change that alters play and no place has been paid for by an earlier amendment.
+            let alters_play = response.matrix.iter().any(|it| {
+                let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
+                is_play && it.before != it.after
+            });
+            let is_futile = response.event_count == 0
+                && *appended == 0
+                && (!alters_play || response.rank_count > 0);
+            let is_dropped = |it: &String| it.contains("definition is unchanged");
+            if self.may_be_impossible && is_futile && response.caveats.iter().any(is_dropped) {
+                let caveats = response.caveats.join("\n");
+                return Err(Failure::Refused(format!(
+                    "this change cannot be made by appending events: {caveats}"
+                )));
+            }
+            if response.events.is_empty() || response.events != confirmed {
+                if self.format == Format::Table {
+                    print(&response)?;
+                    note_cuts(&response, self.format, request.outcomes_skip);
+                }
+                if response.events.is_empty() {
+                    return Ok(response);
+                }
+                let events = output::counted(response.events.len(), "event");
+                self.confirm(&format!("Append {events} to {hunt}?")).await?;
+                confirmed.clone_from(&response.events);
+            }
+
+            let producer = match &producer {
+                Some(producer) => producer,
+                None => producer.insert(open(client, self.session, hunt).await?),
+            };
+            let events = response
+                .events
+                .iter()
+                .map(|event| with_reason(event.clone(), &self.reason))
+                .collect();
+            let expected = vec![event::expect_state_revision(hunt, response.state_revision)];
+            match producer
+                .append_batch_expecting(events, expected)
+                .await?
+                .await
+                .map_err(Failure::from)
+            {
+                Ok(outcomes) => {
+                    // The clock may have passed a new end meanwhile.
+                    check_none_rejected(count_rejected(&outcomes), response.events.len())?;
+                    (*appended, conflicts) = (*appended + response.events.len(), 0);
+                }
+                Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
+                    output::print_message(
+                        "the hunt has changed meanwhile; computing the amendment again",
+                    );
+                    conflicts += 1;
+                    continue;
+                }
+                Err(Failure::Conflict(why)) => {
+                    return Err(Failure::Conflict(format!(
+                        "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again: {why}"
+                    )));
+                }
+                Err(failure) => return Err(failure),
+            }
+            if response.event_count == response.events.len() as u64 {
+                return Ok(response);
+            }
+        }
+    }
+
+    /// Replaces the definition of a hunt that nobody has played, so there is nothing to judge again.
+    async fn replace(&self, file: &DefinitionFile) -> Result<(), Failure> {
+        let (client, hunt) = (self.client, &self.request.hunt);
+        self.confirm(&format!("Replace the definition of {hunt}?"))
+            .await?;
+        let before = get_hunt(client, hunt).await?.definition;
+        let definition = Some(file.definition().clone());
+        let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
+        let events = vec![event::of_kind(hunt, "", kind)];
+        let producer = open(client, self.session, hunt).await?;
+        let outcomes = producer.append_batch(events).await?.await?;
+        check_none_rejected(count_rejected(&outcomes), 1)?;
+        if get_hunt(client, hunt).await?.definition == before {
+            output::print_message("nothing changed: the hunt had this definition");
+        }
+        match self.format {
+            Format::Json => {
+                output::json(&json!({"appended": 1, "what_if": to_json(&Default::default())}))
+            }
+            Format::Table => output::line(&format!("{hunt}: the definition is replaced")),
+        }
+    }
+
+    async fn confirm(&self, question: &str) -> Result<(), Failure> {
+        match self.yes || ask(question).await? {
+            true => Ok(()),
+            false => Err(Failure::Refused("not confirmed".to_owned())),
+        }
     }
 }
 
-/// Fails if the file has a clue that the hunt lacks: an amendment would drop it.
+/// Fails if the file has a clue that the hunt lacks: a node before 0.11.0 would drop it.
 fn check_no_new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Result<(), Failure> {
     let known = hunt.definition.iter().flat_map(|it| &it.clues);
     let known = BTreeSet::from_iter(known.map(|it| &it.id));
     match (file.definition().clues.iter()).find(|it| !known.contains(&it.id)) {
         Some(new) => Err(Failure::Refused(format!(
-            "the hunt has no clue `{}`, and clues can be added only to a draft; nothing was changed",
+            "the hunt has no clue `{}`, and this cluster can add clues only to a draft; nothing was changed",
             new.id
         ))),
         None => Ok(()),
-    }
-}
-
-/// Replaces the definition of a draft. It has no players, so there is nothing to judge again.
-async fn replace(
-    client: &Client,
-    session: &str,
-    format: Format,
-    hunt: &str,
-    file: &DefinitionFile,
-    is_confirmed: bool,
-) -> Result<(), Failure> {
-    if !is_confirmed && !ask(&format!("Replace the definition of the draft {hunt}?")).await? {
-        return Err(Failure::Refused("not confirmed".to_owned()));
-    }
-    let before = get_hunt(client, hunt).await?.definition;
-    let definition = Some(file.definition().clone());
-    let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
-    let events = vec![event::of_kind(hunt, "", kind)];
-    let producer = open(client, session, hunt).await?;
-    check_none_rejected(
-        count_rejected(&producer.append_batch(events).await?.await?),
-        1,
-    )?;
-    if get_hunt(client, hunt).await?.definition == before {
-        output::print_message("nothing changed: the draft had this definition");
-    }
-    match format {
-        Format::Json => {
-            output::json(&json!({"appended": 1, "what_if": to_json(&Default::default())}))
-        }
-        Format::Table => output::line(&format!("{hunt}: the definition is replaced")),
     }
 }
 
@@ -212,6 +264,7 @@ fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
         | Kind::PointsAdjusted(proto::PointsAdjusted { reason, .. })
         | Kind::ProgressCorrected(proto::ProgressCorrected { reason, .. })
         | Kind::TreasureCorrected(proto::TreasureCorrected { reason, .. })
+        | Kind::DefinitionAmended(proto::DefinitionAmended { reason, .. })
         | Kind::HuntRescheduled(proto::HuntRescheduled { reason, .. }),
     ) = &mut event.kind
     {

@@ -64,10 +64,10 @@ pub(crate) struct ChangeArguments {
     /// Give a treasure these points.
     #[arg(long, value_parser = parse_pair::<u32>, value_name = "TREASURE=N")]
     pub treasure_points: Vec<(String, u32)>,
-    /// Start the hunt at this time.
+    /// Start the hunt at this time. Once it has started, only a time that has passed is possible.
     #[arg(long, value_parser = parse_time, value_name = "TIME")]
     pub starts_at: Option<prost_types::Timestamp>,
-    /// End the hunt at this time. `amend` moves an end that is still to come.
+    /// End the hunt at this time. To let a finished hunt run again, use `hunt reopen`.
     #[arg(long, value_parser = parse_time, value_name = "TIME")]
     pub ends_at: Option<prost_types::Timestamp>,
     /// A whole definition, in TOML or JSON, instead of single changes.

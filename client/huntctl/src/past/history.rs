@@ -57,6 +57,7 @@ pub(crate) async fn history(
         .from
         .or(timeline.map(|it| Moment::Time(it.first()).into()));
     let mut request = proto::GetScoreboardHistoryRequest {
+        public_view: false,
         hunt: hunt.clone(),
         first: resolve_by(client, hunt, first, timeline).await?,
         last: resolve_by(client, hunt, arguments.to, timeline).await?,

@@ -2,7 +2,7 @@
 
 use huntlog_client::proto::ScoreboardFrame;
 use huntlog_json::player_name;
-use huntlog_json::text::{fitted, is_deceptive};
+use huntlog_json::text::fitted;
 use huntlog_json::time::format_time;
 use plotters::prelude::*;
 use unicode_width::UnicodeWidthStr as _;
@@ -50,7 +50,7 @@ pub(super) fn draw_ranks(
         };
         Vec::from_iter(frames.iter().filter_map(point))
     };
-    let label = |text: &str| fitted(&text.replace(is_deceptive, "?"), NAME_WIDTH);
+    let label = |text: &str| fitted(text, NAME_WIDTH);
     let names = Vec::from_iter(players.iter().map(|player| {
         let mut rows = frames.last().into_iter().flat_map(|frame| &frame.rows);
         match rows.find(|row| row.player == *player) {

@@ -27,7 +27,7 @@ pub(crate) async fn what_if(
         .as_deref()
         .map(DefinitionFile::read)
         .transpose()?;
-    let mut request = request_of(client, change, file).await?;
+    let mut request = request_of(client, change, file.as_ref()).await?;
     request.at = resolve(client, &request.hunt, at).await?;
     let skipped = request.outcomes_skip;
     let response = client.what_if(request).await?;
@@ -89,7 +89,7 @@ async fn split_at_clues(client: &Client, arguments: &mut ChangeArguments) -> Res
 pub(super) async fn request_of(
     client: &Client,
     mut arguments: ChangeArguments,
-    file: Option<DefinitionFile>,
+    file: Option<&DefinitionFile>,
 ) -> Result<proto::WhatIfRequest, Failure> {
     split_at_clues(client, &mut arguments).await?;
     let mut changes = proto::Changes {
@@ -143,12 +143,17 @@ fn change_treasure(changes: &mut proto::Changes, treasure: String) -> &mut proto
 }
 
 /// Returns `solved`, `wrong`, `accepted`, or the reason of a rejection.
-pub(crate) fn verdict(verdict: Option<proto::Verdict>) -> String {
+fn verdict(verdict: Option<proto::Verdict>) -> String {
     let verdict = verdict.unwrap_or_default();
     match verdict.kind() {
         proto::VerdictKind::Rejected => reject_reason(verdict.reason()),
         kind => short_name(kind.as_str_name(), "VERDICT_KIND_"),
     }
+}
+
+/// Returns a verdict for people, who would take the reason `clue_solved` for a success.
+pub(crate) fn describe(it: Option<proto::Verdict>) -> String {
+    verdict(it).replace("clue_solved", "already_solved")
 }
 
 pub(super) fn to_json(response: &proto::WhatIfResponse) -> Value {
@@ -158,24 +163,28 @@ pub(super) fn to_json(response: &proto::WhatIfResponse) -> Value {
     let rank = |it: &proto::RankChange| json!({"player": it.player, "before": place(it.before), "after": place(it.after)});
     json!({
         "as_of": as_of(response.as_of.as_ref()),
-        "matrix": matrix(response),
+        "matrix": matrix(response, verdict),
         "ranks": Vec::from_iter(response.ranks.iter().map(rank)),
         "rank_count": response.rank_count,
-        "outcomes": outcomes(response),
+        "outcomes": outcomes(response, verdict),
         "outcome_count": response.outcome_count,
         "events": Vec::from_iter(response.events.iter().map(huntlog_json::Event::from)),
         "event_count": response.event_count,
         "state_revision": response.state_revision,
         "caveats": response.caveats,
+        "refusals": response.refusals,
+        "changed_keys": response.changed_keys,
     })
 }
 
-fn matrix(response: &proto::WhatIfResponse) -> Vec<Value> {
+type Naming = fn(Option<proto::Verdict>) -> String;
+
+fn matrix(response: &proto::WhatIfResponse, verdict: Naming) -> Vec<Value> {
     let cell = |it: &proto::OutcomeCount| json!({"type": event_type(it.r#type()), "before": verdict(it.before), "after": verdict(it.after), "count": it.count});
     response.matrix.iter().map(cell).collect()
 }
 
-fn outcomes(response: &proto::WhatIfResponse) -> Vec<Value> {
+fn outcomes(response: &proto::WhatIfResponse, verdict: Naming) -> Vec<Value> {
     let outcome = |it: &proto::ChangedOutcome| {
         json!({
             "log_index": it.log_index,
@@ -194,20 +203,26 @@ fn outcomes(response: &proto::WhatIfResponse) -> Vec<Value> {
 
 pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     output::warn(&response.caveats);
+    if !response.changed_keys.is_empty() {
+        output::line(&format!("changes: {}", response.changed_keys.join(", ")))?;
+    }
     if response.outcome_count + response.rank_count + response.event_count == 0 {
         return output::line("nothing would change");
     }
-    output::table_of_json(
-        &[
+    if !response.matrix.is_empty() {
+        let columns = [
             ("EVENTS#", "count"),
             ("KIND", "type"),
             ("BEFORE", "before"),
             ("AFTER", "after"),
-        ],
-        &matrix(response),
-    )?;
+        ];
+        output::table_of_json(&columns, &matrix(response, describe))?;
+    }
 
-    output::lines(&format!("\n{} outcomes change", response.outcome_count))?;
+    let verb = |count| if count == 1 { "changes" } else { "change" };
+    let (outcome_count, rank_count) = (response.outcome_count, response.rank_count);
+    let counted = output::counted(outcome_count, "outcome");
+    output::lines(&format!("\n{counted} {}", verb(outcome_count)))?;
     if !response.outcomes.is_empty() {
         let columns = [
             ("OFFSET#", "offset"),
@@ -217,10 +232,14 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
             ("BEFORE", "before"),
             ("AFTER", "after"),
         ];
-        output::table_of_json(&columns, &outcomes(response))?;
+        output::table_of_json(&columns, &outcomes(response, describe))?;
     }
 
-    output::lines(&format!("\n{} players' places change", response.rank_count))?;
+    let counted = output::counted(rank_count, "place");
+    output::lines(&format!(
+        "\n{counted} on the scoreboard {}",
+        verb(rank_count)
+    ))?;
     let row = |change: &proto::RankChange| {
         let moved = |part: fn(proto::Place) -> i128| {
             let [before, after] = [change.before, change.after]
@@ -241,6 +260,9 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
         )?;
     }
 
+    if !response.refusals.is_empty() {
+        return output::lines("\n`hunt amend` would refuse this change.");
+    }
     let mut kinds = BTreeMap::<_, u32>::new();
     response
         .events
@@ -266,7 +288,7 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
         ""
     };
     output::lines(&format!(
-        "\n{} events would bring it about: {part}{kinds}\nOnly the events that were sent are judged; players might have gone on otherwise.",
-        response.event_count
+        "\n{} would bring it about: {part}{kinds}\nOnly the events that were sent are judged; players might have gone on otherwise.",
+        output::counted(response.event_count, "event")
     ))
 }

@@ -1,4 +1,4 @@
-//! A client that plays small hunts, asks for their past and amends them (I21).
+//! A client that plays small hunts, asks for their past and amends them (I21, I36).
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Moments, histories, what-ifs and corrections on real nodes.
 
 mod bad_input;
+mod changes;
 mod commands;
 mod moments;
 mod scores;
@@ -60,6 +61,11 @@ impl Played {
             .await;
         }
         Self { cluster, client }
+    }
+
+    /// Writes a file into the directory in which huntctl works.
+    fn file(&self, name: &str, text: &str) {
+        std::fs::write(self.cluster.dir().join(name), text).expect("written");
     }
 
     /// Returns the scoreboard of `h` as `player=points`, best first.

@@ -7,11 +7,6 @@ use super::{Played, rows_of};
 use crate::support::{append, assert_contains, run, run_text, transcript};
 
 impl Played {
-    /// Writes a file into the directory in which huntctl works.
-    fn file(&self, name: &str, text: &str) {
-        std::fs::write(self.cluster.dir().join(name), text).expect("written");
-    }
-
     async fn table(&self, words: &str) -> String {
         run_text(&self.cluster, words).await.0
     }
@@ -34,8 +29,6 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
         hunt create d --file FIRST.TOML => 3 exists already
         hunt amend d --yes --file second => quiet
         hunt start d
-        hunt amend d --yes --file FIRST.TOML => 3 has no clue `old`
-        hunt amend d --yes --starts-at 2021-01-01T00:00Z => 3 cannot be made by appending
         hunt amend d --yes --ends-at 2127-01-01T00:00Z => quiet
     ";
     transcript(&played.cluster, steps).await;

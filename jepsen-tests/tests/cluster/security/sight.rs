@@ -270,3 +270,68 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
         ["ann", "latecomer"]
     );
 }
+
+#[tokio::test]
+async fn a_freeze_hides_the_standings_and_their_history_but_not_the_state_or_a_new_name() {
+    let callers = Callers::start(1, &[("public", "roles = ['public']")]).await;
+    let public = callers.client(1, "public");
+    let solve = |player| event::clue_attempted("h", player, "c", SOLUTION);
+    let mut events = running_hunt("h");
+    for player in ["tester", "cheat", "bob"] {
+        events.push(event::player_registered("h", player, "Rude"));
+    }
+    let display_name = "Polite".to_owned();
+    events.extend([
+        solve("tester"),
+        solve("cheat"),
+        solve("bob"),
+        event::of_kind("h", "", Kind::ScoreboardFrozen(v1::ScoreboardFrozen {})),
+        solve("ann"),
+        event::player_visibility_changed("h", "tester", true),
+        event::player_disqualified("h", "cheat", ""),
+        event::of_kind(
+            "h",
+            "bob",
+            Kind::PlayerRenamed(v1::PlayerRenamed { display_name }),
+        ),
+        event::hunt_finished("h"),
+    ]);
+    callers.append_events(events).await;
+
+    let hunt = public.hunt(hunt_request("h")).await.expect("found").hunt;
+    let hunt = hunt.expect("a hunt");
+    assert_eq!(
+        (hunt.state(), hunt.clues[0].solves),
+        (v1::HuntState::Finished, 2)
+    );
+    let board = public
+        .scoreboard(scoreboard_request("h"))
+        .await
+        .expect("found");
+    let rows = board.rows.iter().map(|it| (&*it.player, it.solved));
+    assert_eq!(Vec::from_iter(rows), [("bob", 1), ("ann", 0)]);
+    assert_eq!(board.rows[0].display_name, "Polite");
+
+    let request = v1::GetScoreboardHistoryRequest {
+        hunt: "h".into(),
+        frames: Some(v1::get_scoreboard_history_request::Frames::Count(1)),
+        public_view: true,
+        ..Default::default()
+    };
+    let mut history = public
+        .scoreboard_history(request.clone())
+        .await
+        .expect("allowed");
+    let last = history.pop().expect("a frame");
+    assert_eq!(
+        (last.rows, last.total, last.marks),
+        (board.rows, 2, Vec::new())
+    );
+    assert!(last.as_of.is_some_and(|it| it.public_view));
+    let first = Some(v1::Moment {
+        moment: Some(v1::moment::Moment::Revision(5)),
+        ..Default::default()
+    });
+    let narrowed = v1::GetScoreboardHistoryRequest { first, ..request };
+    assert!(public.scoreboard_history(narrowed).await.is_err());
+}

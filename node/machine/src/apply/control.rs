@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyContext;
-use crate::level::{LEVEL_GROUPS, LEVEL_RANKS, LEVEL_RULINGS};
+use crate::level::{LEVEL_AMENDMENTS, LEVEL_GROUPS, LEVEL_RANKS, LEVEL_RULINGS};
 use crate::pools::Pools;
 use crate::sessions::{Opened, Opening};
 use crate::{CommandResult, Fork, Forked, PoolCommand, SessionRefusal};
@@ -44,6 +44,9 @@ impl<'e> ApplyContext<'_, 'e> {
         }
         if self.view.level >= LEVEL_RANKS {
             self.view.level_8_from.get_or_insert(self.log_id.index + 1);
+        }
+        if self.view.level >= LEVEL_AMENDMENTS {
+            self.view.level_11_from.get_or_insert(self.log_id.index + 1);
         }
         self.scratch.record.level(self.view.level);
         CommandResult::Level(self.view.level)

@@ -143,6 +143,7 @@ impl<'e> ApplyContext<'_, 'e> {
             rejected_position: 0,
             is_counted: self.is_counted(),
             is_level_8: (self.view.level_8_from).is_some_and(|first| first <= self.log_id.index),
+            is_level_11: (self.view.level_11_from).is_some_and(|first| first <= self.log_id.index),
         }
     }
 

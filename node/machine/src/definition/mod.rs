@@ -1,6 +1,7 @@
 //! Definitions of hunts: mirrors of `huntlog.v1.HuntDefinition` and its parts, with the
 //! answers already hashed.
 
+mod differences;
 mod faults;
 
 pub use faults::DefinitionFault;

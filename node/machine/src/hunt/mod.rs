@@ -6,6 +6,7 @@ mod places;
 mod play;
 mod player;
 mod ranking;
+mod redefine;
 mod rules;
 mod rulings;
 mod schedule;
@@ -33,7 +34,7 @@ use crate::codec::event::{EventRef, KindRef};
 use crate::effect::{Effect, put_effect};
 use crate::reject::Rejection;
 use crate::workflow::{self, Step};
-use crate::{HuntState, Limits, RejectReason};
+use crate::{EventType, HuntState, Limits, RejectReason};
 use player::Standing;
 
 /// One hunt. Clones share their data, copy-on-write.
@@ -61,7 +62,8 @@ pub struct Hunt {
     pub(crate) placeless_players: u32,
     pub(crate) schedule: Schedule,
     pub(crate) freeze: Freeze,
-    /// A bit for each part of each clue that an amendment has changed. Empty until the first one.
+    /// A bit for each part of each clue that an amendment has changed. It is empty until the first
+    /// event that a what-if has to know of beforehand.
     pub(crate) amended: Vec<u64>,
     pub(crate) entries: EntryIndex,
     /// The entries with an event of this hunt that is not `Custom`, whether it was accepted or
@@ -81,6 +83,7 @@ pub(crate) struct Position {
     pub(crate) is_counted: bool,
     /// Whether feature level 8 is in force.
     pub(crate) is_level_8: bool,
+    pub(crate) is_level_11: bool,
 }
 
 impl Position {
@@ -152,23 +155,12 @@ impl Hunt {
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
-        let is_play = matches!(
-            event.kind,
-            KindRef::ClueAttempted { .. }
-                | KindRef::TreasureClaimed { .. }
-                | KindRef::HintTaken { .. }
-        );
-        match workflow::step(self.state, event.kind.event_type()) {
-            Step::Refuse(_) if is_play && self.plays_early(event.player, at.time_ms) => {}
-            Step::Refuse(reason) => return Err(reason.into()),
-            Step::To(to) => {
-                if to == HuntState::Running && self.state != HuntState::Paused && at.is_counted {
-                    self.schedule.started_ms = Some(at.time_ms);
-                }
-                let from = std::mem::replace(&mut self.state, to);
-                put_effect(effects, &Effect::HuntStateChanged { from, to });
-            }
-            Step::Stay => {}
+        let kind = event.kind.event_type();
+        let step = workflow::step(self.state, kind);
+        if let Step::Refuse(reason) = step
+            && !(kind.is_play() && self.plays_early(event.player, at.time_ms))
+        {
+            return Err(reason.into());
         }
 
         match event.kind {
@@ -206,6 +198,25 @@ impl Hunt {
             }
             // The other events change at most the hunt's state.
             _ => {}
+        }
+
+        let changes_status = matches!(
+            kind,
+            EventType::PlayerWithdrawn
+                | EventType::PlayerDisqualified
+                | EventType::PlayerReinstated
+        );
+        if changes_status && at.is_level_11 {
+            self.copy_status_to_frozen(event.player);
+        }
+        if let Step::To(to) = step {
+            let from = std::mem::replace(&mut self.state, to);
+            if kind == EventType::HuntStarted && at.is_counted {
+                self.schedule.started_ms.get_or_insert(at.time_ms);
+            }
+            self.schedule.is_finished_by_hand =
+                to == HuntState::Finished && at.is_level_11 && !self.has_end_passed(at.time_ms);
+            put_effect(effects, &Effect::HuntStateChanged { from, to });
         }
         Ok(())
     }

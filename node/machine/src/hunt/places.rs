@@ -102,6 +102,17 @@ impl Hunt {
         self.set_status(id, PlayerStatus::Active, hidden)
     }
 
+    /// Gives a player the present status in the frozen copy too, so that a cheat does not stay first.
+    pub(super) fn copy_status_to_frozen(&mut self, id: &str) {
+        if let Freeze::Frozen(frozen) = &mut self.freeze
+            && let Some(hidden) = frozen.hunt.players.get(id).map(|it| it.hidden)
+        {
+            // A player for whom the copy has no place returns at the thaw.
+            let copy = &mut Arc::make_mut(frozen).hunt;
+            let _ = copy.set_status(id, self.players[id].status, hidden);
+        }
+    }
+
     /// Takes a player out of the scoreboard and all statistics, or puts the player back.
     pub(super) fn set_hidden(&mut self, id: &str, hidden: bool) -> Result<Deduction, RejectReason> {
         // The frozen copy is public too. Nobody reappears in it, since that would be news.

@@ -310,6 +310,39 @@ impl Player {
         (attempted.chain(hinted).chain(limited)).chain(self.solved.iter().copied())
     }
 
+    pub(super) fn has_played(&self) -> bool {
+        self.touched_clues().next().is_some() || !self.treasures.is_empty()
+    }
+
+    /// Moves all records to the new indexes of their clues, treasures and hints. Returns `None` if a
+    /// solve or a treasure would be lost; other records of what no longer exists are dropped.
+    pub(super) fn reindex(
+        &mut self,
+        clues: &[Option<usize>],
+        treasures: &[Option<usize>],
+        hint: impl Fn(&(ClueIndex, usize)) -> Option<(ClueIndex, usize)>,
+    ) -> Option<()> {
+        fn reindex_keys<T>(list: &mut Vec<(usize, T)>, to: &[Option<usize>]) {
+            list.retain_mut(|(index, _)| to[*index].map(|to| *index = to).is_some());
+            list.sort_by_key(|(index, _)| *index);
+        }
+        self.solved_bits.clear();
+        for clue in std::mem::take(&mut self.solved) {
+            self.add_solved(clues[clue]?);
+        }
+        for treasure in &mut self.treasures {
+            *treasure = treasures[*treasure]?;
+        }
+        reindex_keys(&mut self.attempts, clues);
+        reindex_keys(&mut self.allowances, clues);
+        if let Some(gains) = &mut self.gains {
+            reindex_keys(&mut gains.claims, treasures);
+        }
+        self.hints = self.hints.iter().filter_map(hint).collect();
+        self.hints.sort_unstable();
+        Some(())
+    }
+
     /// Returns the places in `self.hints` that belong to `clue`.
     pub(super) fn hints_at(&self, clue: ClueIndex) -> std::ops::Range<usize> {
         self.hints.partition_point(|it| it.0 < clue)..self.hints.partition_point(|it| it.0 <= clue)

@@ -1,13 +1,13 @@
-//! The rules for the organisers' rulings: corrections, grants, changes of the definition and the freeze.
+//! The rules for the organisers' rulings: corrections, grants, changes of clues and the freeze.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::player::Deduction;
 use super::rules::{ClueIndex, clear_bit, has_bit, set_bit};
-use super::{EntryIndex, Hunt, LastSolve, Position, Rules, Solve, UnlockedNames, registered};
+use super::{EntryIndex, Hunt, LastSolve, Position, Solve, UnlockedNames, registered};
 use crate::codec::event::EventRef;
-use crate::{HuntDefinition, Progress, RejectReason, Ruling, RulingKind, Timestamp};
+use crate::{Progress, RejectReason, Ruling, RulingKind};
 
 /// Whether the public sees a hunt's present.
 #[derive(Debug, Clone, Default)]
@@ -39,9 +39,11 @@ enum CluePart {
     Attempts,
 }
 
+pub(super) const CLUE_PARTS: usize = 3;
+
 impl CluePart {
     fn bit(self, clue: ClueIndex) -> usize {
-        clue * 3 + self as usize
+        clue * CLUE_PARTS + self as usize
     }
 }
 
@@ -179,6 +181,14 @@ impl Hunt {
             }
             RulingKind::HuntRescheduled { ends_at } => self.reschedule(ends_at, at)?,
             RulingKind::DefinitionReplaced(ref definition) => self.replace(definition, at)?,
+            RulingKind::DefinitionAmended {
+                ref definition,
+                started_ms,
+            } => self.amend(definition, started_ms, at)?,
+            RulingKind::PlayerRenamed { ref display_name } => {
+                registered(&mut self.players, event.player)?.display_name = (**display_name).into();
+            }
+            RulingKind::HuntReopened { ends_at } => self.reopen(ends_at, at)?,
         }
         // An amendment ends with the right points, whatever its single steps take.
         if !ruling.of_amendment {
@@ -216,42 +226,6 @@ impl Hunt {
                 player.positions[place].points = progress.solve_points;
             }
         });
-        Ok(())
-    }
-
-    fn reschedule(&mut self, ends_at: Timestamp, at: Position) -> Result<(), RejectReason> {
-        let times = HuntDefinition {
-            starts_at: self.rules.definition.starts_at,
-            freeze_at: self.rules.definition.freeze_at,
-            ends_at: Some(ends_at),
-            ..HuntDefinition::default()
-        };
-        if ends_at.due_ms() <= at.time_ms || !times.has_valid_times() {
-            return Err(RejectReason::DefinitionInvalid);
-        }
-        Arc::make_mut(&mut self.rules).definition.ends_at = times.ends_at;
-        Ok(())
-    }
-
-    /// Replaces the definition of a draft, which has no players yet.
-    fn replace(&mut self, definition: &HuntDefinition, at: Position) -> Result<(), RejectReason> {
-        let rules = Rules::new(definition.clone()).map_err(|_| RejectReason::DefinitionInvalid)?;
-        let mut released = Vec::new();
-        for (index, clue) in self.rules.definition.clues.iter().enumerate() {
-            if let Some(new) = rules.clue(&clue.id)
-                && has_bit(&self.schedule.released, index)
-            {
-                set_bit(&mut released, new);
-            }
-        }
-        *self = Self {
-            revision: self.revision,
-            state_revision: self.state_revision,
-            entries: std::mem::take(&mut self.entries),
-            changes: std::mem::take(&mut self.changes),
-            ..Self::created(Arc::clone(&self.id), rules, at)
-        };
-        self.schedule.released = released;
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use super::{Freeze, Hunt, Player};
 use crate::workflow::{self, Clock};
 use crate::{EventType, HuntState, Timestamp};
 
-/// The part of a hunt's state that unlocks clues for everybody.
+/// The part of a hunt's state that concerns its start, its end, and clues unlocked for everybody.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Schedule {
     /// The log's time of the hunt's start. Kept from feature level 6 on.
@@ -14,6 +14,8 @@ pub(crate) struct Schedule {
     pub(crate) released: Vec<u64>,
     /// The number of [`Rules::timed`] clues that the clock has released.
     pub(crate) timed_released: usize,
+    /// Whether the finish came before `ends_at`. Kept from feature level 11 on.
+    pub(crate) is_finished_by_hand: bool,
 }
 
 impl Schedule {
@@ -84,6 +86,10 @@ impl Hunt {
                     .min_by_key(|(due_ms, _)| *due_ms)
             }
         }
+    }
+
+    pub(super) fn has_end_passed(&self, time_ms: u64) -> bool {
+        (self.rules.definition.ends_at).is_some_and(|it| it.due_ms() <= time_ms)
     }
 
     /// Returns whether `player` is a tester who may play at `time_ms`, before the hunt's start.

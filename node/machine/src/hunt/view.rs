@@ -222,6 +222,12 @@ impl Hunt {
         players.map(|(_, player)| PlayerRef { hunt: self, player })
     }
 
+    /// Returns a player's name. Responses take it from the present hunt, whatever moment they show.
+    #[must_use]
+    pub fn name_of(&self, player: &str) -> &str {
+        self.players.get(player).map_or("", |it| &it.display_name)
+    }
+
     /// Returns rows of the scoreboard: at most `limit` after the first `skip`.
     #[must_use]
     pub fn scoreboard(&self, skip: u64, limit: usize) -> Scoreboard<'_> {

@@ -1,8 +1,9 @@
 //! The rulings that turn a hunt into its what-if.
 //!
 //! The rulings lead from the real state to a target, so computing them again after a part of them
-//! was applied gives the rest. Those that change the definition come last: until they are applied,
-//! the same what-if still finds its players.
+//! was applied gives the rest. Those that change single settings come last: until they are applied,
+//! the same what-if still finds its players. A change of the whole definition comes between the
+//! rulings that take and those that give, since each needs the clue or treasure that it names.
 //!
 //! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
 //! the worth of each solve. So later play goes on as in the target, and nothing is paid twice.
@@ -12,6 +13,7 @@ use std::sync::Arc;
 
 use super::Question;
 use super::fold::Folded;
+use super::refusal::refusals;
 use super::settings::Settings;
 use crate::hunt::{LogOrder, Player, Position, Solve};
 use crate::limits::AMENDMENT_EVENTS_MAX;
@@ -30,23 +32,28 @@ pub struct Amendment {
     pub state_revision: u64,
     /// The differences that remain after the events.
     pub caveats: Vec<Caveat>,
+    /// The keys in which the definitions differ.
+    pub changed_keys: Vec<String>,
+    /// Each key that cannot change, with the reason. If there is any, there are no events.
+    pub refusals: Vec<String>,
 }
 
 /// A part of a what-if that no event brings about.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Caveat {
-    /// The definition differs in more than rulings can change.
+    /// The definition differs in more than the rulings below feature level 11 can change.
     #[error(
-        "events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
+        "below feature level 11, events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
     )]
     DefinitionStays,
     #[error(
         "{0} players get the points of other treasures, but the lists of winners stay as they are, so ties follow the recorded claims, and a claim that succeeds later is paid again"
     )]
     WinnersStay(u64),
-    /// Some players have points that an amendment with one of these caveats gave them.
+    /// Some players have points that an amendment with one of these caveats gave them, or lack the
+    /// corrections of an interrupted one.
     #[error(
-        "{0} players have points from an earlier amendment of treasures or times; these are recomputed, so repeat that change here to keep it"
+        "{0} players have points from an unfinished amendment, or from one of treasures or times below feature level 11; these are recomputed, so include such a change here to keep it"
     )]
     PointsComputedAnew(u64),
     /// Some rows cannot be reached, such as those of players who were never admitted.
@@ -74,35 +81,59 @@ pub(super) fn bring_about(
     at: Position,
     limits: &Limits,
 ) -> Amendment {
-    let amendment = Amendment {
-        state_revision: real.state_revision,
-        ..Amendment::default()
-    };
+    let changed_keys = real.definition().differences(&question.definition);
     let mut trial = Trial {
-        real,
         target,
         folded: Folded::of(real.clone()),
         at,
         level: question.level,
         limits,
-        amendment,
+        amendment: Amendment {
+            state_revision: real.state_revision,
+            refusals: refusals(real, target, &changed_keys, at),
+            changed_keys,
+            ..Amendment::default()
+        },
     };
-    let both = |id| Some((&**real.players.get(id)?, &**target.players.get(id)?));
+    if !trial.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
+        return trial.amendment;
+    }
+    let is_redefined = at.is_level_11 && trial.needs_whole_definition(real, question, changed);
+
+    // A player whom the target has not admitted stays registered, with nothing.
+    let both = |id| {
+        let (player, wanted) = (real.players.get(id)?, target.players.get(id));
+        let blank = || Arc::new(Player::new(Arc::clone(id), "", player.registration));
+        let wanted = wanted.cloned().or_else(|| at.is_level_11.then(blank))?;
+        Some((&**player, wanted))
+    };
     let players = Vec::from_iter(affected.iter().filter_map(both));
     // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
-    if real.definition().treasures == question.definition.treasures {
-        trial.correct_treasures(&players);
-    }
+    let has_treasures =
+        is_redefined || real.definition().treasures == question.definition.treasures;
     for (player, wanted) in &players {
-        trial.correct_solves(player, wanted);
+        trial.take_away(real, player, wanted, has_treasures);
+    }
+    if is_redefined && !trial.redefine(question) {
+        let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
+        let mut refused = trial.amendment;
+        (refused.events, refused.event_count) = (Vec::new(), 0);
+        refused.refusals.push(refusal.to_owned());
+        return refused;
+    }
+    if has_treasures {
+        trial.give_treasures(&players);
+    }
+    for (_, wanted) in &players {
+        trial.give_solves(wanted);
         trial.correct_progress(wanted);
         trial.correct_points(wanted);
     }
-    trial.correct_definition(&question.definition, changed);
+    trial.correct_settings(real, &question.definition, changed);
 
     let reached = trial.folded.hunt();
     let count = |differs: &dyn Fn(&Player, &Player) -> bool| {
-        let wanted = players.iter().map(|(_, wanted)| wanted);
+        let wanted = players.iter().map(|(_, wanted)| &**wanted);
         (wanted.filter(|it| differs(&reached.players[&it.id], it))).count() as u64
     };
     let row = |it: &Player| (it.is_ranked(), it.points, it.solved.len(), it.last_solve());
@@ -124,8 +155,7 @@ pub(super) fn bring_about(
                 .is_none_or(|it| is_explained(it))
     });
     let caveats = [
-        (comparable(reached.definition()) != comparable(question.definition.clone()))
-            .then_some(Caveat::DefinitionStays),
+        (!trial.has_definition(question)).then_some(Caveat::DefinitionStays),
         (other_treasures > 0).then_some(Caveat::WinnersStay(other_treasures)),
         (other_points > 0).then_some(Caveat::PointsComputedAnew(other_points)),
         (other_rows > 0).then_some(Caveat::RowsDiffer(other_rows)),
@@ -168,18 +198,8 @@ pub(super) fn credit(solve: &Solve) -> RulingKind {
     }
 }
 
-/// Returns the definition with its answers in one order.
-fn comparable(mut definition: HuntDefinition) -> HuntDefinition {
-    for clue in &mut definition.clues {
-        clue.answer_hashes.sort_unstable();
-        clue.answer_hashes.dedup();
-    }
-    definition
-}
-
 /// A copy of the hunt on which each ruling is tried, so that only those that hold are listed.
 struct Trial<'a> {
-    real: &'a Hunt,
     target: &'a Hunt,
     folded: Folded,
     at: Position,
@@ -190,18 +210,58 @@ struct Trial<'a> {
 }
 
 impl Trial<'_> {
+    fn has_definition(&self, question: &Question) -> bool {
+        let reached = self.folded.hunt().definition();
+        reached.differences(&question.definition).is_empty()
+    }
+
+    /// Returns whether changes of single settings do not suffice. A new end alone can pass before it
+    /// is appended, and the other changes would then apply without it.
+    fn needs_whole_definition(&self, real: &Hunt, question: &Question, changed: &Settings) -> bool {
+        let mut trial = Trial {
+            folded: Folded::of(real.clone()),
+            amendment: Amendment::default(),
+            ..*self
+        };
+        trial.correct_settings(real, &question.definition, changed);
+        let keys = &self.amendment.changed_keys;
+        !trial.has_definition(question) || keys.len() > 1 && keys.iter().any(|it| it == "ends_at")
+    }
+
+    fn redefine(&mut self, question: &Question) -> bool {
+        let started_ms = self.target.started_ms();
+        let amended = RulingKind::DefinitionAmended {
+            definition: Box::new(question.definition.clone()),
+            started_ms: started_ms.filter(|_| started_ms != self.folded.hunt().started_ms()),
+        };
+        self.rule("", "", None, amended);
+        self.has_definition(question)
+    }
+
+    /// Takes the solves and treasures that `wanted` lacks from a `player` of `real`.
+    fn take_away(&mut self, real: &Hunt, player: &Player, wanted: &Player, has_treasures: bool) {
+        let target = self.target;
+        let kept = claims_of(target, wanted);
+        for treasure in claims_of(real, player).keys() {
+            if has_treasures && !kept.contains_key(treasure) {
+                let taken = RulingKind::TreasureCorrected(None);
+                self.rule(&player.id, treasure, None, taken);
+            }
+        }
+        for (clue, _) in player.solves(&real.rules) {
+            if !(target.rules.clue(clue)).is_some_and(|clue| wanted.has_solved(clue)) {
+                self.rule(&player.id, clue, None, RulingKind::ClueRevoked);
+            }
+        }
+    }
+
     /// Gives the `players`, each as it is and as it should be, their treasures. Both hunts have the
-    /// same ones.
-    fn correct_treasures(&mut self, players: &[(&Player, &Player)]) {
+    /// same ones. The places are filled from the front.
+    fn give_treasures(&mut self, players: &[(&Player, Arc<Player>)]) {
         let target = self.target;
         let treasures = &target.rules.definition.treasures;
-        // The places are freed first, and then filled from the front.
         let mut wins = BTreeMap::<usize, BTreeMap<_, _>>::new();
-        for &(player, wanted) in players {
-            for &index in (player.treasures.iter()).filter(|it| !wanted.treasures.contains(it)) {
-                let taken = RulingKind::TreasureCorrected(None);
-                self.rule(&player.id, &treasures[index].id, None, taken);
-            }
+        for (_, wanted) in players {
             for &index in &wanted.treasures {
                 wins.entry(index).or_default().insert(&wanted.id, wanted);
             }
@@ -231,24 +291,14 @@ impl Trial<'_> {
         }
     }
 
-    fn correct_solves(&mut self, player: &Player, wanted: &Player) {
-        let (real, target) = (self.real, self.target);
-        for (clue, _) in player.solves(&real.rules) {
-            if !target
-                .rules
-                .clue(clue)
-                .is_some_and(|clue| wanted.has_solved(clue))
-            {
-                self.rule(&player.id, clue, None, RulingKind::ClueRevoked);
-            }
-        }
-        for (clue, solve) in wanted.solves(&target.rules) {
-            let (Some(index), Some(solve)) = (real.rules.clue(clue), solve) else {
+    fn give_solves(&mut self, wanted: &Player) {
+        for (clue, solve) in wanted.solves(&self.target.rules) {
+            let (Some(index), Some(solve)) = (self.folded.hunt().rules.clue(clue), solve) else {
                 continue;
             };
             // A solve from before feature level 6 may have no position. It needs one only if it
             // breaks the tie, or if a revocation has lent it another's.
-            let player = Arc::clone(&self.folded.hunt().players[&player.id]);
+            let player = Arc::clone(&self.folded.hunt().players[&wanted.id]);
             let is_last = Some(solve.at) == wanted.last_solve();
             let is_in_place = match player.position(index) {
                 Some(known) => known.order() == solve.order(),
@@ -269,8 +319,9 @@ impl Trial<'_> {
             wanted.entry(clue.clone()).or_default();
         }
         for (clue, mut progress) in wanted {
+            let index = self.folded.hunt().rules.clue(&clue);
             // A solve without a position is always worth its clue's points.
-            if (self.real.rules.clue(&clue)).is_none_or(|it| player.position(it).is_none()) {
+            if index.is_none_or(|it| player.position(it).is_none()) {
                 progress.solve_points = 0;
             }
             if present.get(&clue).unwrap_or(&Progress::default()) != &progress {
@@ -288,8 +339,8 @@ impl Trial<'_> {
         }
     }
 
-    fn correct_definition(&mut self, wanted: &HuntDefinition, changed: &Settings) {
-        let rules = &self.real.rules;
+    fn correct_settings(&mut self, real: &Hunt, wanted: &HuntDefinition, changed: &Settings) {
+        let rules = &real.rules;
         // A setting that was changed by hand has its value already, but still has to be fixed.
         let has_events = self.amendment.event_count > 0;
         for wanted in &wanted.clues {
@@ -335,7 +386,7 @@ impl Trial<'_> {
         if self.amendment.events.len() < AMENDMENT_EVENTS_MAX {
             let kind = EventKind::Ruling(Box::new(ruling));
             self.amendment.events.push(Event {
-                hunt: self.real.id().to_owned(),
+                hunt: self.target.id().to_owned(),
                 player: player.to_owned(),
                 occurred_at,
                 kind,

@@ -336,6 +336,7 @@ impl<A> Past<A> {
             rejected_position: 0,
             is_counted: change.log_index >= self.counted_from,
             is_level_8: change.log_index >= self.level_8_from,
+            is_level_11: change.log_index >= self.level_11_from,
         }
     }
 }

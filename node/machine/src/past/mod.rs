@@ -12,10 +12,12 @@
 //! | `world` | the recorded events under one definition |
 //! | `what_if` | the differences between two definitions |
 //! | `amendment` | the rulings that bring a what-if about |
+//! | `refusal` | the changes that no rulings bring about |
 
 mod amendment;
 mod fold;
 mod moment;
+mod refusal;
 mod settings;
 mod what_if;
 mod world;
@@ -135,6 +137,7 @@ pub struct Past<A> {
     /// The first entry of feature level 6.
     counted_from: u64,
     level_8_from: u64,
+    level_11_from: u64,
     bounds: Bounds,
     changes: u64,
 }
@@ -154,6 +157,7 @@ impl<A: Archive> Past<A> {
             indexed_from: view.topics.first_index.unwrap_or(u64::MAX),
             counted_from: view.counted_from.unwrap_or(u64::MAX),
             level_8_from: view.level_8_from.unwrap_or(u64::MAX),
+            level_11_from: view.level_11_from.unwrap_or(u64::MAX),
             bounds,
             changes: 0,
         }

@@ -38,8 +38,10 @@ struct Fixed {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Settings(BTreeMap<String, BTreeMap<Setting, Fixed>>);
 
-/// Returns the settings of `clue`, without its wrong answers.
-fn values(clue: &Clue) -> BTreeMap<Setting, u32> {
+/// The settings of a clue, without its wrong answers.
+type Values = BTreeMap<Setting, u32>;
+
+fn values(clue: &Clue) -> Values {
     let answers = clue.answer_hashes.iter();
     let numbers = [
         (Setting::Points, clue.points),
@@ -102,17 +104,25 @@ impl Settings {
             let Some(index) = real.rules.clue(&clue.id) else {
                 continue;
             };
-            let (old, new) = (values(&real.rules.definition.clues[index]), values(clue));
-            let differing = old.keys().chain(new.keys());
-            let differing = differing.filter(|it| old.get(it) != new.get(it));
+            changed.fix_changes(&values(&real.rules.definition.clues[index]), clue, u64::MAX);
+            let new = values(clue);
             let named = named.range((clue.id.clone(), Setting::Answer(NO_ANSWER))..);
-            let named = named.take_while(|it| it.0 == clue.id).map(|it| &it.1);
-            for setting in differing.chain(named) {
+            for (_, setting) in named.take_while(|it| it.0 == clue.id) {
                 let value = new.get(setting).copied().unwrap_or(0);
                 changed.fix(&clue.id, *setting, value, u64::MAX);
             }
         }
         changed
+    }
+
+    /// Fixes the settings in which `clue` differs from the `old` values.
+    fn fix_changes(&mut self, old: &Values, clue: &Clue, until_offset: u64) {
+        let new = values(clue);
+        let settings = old.keys().chain(new.keys());
+        for setting in settings.filter(|it| old.get(it) != new.get(it)) {
+            let value = new.get(setting).copied().unwrap_or(0);
+            self.fix(&clue.id, *setting, value, until_offset);
+        }
     }
 
     fn fix(&mut self, clue: &str, setting: Setting, value: u32, until_offset: u64) {
@@ -147,10 +157,11 @@ impl Settings {
     }
 
     /// Gives `clue` its first settings: the fixed ones, and otherwise those it was `created` with.
-    pub(super) fn initialise(&self, clue: &mut Clue, created: &Clue) {
-        let mut all = values(created);
-        all.extend(self.of_clue(&created.id));
-        (clue.points, clue.max_attempts) = (all[&Setting::Points], all[&Setting::Attempts]);
+    pub(super) fn initialise(&self, clue: &mut Clue, created: Option<&Clue>) {
+        let mut all = created.map(values).unwrap_or_default();
+        all.extend(self.of_clue(&clue.id));
+        let number = |setting| all.get(&setting).copied().unwrap_or(0);
+        (clue.points, clue.max_attempts) = (number(Setting::Points), number(Setting::Attempts));
         let right = all.into_iter().filter_map(|it| match it {
             (Setting::Answer(hash), 1) => Some(hash),
             _ => None,
@@ -189,17 +200,17 @@ impl Settings {
 }
 
 impl<A: Archive> Past<A> {
-    /// Returns the settings that the amendments of `real` have fixed up to `point`. Fails if
+    /// Returns what the organisers have changed in `real` up to `point`. Fails if
     /// `changed` makes an answer wrong that has never been right, which is likely a typing error.
-    pub(super) fn amended_settings(
+    pub(super) fn survey(
         &mut self,
         point: Point,
         real: &Hunt,
         changed: &Settings,
-    ) -> Result<Settings, PastError<A::Error>> {
+    ) -> Result<Amended, PastError<A::Error>> {
         let mut survey = Survey {
             point,
-            amended: Settings::default(),
+            amended: Amended::default(),
             unseen: changed.clone(),
             state_bytes: 0,
         };
@@ -224,10 +235,36 @@ impl<A: Archive> Past<A> {
     }
 }
 
-/// A pass over a hunt's changes of clues.
+/// The events in a hunt's history that affect how the events before them are judged.
+#[derive(Debug, Default)]
+pub(super) struct Amended {
+    /// The settings that amendments have fixed.
+    pub(super) settings: Settings,
+    /// The last settings of each clue, also of a removed one.
+    latest: BTreeMap<String, Values>,
+    /// The offset of the last replacement of the definition.
+    pub(super) replaced_offset: Option<u64>,
+    /// The offset of the last reopening.
+    pub(super) reopened_offset: Option<u64>,
+    /// Whether an amendment has changed the whole definition.
+    pub(super) is_redefined: bool,
+}
+
+impl Amended {
+    /// Returns the fixed settings, with those of the clues that `definition` adds to `real`.
+    pub(super) fn with_added(&self, real: &Hunt, definition: &HuntDefinition) -> Settings {
+        let (mut settings, none) = (self.settings.clone(), Values::new());
+        for clue in definition.clues.iter().filter(|it| !real.has_clue(&it.id)) {
+            settings.fix_changes(self.latest.get(&clue.id).unwrap_or(&none), clue, u64::MAX);
+        }
+        settings
+    }
+}
+
+/// A pass over a hunt's changes of its definition.
 struct Survey {
     point: Point,
-    amended: Settings,
+    amended: Amended,
     /// The answers that the hunt has not had so far.
     unseen: Settings,
     state_bytes: u64,
@@ -248,6 +285,50 @@ impl Survey {
         }
     }
 
+    /// Notes the definition that a hunt has from its beginning.
+    fn begin(&mut self, definition: &HuntDefinition) {
+        self.see_definition(definition);
+        let clues = definition.clues.iter();
+        self.amended.latest = clues.map(|it| (it.id.clone(), values(it))).collect();
+        self.amended.settings = Settings::default();
+    }
+
+    fn see_ruling(&mut self, ruling: &Ruling, offset: u64) {
+        let fixed_bytes = size_of::<(Setting, Fixed)>() as u64;
+        match &ruling.kind {
+            RulingKind::DefinitionReplaced(definition) => {
+                self.begin(definition);
+                self.amended.replaced_offset = Some(offset);
+            }
+            RulingKind::DefinitionAmended { definition, .. } => {
+                self.see_definition(definition);
+                self.amended.is_redefined = true;
+                for clue in &definition.clues {
+                    let new = values(clue);
+                    let old = self.amended.latest.entry(clue.id.clone()).or_default();
+                    self.amended.settings.fix_changes(old, clue, offset);
+                    let added = new.keys().filter(|it| !old.contains_key(it));
+                    self.state_bytes += added.count() as u64 * fixed_bytes;
+                    *old = new;
+                }
+            }
+            RulingKind::HuntReopened { .. } => self.amended.reopened_offset = Some(offset),
+            _ => {}
+        }
+        for (setting, value) in values_of_ruling(&ruling.kind) {
+            self.see(&ruling.clue, setting);
+            let latest = self.amended.latest.entry(ruling.clue.clone()).or_default();
+            match setting {
+                Setting::Answer(_) if value == 0 => latest.remove(&setting),
+                _ => latest.insert(setting, value),
+            };
+            if ruling.of_amendment {
+                (self.amended.settings).fix(&ruling.clue, setting, value, offset);
+                self.state_bytes += fixed_bytes;
+            }
+        }
+    }
+
     fn first_unseen(&self) -> Option<&str> {
         let mut clues = self.unseen.0.iter();
         Some(clues.find(|(_, unseen)| !unseen.is_empty())?.0)
@@ -261,21 +342,8 @@ impl<A: Archive> Visitor<A> for Survey {
         }
         match change.event.kind {
             _ if change.rejected.is_some() => {}
-            KindRef::HuntCreated(definition) => self.see_definition(&definition.decode()?),
-            KindRef::Ruling(ruling) => {
-                let ruling = ruling.decode()?;
-                if let RulingKind::DefinitionReplaced(definition) = &ruling.kind {
-                    self.see_definition(definition);
-                    self.amended = Settings::default();
-                }
-                for (setting, value) in values_of_ruling(&ruling.kind) {
-                    self.see(&ruling.clue, setting);
-                    if ruling.of_amendment {
-                        (self.amended).fix(&ruling.clue, setting, value, change.offset);
-                        self.state_bytes += size_of::<(Setting, Fixed)>() as u64;
-                    }
-                }
-            }
+            KindRef::HuntCreated(definition) => self.begin(&definition.decode()?),
+            KindRef::Ruling(ruling) => self.see_ruling(&ruling.decode()?, change.offset),
             _ => {}
         }
         Ok(ControlFlow::Continue(()))

@@ -3,7 +3,8 @@
 //! The history is folded twice in step: under the hunt's own definition, and under the changed one.
 //! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
 //! from the start, and the amendment's corrections are left out. So amendments build on each other,
-//! and one can take back another.
+//! and one can take back another. Play before a replacement of the definition is not judged again,
+//! and neither is what a hunt rejected as over before its reopening.
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
@@ -15,14 +16,14 @@ use std::sync::Arc;
 
 use super::amendment::{self, Amendment, Caveat};
 use super::fold::Folded;
-use super::settings::{Question, Setting, Settings};
+use super::settings::{Amended, Question, Setting, Settings};
 use super::world::World;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::hunt::{Player, Position};
 use crate::limits::WHAT_IF_ANSWER_BYTES_MAX;
 use crate::{
-    DecodeError, EventType, Hunt, HuntDefinition, KindRef, LEVEL_RANKS, Limits, RejectReason,
-    Ruling,
+    DecodeError, EventType, Hunt, HuntDefinition, HuntState, KindRef, LEVEL_AMENDMENTS,
+    LEVEL_RANKS, Limits, RejectReason, Ruling,
 };
 
 /// The outcome of an event, as far as a what-if compares it.
@@ -112,13 +113,16 @@ impl<A: Archive> Past<A> {
 
         let own = real.definition();
         let changed = Settings::changed(real, definition, &question.named);
-        let amended = self.amended_settings(point, real, &changed)?;
+        let amended = self.survey(point, real, &changed)?;
+        let fixed = amended.with_added(real, definition).then(&changed);
+        let mut other = World::new(definition, fixed, real);
+        let is_level_11 = question.level >= LEVEL_AMENDMENTS;
+        other.is_limit_fixed = definition.max_players != own.max_players
+            && (real.state > HuntState::Open || !is_level_11);
         let mut comparison = Comparison {
-            worlds: [
-                World::new(&own, amended.clone()),
-                World::new(definition, amended.then(&changed)),
-            ],
+            worlds: [World::new(&own, amended.settings.clone(), real), other],
             real,
+            amended: &amended,
             tightened: tightened_clues(real, definition, &changed),
             solves_kept: 0,
             point,
@@ -146,6 +150,7 @@ impl<A: Archive> Past<A> {
             rejected_position: 0,
             is_counted: true,
             is_level_8: question.level >= LEVEL_RANKS,
+            is_level_11,
         };
         for world in [&mut own, &mut other] {
             world.run_clock(end, None, &self.limits);
@@ -165,7 +170,7 @@ impl<A: Archive> Past<A> {
                 source,
             });
         };
-        let affected = affected_players([real, own, other], &changed, end.time_ms);
+        let affected = affected_players([real, own, other], &amended, &changed, end.time_ms);
         let mut amendment = amendment::bring_about(
             [real, own, other],
             &affected,
@@ -235,6 +240,7 @@ struct Comparison<'d> {
     /// The hunt under its own definition, and under the changed one.
     worlds: [World<'d>; 2],
     real: &'d Hunt,
+    amended: &'d Amended,
     /// The clues at which the changed limits may cost a solve.
     tightened: BTreeSet<&'d str>,
     /// The number of solves that the changed definition alone would have rejected.
@@ -266,17 +272,29 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
             let earlier = self.last.filter(|(_, last)| last.offset == at.offset);
             at.rejected_position = earlier.map_or(0, |(_, last)| last.rejected_position) + 1;
         }
-        if self
-            .last
-            .replace((change.log_index, at))
-            .is_none_or(|(index, _)| index != change.log_index)
-        {
+        let is_replaced = Some(change.offset) <= self.amended.replaced_offset;
+        let last = self.last.replace((change.log_index, at));
+        if !is_replaced && last.is_none_or(|(index, _)| index != change.log_index) {
             let [own, other] = &mut self.worlds;
             let recorded = Vec::from_iter(own.folded.hunt.as_ref().and_then(Hunt::due));
             own.run_clock(at, Some(&recorded), &past.limits);
             other.run_clock(at, Some(&recorded), &past.limits);
         }
         if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let is_final = |reason: &RejectReason| match reason {
+            _ if is_replaced => true,
+            RejectReason::HuntOver => Some(change.offset) <= self.amended.reopened_offset,
+            // No correction could repeat a grant or a release for a clue that was added later.
+            RejectReason::ClueUnknown => matches!(change.event.kind, KindRef::Ruling(_)),
+            _ => false,
+        };
+        if let Some(verdict) = change.rejected.filter(is_final).map(Verdict::Rejected) {
+            self.compare(change, verdict, verdict);
+            return Ok(ControlFlow::Continue(()));
+        }
+        if is_replaced && change.event.kind.event_type().is_play() {
             return Ok(ControlFlow::Continue(()));
         }
 
@@ -349,8 +367,12 @@ impl Comparison<'_> {
 
 /// Returns the players whose results the change of the definition alters. Everybody else stays
 /// as in the `real` hunt, so that a what-if never takes back an unrelated amendment.
+///
+/// Corrections follow the event that changes the whole definition, and can take several batches. So
+/// after such an event every deviation counts, and an interrupted amendment can be completed.
 fn affected_players(
     [real, own, other]: [&Hunt; 3],
+    amended: &Amended,
     changed: &Settings,
     time_ms: u64,
 ) -> BTreeSet<Arc<str>> {
@@ -376,7 +398,9 @@ fn affected_players(
             .collect()
     };
     let is_affected = |id: &&Arc<str>| {
-        result(own, id) != result(other, id)
+        let wanted = result(other, id);
+        result(own, id) != wanted
+            || amended.is_redefined && result(real, id) != wanted
             || changed_solves(real, id) != changed_solves(other, id)
     };
     own.players

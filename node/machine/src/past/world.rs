@@ -1,6 +1,7 @@
 //! The recorded events of a hunt, judged under one definition.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::amendment::credit;
 use super::fold::Folded;
@@ -17,16 +18,24 @@ pub(super) struct World<'d> {
     definition: &'d HuntDefinition,
     /// The settings that hold from the start. Others change when a ruling says so.
     fixed: Settings,
+    /// Whether `max_players` holds from the start. Otherwise it changes when it did in the record,
+    /// since no event can take a registration back.
+    pub(super) is_limit_fixed: bool,
+    /// The time of the real start, if this world has the same `starts_at`.
+    started_ms: Option<u64>,
     pub(super) folded: Folded,
     /// The log's time of the last entry.
     time_ms: u64,
 }
 
 impl<'d> World<'d> {
-    pub(super) fn new(definition: &'d HuntDefinition, fixed: Settings) -> Self {
+    pub(super) fn new(definition: &'d HuntDefinition, fixed: Settings, real: &Hunt) -> Self {
+        let starts_alike = definition.starts_at == real.rules.definition.starts_at;
         Self {
             definition,
             fixed,
+            is_limit_fixed: false,
+            started_ms: real.started_ms().filter(|_| starts_alike),
             folded: Folded::default(),
             time_ms: 0,
         }
@@ -34,12 +43,14 @@ impl<'d> World<'d> {
 
     /// Returns the world's definition, with the first settings of the clues that were `created`.
     fn first_definition(&self, created: &HuntDefinition) -> HuntDefinition {
-        let created: BTreeMap<_, _> = created.clues.iter().map(|clue| (&clue.id, clue)).collect();
+        let clues: BTreeMap<_, _> = created.clues.iter().map(|clue| (&clue.id, clue)).collect();
         let mut definition = self.definition.clone();
         for clue in &mut definition.clues {
-            if let Some(created) = created.get(&clue.id) {
-                self.fixed.initialise(clue, created);
-            }
+            let created = clues.get(&clue.id).copied();
+            self.fixed.initialise(clue, created);
+        }
+        if !self.is_limit_fixed {
+            definition.max_players = created.max_players;
         }
         definition
     }
@@ -56,10 +67,10 @@ impl<'d> World<'d> {
             && due_ms <= at.time_ms
         {
             let is_recorded = real.is_some_and(|real| real.contains(&due));
-            let time_ms = if is_recorded {
-                at.time_ms
-            } else {
-                due_ms.max(self.time_ms)
+            let time_ms = match self.started_ms {
+                Some(started_ms) if kind == EventType::HuntStarted => started_ms.min(at.time_ms),
+                _ if is_recorded => at.time_ms,
+                _ => due_ms.max(self.time_ms),
             };
             let event = EventRef::of_clock("", kind).expect("the clock has this kind");
             let applied = self
@@ -106,12 +117,24 @@ impl<'d> World<'d> {
 
     /// Returns the change of the definition that `ruling` is in this world, if it is any.
     fn own_form(&mut self, ruling: &Ruling, at: Position) -> Option<RulingKind> {
+        let hunt = self.folded.hunt.as_mut()?;
         match &ruling.kind {
             RulingKind::DefinitionReplaced(created) => {
                 // This world's clock may have started what was still a draft in the record.
-                self.folded.hunt.as_mut()?.state = HuntState::Draft;
+                if hunt.state != HuntState::Open {
+                    hunt.state = HuntState::Draft;
+                }
                 let definition = Box::new(self.first_definition(created));
                 Some(RulingKind::DefinitionReplaced(definition))
+            }
+            RulingKind::DefinitionAmended { definition, .. } if !self.is_limit_fixed => {
+                Arc::make_mut(&mut hunt.rules).definition.max_players = definition.max_players;
+                None
+            }
+            // This world has had the later end all along, so it is still paused.
+            RulingKind::HuntReopened { .. } if hunt.state == HuntState::Paused => {
+                hunt.state = HuntState::Running;
+                None
             }
             _ if ruling.of_amendment => None,
             // A new end has no settings: the world has had its end from the start.
@@ -168,5 +191,7 @@ fn changes_definition(kind: &RulingKind) -> bool {
             | RulingKind::ClueChanged { .. }
             | RulingKind::HuntRescheduled { .. }
             | RulingKind::DefinitionReplaced(_)
+            | RulingKind::DefinitionAmended { .. }
+            | RulingKind::HuntReopened { .. }
     )
 }

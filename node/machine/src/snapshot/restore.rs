@@ -20,8 +20,8 @@ use crate::codec::{DecodeError, Reader};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS,
-    LEVEL_RULINGS, LEVELS, LevelRange, release_of,
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS,
+    LEVEL_POOLS, LEVEL_RANKS, LEVEL_RULINGS, LEVELS, LevelRange, release_of,
 };
 use crate::sessions::{Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, Sessions, UsedKey};
 use crate::view::{Digests, Hunts};
@@ -176,6 +176,9 @@ impl Parts {
         if level >= LEVEL_RANKS {
             parts.view.level_8_from = Some(reader.varint("first entry of level 8")?);
         }
+        if level >= LEVEL_AMENDMENTS {
+            parts.view.level_11_from = Some(reader.varint("first entry of level 11")?);
+        }
         if level >= LEVEL_FORKS {
             let what = "backup time";
             parts.view.backup_time_ms = reader.option(what, |reader| reader.varint(what))?;
@@ -219,6 +222,9 @@ impl Parts {
                 }
                 if self.view.level >= LEVEL_RANKS {
                     extension::read_ranks(&mut reader, hunt)?;
+                }
+                if self.view.level >= LEVEL_AMENDMENTS {
+                    hunt.schedule.is_finished_by_hand = reader.flag("finish")?;
                 }
             }
             Frame::Topic => {

@@ -44,6 +44,9 @@ impl View {
                     if self.level_8_from.is_some() {
                         extension::put_ranks(frame, hunt);
                     }
+                    if self.level_11_from.is_some() {
+                        frame.put_flag(hunt.schedule.is_finished_by_hand);
+                    }
                 })?;
                 for player in hunt.players.values() {
                     frames.frame(Frame::Player, |frame| {
@@ -133,7 +136,8 @@ impl View {
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
         }
-        for first_index in [self.counted_from, self.level_8_from].into_iter().flatten() {
+        let first_indexes = [self.counted_from, self.level_8_from, self.level_11_from];
+        for first_index in first_indexes.into_iter().flatten() {
             out.put_varint(first_index);
         }
         if self.level >= LEVEL_FORKS {

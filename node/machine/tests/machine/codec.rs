@@ -94,6 +94,7 @@ fn any_kind() -> impl Strategy<Value = EventKind> {
         }),
         crate::past::plays::any_ruling().prop_map(|event| event.kind),
         crate::past::plays::any_level_8_event().prop_map(|event| event.kind),
+        crate::past::plays::any_level_11_event().prop_map(|event| event.kind),
         Just(PlayerWithdrawn),
         any_name().prop_map(|reason| PlayerDisqualified { reason }),
         (any_name(), any_name()).prop_map(|(clue, answer)| ClueAttempted { clue, answer }),

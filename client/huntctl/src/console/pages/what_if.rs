@@ -15,7 +15,7 @@ use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
-use crate::past::what_if::verdict;
+use crate::past::what_if::describe;
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
     let choose_hunt = form(
@@ -95,7 +95,7 @@ async fn answer(
     let ranks = try_join_all(ranks.map(|change| rank_row(sources, query, change))).await?;
 
     let outcomes = answer.outcomes.iter().map(|it| {
-        let change = format!("{} → {}", verdict(it.before), verdict(it.after));
+        let change = format!("{} → {}", describe(it.before), describe(it.after));
         cells![
             text(&it.player),
             text(&it.subject),

@@ -1,8 +1,10 @@
 //! The rulings and the past of hunts, on random plays of one hunt.
 
 mod fold;
+mod keys;
 mod model;
 pub(crate) mod plays;
+mod redefinition;
 mod twins;
 pub(crate) mod what_if;
 
@@ -136,7 +138,8 @@ fn describe(hunt: &Hunt, time_ms: u64) -> String {
         let (id, status, points) = (player.id(), player.status(), player.points());
         writeln!(
             text,
-            "{id} {status:?} {} {points} {lists:?} {attempts:?} {lockouts:?}",
+            "{id} {:?} {status:?} {} {points} {lists:?} {attempts:?} {lockouts:?}",
+            player.display_name(),
             player.is_hidden()
         )
         .unwrap();

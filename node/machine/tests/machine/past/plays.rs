@@ -177,9 +177,48 @@ pub(crate) fn any_level_8_event() -> impl Strategy<Value = Event> + Clone {
     ]
 }
 
+/// Generates the events that feature level 11 adds.
+pub(crate) fn any_level_11_event() -> impl Strategy<Value = Event> + Clone {
+    use RulingKind::*;
+    let changes =
+        prop::collection::vec((0..super::keys::KEYS.len(), 0..CLUES.len(), 0..4_u32), 1..4);
+    let amended = (changes, prop::option::of(0..9_000_u64)).prop_map(|(changes, started_ms)| {
+        let mut definition = Box::new(definition());
+        for (key, clue, number) in changes {
+            super::keys::KEYS[key].1(&mut definition, clue, number);
+        }
+        ruling(
+            "",
+            "",
+            DefinitionAmended {
+                definition,
+                started_ms,
+            },
+        )
+    });
+    prop_oneof![
+        amended,
+        (select(&PLAYERS[..]), "[a-z]{0,3}").prop_map(|(player, display_name)| ruling(
+            player,
+            "",
+            PlayerRenamed { display_name }
+        )),
+        (50..200_i64).prop_map(|it| ruling(
+            "",
+            "",
+            HuntReopened {
+                ends_at: seconds(it).unwrap()
+            }
+        )),
+    ]
+    .boxed()
+}
+
 /// Generates plays with every kind of event.
 pub(crate) fn any_latest_entries() -> impl Strategy<Value = Entries> {
-    entries_of(prop_oneof![8 => any_play(), 2 => any_ruling(), 1 => any_level_8_event()])
+    entries_of(
+        prop_oneof![8 => any_play(), 2 => any_ruling(), 1 => any_level_8_event(), 1 => any_level_11_event()],
+    )
 }
 
 /// The entries of a play, each with the time since the one before.

@@ -3,43 +3,61 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_machine::past::Setting;
+use huntlog_machine::past::Caveat;
 use huntlog_machine::{
-    Event, EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash,
-    encode_raise_level,
+    Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind,
+    answer_hash, encode_raise_level,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
+use super::keys::KEYS;
 use super::plays::{
     CLUES, Entries, Game, HUNT, PLAYERS, any_play, any_status, definition, ruling, seconds,
 };
-use super::what_if::{amend, answer, board, is_nothing, keeps_solves, what_if};
+use super::what_if::{amend, board, is_nothing, what_if};
+use crate::support::{attempt, claim, event};
 
-/// A setting of a clue, and its new value.
-type Change = (usize, Setting, u32);
+/// An index into [`KEYS`], and the arguments of that change.
+type Change = (usize, usize, u32);
 
 fn any_change() -> impl Strategy<Value = Change> {
-    (0..CLUES.len(), 0..5, 0..4_u32).prop_map(|(clue, kind, number)| match kind {
-        0 | 1 => (clue, answer("x"), 1),
-        2 => (clue, answer(CLUES[clue]), number % 2),
-        3 => (clue, Setting::Points, 7 * number),
-        _ => (clue, Setting::Attempts, number),
-    })
+    let position = |key| KEYS.iter().position(|it| it.0 == key).unwrap();
+    // These have events of their own.
+    let settings = [
+        "Clue.answers",
+        "Clue.answer_hashes",
+        "Clue.points",
+        "Clue.max_attempts",
+    ];
+    let key = prop_oneof![1 => select(settings.map(position).to_vec()), 2 => 0..KEYS.len()];
+    (key, 0..CLUES.len(), 0..4_u32)
 }
 
-fn apply(definition: &mut HuntDefinition, (clue, setting, value): Change) {
-    let clue = &mut definition.clues[clue];
-    match setting {
-        Setting::Answer(hash) => {
-            clue.answer_hashes.retain(|it| *it != hash);
-            clue.answer_hashes.extend((value == 1).then_some(hash));
+/// Makes the `changes` that leave the definition valid at `level`, and returns their keys.
+fn apply(definition: &mut HuntDefinition, changes: &[Change], level: u32) -> Vec<&'static str> {
+    let make = |&(key, clue, number): &Change| {
+        let mut changed = definition.clone();
+        KEYS[key].1(&mut changed, clue, number);
+        let is_valid = changed.faults().is_empty() && changed.level() <= level;
+        (is_valid && std::mem::replace(definition, changed) != *definition).then_some(KEYS[key].0)
+    };
+    changes.iter().filter_map(make).collect()
+}
+
+/// Generates play at what a change may add, and answers that only some ways of matching accept.
+fn any_other_play() -> impl Strategy<Value = Event> {
+    (select(&PLAYERS[..]), 0..4).prop_map(|(player, which)| match which {
+        0 => attempt(HUNT, player, "f", "f"),
+        1 => attempt(HUNT, player, "a", "A!"),
+        2 => claim(HUNT, player, "silver"),
+        _ => {
+            let (clue, hint) = ("e".into(), "peek".into());
+            event(HUNT, player, EventKind::HintTaken { clue, hint })
         }
-        Setting::Points => clue.points = value,
-        Setting::Attempts => clue.max_attempts = value,
-    }
+    })
 }
 
 /// Generates the organisers' events that name no offset, and no setting that an amendment fixes.
@@ -71,7 +89,10 @@ fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
 }
 
 fn entries_with(rulings: impl Strategy<Value = Event> + 'static) -> impl Strategy<Value = Entries> {
-    let events = prop::collection::vec(prop_oneof![5 => any_play(), 1 => rulings], 0..12);
+    let events = prop::collection::vec(
+        prop_oneof![5 => any_play(), 1 => any_other_play(), 1 => rulings],
+        0..12,
+    );
     prop::collection::vec((0..3_000_u64, events), 1..15)
 }
 
@@ -80,15 +101,17 @@ struct Case {
     /// The feature level of the hunt's creation, which decides its rules.
     level: u32,
     allow_negative_points: bool,
-    /// Play, and the changes of the amendment after it.
-    rounds: Vec<(Entries, Vec<Change>)>,
+    /// Play, the changes of the amendment after it, and the number of events after which a first
+    /// attempt at that amendment is interrupted.
+    rounds: Vec<(Entries, Vec<Change>, usize)>,
     further: Entries,
 }
 
 fn any_case() -> impl Strategy<Value = Case> {
     let round = (
         entries_with(any_ruling_by_hand()),
-        prop::collection::vec(any_change(), 1..3),
+        prop::collection::vec(any_change(), 1..4),
+        prop_oneof![2 => Just(0), 1 => 1..8_usize],
     );
     let of_clue = (select(&CLUES[..]), 0..20_u32).prop_map(|(clue, points)| {
         ruling(
@@ -135,11 +158,19 @@ fn state(game: &Game) -> Vec<String> {
             BTreeSet::from_iter(it.treasures()),
         );
         format!(
-            "{id} {:?} {points} {progress:?} {lockouts:?} {treasures:?}",
-            it.status()
+            "{id} {:?} {points} {progress:?} {lockouts:?} {treasures:?} {:?}",
+            it.status(),
+            Vec::from_iter(it.open_clues(time_ms))
         )
     });
+    let mut definition = hunt.definition();
+    (definition.clues.iter_mut()).for_each(|it| it.answer_hashes.sort_unstable());
     let whole = [
+        format!(
+            "{:?} {} {definition:?}",
+            hunt.state(),
+            hunt.frozen().is_some()
+        ),
         format!("{:?}", board(hunt)),
         format!("{:?} {}", solves(hunt), hunt.finishers()),
         format!("{:?}", Vec::from_iter(hunt.clue_stats())),
@@ -148,8 +179,37 @@ fn state(game: &Game) -> Vec<String> {
     players.chain(whole).collect()
 }
 
-/// Plays a case, and returns the kinds of the amendments' events.
-fn run(case: Case) -> BTreeSet<EventType> {
+/// Appends events `step_ms` later. As on a node, the clock gets an entry whenever something is due.
+fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
+    let time_ms = game.time_ms + step_ms;
+    while let Some(due_ms) = game.replica.machine.view().next_due_ms()
+        && due_ms <= time_ms
+    {
+        game.append(due_ms.saturating_sub(game.time_ms), Vec::new());
+    }
+    let reason = |outcome| match outcome {
+        EventOutcome::Accepted { .. } => String::new(),
+        rejected => format!("{rejected:?}"),
+    };
+    let outcomes = game.append(time_ms - game.time_ms, events);
+    outcomes.iter().map(reason).collect()
+}
+
+fn play(game: &mut Game, entries: &Entries) {
+    for (step_ms, events) in entries {
+        append(game, *step_ms, events.clone());
+    }
+}
+
+/// What the amendments of some cases have had.
+#[derive(Default)]
+struct Covered {
+    kinds: BTreeSet<EventType>,
+    applied: BTreeSet<&'static str>,
+    refused: BTreeSet<String>,
+}
+
+fn run(case: Case, covered: &mut Covered) {
     let mut first = HuntDefinition {
         allow_negative_points: case.allow_negative_points,
         max_players: 4,
@@ -161,78 +221,86 @@ fn run(case: Case) -> BTreeSet<EventType> {
         .clues
         .iter_mut()
         .for_each(|it| it.answer_hashes.push([1; 32]));
-    let mut last = first.clone();
-    case.rounds
-        .iter()
-        .flat_map(|it| &it.1)
-        .for_each(|change| apply(&mut last, *change));
-    let [mut game, mut twin] = [first, last].map(|definition| {
+    let created = |definition| {
         let mut game = Game::new(case.level, definition);
         game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
         game
-    });
-
-    let mut kinds = BTreeSet::new();
-    for (entries, changes) in &case.rounds {
-        (game, twin) = (game.play(entries), twin.play(entries));
+    };
+    let (mut game, mut last, mut applied) = (created(first.clone()), first, Vec::new());
+    for (entries, changes, interrupted_after) in &case.rounds {
+        play(&mut game, entries);
         let (mut changed, solved) = (game.hunt().definition(), solves(game.hunt()));
-        changes
-            .iter()
-            .for_each(|change| apply(&mut changed, *change));
-        let named = Vec::from_iter(changes.iter().map(|it| (CLUES[it.0], it.1)));
-        let amended = amend(&mut game, &changed, &named);
-        assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &named)));
-        if changes
-            .iter()
-            .all(|it| matches!(it, (_, Setting::Answer(_), 1)))
-        {
-            assert!(
-                solved.is_subset(&solves(game.hunt())),
-                "an added answer has taken a solve"
-            );
+        let keys = apply(&mut changed, changes, case.level);
+        let mut asked = what_if(&game.replica, HUNT, &changed, &[]).amendment;
+        if !asked.refusals.is_empty() {
+            assert_eq!((asked.events, asked.event_count), (Vec::new(), 0));
+            let key = |it: &String| it.split_once(':').unwrap().0.to_owned();
+            covered.refused.extend(asked.refusals.iter().map(key));
+            continue;
         }
-        if keeps_solves(&amended) {
-            return kinds;
+        (covered.kinds).extend(asked.events.iter().map(|it| it.kind.event_type()));
+        asked.events.truncate(*interrupted_after);
+        game.append(0, asked.events);
+        amend(&mut game, &changed, &[]);
+        append(&mut game, 0, Vec::new());
+        assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
+        if keys == ["Clue.answers"] {
+            let now = solves(game.hunt());
+            assert!(solved.is_subset(&now), "an added answer has taken a solve");
         }
-        assert_eq!(amended.amendment.caveats, []);
-        kinds.extend(
-            amended
-                .amendment
-                .events
-                .iter()
-                .map(|it| it.kind.event_type()),
-        );
+        // Before the start, a limit of players changes without undoing a registration.
+        if matches!(asked.caveats[..], [.., Caveat::SolvesKept(_)]) || changed.max_players != 4 {
+            return;
+        }
+        assert_eq!(asked.caveats, []);
+        apply(&mut last, changes, case.level);
+        applied.extend(keys);
     }
+    let mut twin = created(last);
+    case.rounds.iter().for_each(|it| play(&mut twin, &it.0));
     assert_eq!(state(&game), state(&twin));
 
     for (step_ms, events) in case.further {
-        let [outcomes, of_twin] = [&mut game, &mut twin].map(|game| {
-            let outcomes = game.append(step_ms, events.clone());
-            let reason = |outcome| match outcome {
-                EventOutcome::Accepted { .. } => String::new(),
-                rejected => format!("{rejected:?}"),
-            };
-            Vec::from_iter(outcomes.iter().map(reason))
-        });
+        let [outcomes, of_twin] =
+            [&mut game, &mut twin].map(|game| append(game, step_ms, events.clone()));
         assert_eq!(
             (outcomes, state(&game)),
             (of_twin, state(&twin)),
             "{events:?}"
         );
     }
-    kinds
+    covered.applied.extend(applied);
 }
 
 proptest! {
     #[test]
     fn an_amended_hunt_continues_like_its_twin(case in any_case()) {
-        run(case);
+        run(case, &mut Covered::default());
     }
 }
 
 #[test]
-fn the_random_amendments_have_every_kind_of_correction() {
-    let mut runner = TestRunner::deterministic();
-    let kinds = (0..100).flat_map(|_| run(any_case().new_tree(&mut runner).unwrap().current()));
-    assert_eq!(BTreeSet::from_iter(kinds).len(), 7);
+fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
+    let (mut runner, mut covered) = (TestRunner::deterministic(), Covered::default());
+    for _ in 0..300 {
+        run(
+            any_case().new_tree(&mut runner).unwrap().current(),
+            &mut covered,
+        );
+    }
+    assert_eq!(covered.kinds.len(), 9, "{:?}", covered.kinds);
+    let never_applied = KEYS.iter().filter(|it| !covered.applied.contains(it.0));
+    assert_eq!(
+        Vec::from_iter(never_applied.map(|it| it.0)),
+        ["HuntDefinition.max_players"]
+    );
+    assert_eq!(
+        Vec::from_iter(covered.refused),
+        [
+            "clues[e] (removed)",
+            "freeze_at",
+            "max_players",
+            "starts_at"
+        ]
+    );
 }

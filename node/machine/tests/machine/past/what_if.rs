@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use huntlog_machine::past::{Caveat, Question, Setting, Verdict, WhatIf};
 use huntlog_machine::{
-    EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash,
-    encode_raise_level,
+    EventOutcome, EventType, Hunt, HuntDefinition, HuntState, LATEST_LEVEL, RulingKind,
+    answer_hash, encode_raise_level,
 };
 use proptest::prelude::*;
 
@@ -26,7 +26,7 @@ pub(crate) fn what_if(
     what_if_at_level(replica, hunt, definition, named, LATEST_LEVEL)
 }
 
-fn what_if_at_level(
+pub(super) fn what_if_at_level(
     replica: &Replica,
     hunt: &str,
     definition: &HuntDefinition,
@@ -44,11 +44,11 @@ fn what_if_at_level(
     past.what_if(past.present(), &real, &question).unwrap()
 }
 
-pub(super) fn answer(text: &str) -> Setting {
+fn answer(text: &str) -> Setting {
     Setting::Answer(answer_hash(b"salt", text))
 }
 
-pub(super) fn keeps_solves(what_if: &WhatIf) -> bool {
+fn keeps_solves(what_if: &WhatIf) -> bool {
     let mut caveats = what_if.amendment.caveats.iter();
     caveats.any(|it| matches!(it, Caveat::SolvesKept(_)))
 }
@@ -86,6 +86,16 @@ pub(super) fn amend(
     what_if
 }
 
+fn amend_at_level_10(
+    game: &mut Game,
+    definition: &HuntDefinition,
+    named: &[(&str, Setting)],
+) -> WhatIf {
+    let what_if = what_if_at_level(&game.replica, HUNT, definition, named, 10);
+    game.append(0, what_if.amendment.events.clone());
+    what_if
+}
+
 pub(super) fn is_nothing(what_if: &WhatIf) -> bool {
     (
         what_if.outcome_count,
@@ -94,7 +104,7 @@ pub(super) fn is_nothing(what_if: &WhatIf) -> bool {
     ) == (0, 0, 0)
 }
 
-/// Changes one thing. The first four kinds are those that rulings can change.
+/// Changes one thing. The first four kinds are those that have rulings of their own.
 fn change(definition: &mut HuntDefinition, (kind, clue, number): (u8, usize, u32)) {
     let clue = &mut definition.clues[clue];
     match kind {
@@ -144,7 +154,7 @@ proptest! {
         game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
         let before = board(game.hunt());
         let what_if = amend(&mut game, &changed, &[]);
-        prop_assume!(!keeps_solves(&what_if));
+        prop_assume!(!keeps_solves(&what_if) && what_if.amendment.refusals.is_empty());
         for ((player, points, ..), rank) in wanted.iter().zip(1..) {
             let told = what_if.ranks.iter().find(|it| *it.player == **player).and_then(|it| it.after);
             let kept = || before.iter().zip(1..).find(|(row, _)| row.0 == *player).map(|(row, rank)| (rank, row.1));
@@ -154,13 +164,7 @@ proptest! {
         let is_reachable = before.len() == wanted.len();
         prop_assert_eq!(what_if.amendment.caveats.iter().any(|it| matches!(it, Caveat::RowsDiffer(_))), !is_reachable);
         if is_reachable {
-            let mut boards = [board(game.hunt()), wanted];
-            // The claims of a changed treasure stay as recorded, and they break ties.
-            if changed.treasures != game.hunt().definition().treasures {
-                prop_assert!(what_if.amendment.caveats.contains(&Caveat::DefinitionStays));
-                boards.iter_mut().for_each(|rows| rows.sort());
-            }
-            prop_assert_eq!(&boards[0], &boards[1]);
+            prop_assert_eq!(board(game.hunt()), wanted);
         }
     }
 
@@ -223,7 +227,7 @@ fn naming_a_clue_applies_its_added_answer_retroactively() {
 }
 
 #[test]
-fn an_earlier_start_counts_early_attempts_and_adds_a_caveat() {
+fn an_earlier_start_counts_early_attempts() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(
         2_000,
@@ -238,7 +242,8 @@ fn an_earlier_start_counts_early_attempts_and_adds_a_caveat() {
         },
         &[],
     );
-    assert_eq!(what_if.amendment.caveats, [Caveat::DefinitionStays]);
+    assert_eq!(what_if.amendment.caveats, []);
+    assert_eq!(game.hunt().started_ms(), Some(2_000));
     // Both attempts lie before the same offset, and their order still breaks the tie.
     assert!(board(game.hunt()).iter().map(|row| (&*row.0, row.1)).eq([
         ("q", 10),
@@ -247,7 +252,7 @@ fn an_earlier_start_counts_early_attempts_and_adds_a_caveat() {
     ]));
 }
 
-fn points_of(game: &Game, player: &str) -> i64 {
+pub(super) fn points_of(game: &Game, player: &str) -> i64 {
     board(game.hunt())
         .iter()
         .find(|row| row.0 == player)
@@ -337,7 +342,29 @@ fn adding_an_answer_revokes_no_solve() {
 }
 
 #[test]
-fn only_a_future_end_time_can_be_amended() {
+fn an_end_that_has_passed_finishes_the_hunt_and_a_later_one_is_then_refused() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    game.append(50_000, vec![attempt(HUNT, "p", "a", "a")]);
+    let ending = |at| HuntDefinition {
+        ends_at: seconds(at),
+        ..definition()
+    };
+    assert_eq!(amend(&mut game, &ending(45), &[]).amendment.caveats, []);
+    game.append(0, Vec::new());
+    assert_eq!(
+        (points_of(&game, "p"), game.hunt().state()),
+        (0, HuntState::Finished)
+    );
+    let refusals = amend(&mut game, &ending(90), &[]).amendment.refusals;
+    assert!(
+        refusals[0].starts_with("ends_at: the hunt is finished"),
+        "{refusals:?}"
+    );
+}
+
+#[test]
+fn below_level_11_only_a_future_end_time_can_be_amended() {
+    let amend = amend_at_level_10;
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(50_000, Vec::new());
     let ending = |at| HuntDefinition {
@@ -368,8 +395,12 @@ fn an_amendment_that_would_revert_points_has_a_caveat() {
     );
     let (mut richer, mut other) = (definition(), definition());
     richer.treasures[0].points += 40;
-    amend(&mut game, &richer, &[]);
-    assert!(is_nothing(&what_if(&game.replica, HUNT, &richer, &[])));
+    let caveats = amend_at_level_10(&mut game, &richer, &[]).amendment.caveats;
+    assert_eq!(
+        (caveats, points_of(&game, "p")),
+        (vec![Caveat::DefinitionStays], 55)
+    );
+    assert!(is_nothing(&amend_at_level_10(&mut game, &richer, &[])));
     other.clues[0].points += 1;
     let caveats = what_if(&game.replica, HUNT, &other, &[]).amendment.caveats;
     assert_eq!(caveats, [Caveat::PointsComputedAnew(1)]);

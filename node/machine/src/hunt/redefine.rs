@@ -1,0 +1,167 @@
+//! The rules for changes of a hunt's whole definition, and of its end.
+
+use std::sync::Arc;
+
+use imbl::Vector;
+
+use super::rules::{has_bit, set_bit};
+use super::rulings::CLUE_PARTS;
+use super::{Freeze, Hunt, Player, Position, Rules};
+use crate::RejectReason::{self, DefinitionInvalid, IllegalTransition};
+use crate::{HuntDefinition, HuntState, Timestamp};
+
+impl Hunt {
+    pub(super) fn reschedule(
+        &mut self,
+        ends_at: Timestamp,
+        at: Position,
+    ) -> Result<(), RejectReason> {
+        let times = HuntDefinition {
+            starts_at: self.rules.definition.starts_at,
+            freeze_at: self.rules.definition.freeze_at,
+            ends_at: Some(ends_at),
+            ..HuntDefinition::default()
+        };
+        if ends_at.due_ms() <= at.time_ms || !times.has_valid_times() {
+            return Err(DefinitionInvalid);
+        }
+        Arc::make_mut(&mut self.rules).definition.ends_at = times.ends_at;
+        Ok(())
+    }
+
+    pub(super) fn reopen(&mut self, ends_at: Timestamp, at: Position) -> Result<(), RejectReason> {
+        if self.schedule.is_finished_by_hand || !self.has_end_passed(at.time_ms) {
+            return Err(IllegalTransition);
+        }
+        self.reschedule(ends_at, at)?;
+        self.mark_amended();
+        Ok(())
+    }
+
+    /// Replaces the definition of a hunt that nobody has played, so there is nothing to judge again.
+    pub(super) fn replace(
+        &mut self,
+        definition: &HuntDefinition,
+        at: Position,
+    ) -> Result<(), RejectReason> {
+        let is_open = self.state == HuntState::Open;
+        if is_open && (!at.is_level_11 || self.players.values().any(|it| it.has_played())) {
+            return Err(IllegalTransition);
+        }
+        let rules = Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?;
+        if is_open {
+            self.install(rules)?;
+            (self.amended, self.freeze) = (vec![0], Freeze::Ahead);
+            return Ok(());
+        }
+        let released = moved_bits(&self.schedule.released, &self.clues_in(&rules), 1);
+        *self = Self {
+            revision: self.revision,
+            state_revision: self.state_revision,
+            entries: std::mem::take(&mut self.entries),
+            changes: std::mem::take(&mut self.changes),
+            ..Self::created(Arc::clone(&self.id), rules, at)
+        };
+        self.schedule.released = released;
+        Ok(())
+    }
+
+    pub(super) fn amend(
+        &mut self,
+        definition: &HuntDefinition,
+        started_ms: Option<u64>,
+        at: Position,
+    ) -> Result<(), RejectReason> {
+        let has_passed = |time: Timestamp| time.due_ms() <= at.time_ms;
+        let has_begun =
+            self.state > HuntState::Open || definition.starts_at.is_some_and(has_passed);
+        if started_ms.is_some_and(|it| it > at.time_ms || !has_begun) {
+            return Err(DefinitionInvalid);
+        }
+        let moves_freeze = definition.freeze_at != self.rules.definition.freeze_at;
+        self.install(Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?)?;
+        self.mark_amended();
+        if moves_freeze && self.frozen().is_none() {
+            self.freeze = Freeze::Ahead;
+        }
+        // The clock announces only the clues whose time is still to come.
+        self.schedule.started_ms = started_ms.or(self.schedule.started_ms);
+        let elapsed_ms = self.schedule.started_ms.map(|it| at.time_ms - it);
+        let is_due = |(after_ms, _): &(u64, _)| Some(*after_ms) <= elapsed_ms;
+        self.schedule.timed_released = self.rules.timed().partition_point(is_due);
+        Ok(())
+    }
+
+    fn mark_amended(&mut self) {
+        self.amended.resize(self.amended.len().max(1), 0);
+    }
+
+    /// Returns the index in `rules` of each of the hunt's clues.
+    fn clues_in(&self, rules: &Rules) -> Vec<Option<usize>> {
+        let clues = self.rules.definition.clues.iter();
+        clues.map(|it| rules.clue(&it.id)).collect()
+    }
+
+    /// Switches to `rules`. What is known of a clue, hint or treasure follows its id.
+    fn install(&mut self, rules: Rules) -> Result<(), RejectReason> {
+        let (old, definition) = (&self.rules.definition, &rules.definition);
+        let clues = self.clues_in(&rules);
+        let treasures = Vec::from_iter(old.treasures.iter().map(|it| rules.treasure(&it.id)));
+        let hint = |&(clue, hint): &(usize, usize)| {
+            let (id, clue) = (&old.clues[clue].hints[hint].id, clues[clue]?);
+            let mut hints = definition.clues[clue].hints.iter();
+            Some((clue, hints.position(|it| it.id == *id)?))
+        };
+        let (clue_count, treasure_count) = (definition.clues.len(), definition.treasures.len());
+        let winners = moved(&self.winners, &treasures, treasure_count);
+        let mut limits = winners.iter().zip(&definition.treasures);
+        if limits.any(|(winners, it)| winners.len() > it.limit as usize) {
+            return Err(DefinitionInvalid);
+        }
+
+        let (mut players, mut ranking) = (self.players.clone(), self.ranking.clone());
+        let is_concerned = |it: &&Arc<Player>| it.has_played() || it.points != 0;
+        for player in self.players.values().filter(is_concerned) {
+            let mut player = Player::clone(player);
+            player.rerank(&mut ranking, |player| {
+                player.add_points(0, &rules);
+                (player.reindex(&clues, &treasures, hint)).ok_or(DefinitionInvalid)
+            })?;
+            players.insert(Arc::clone(&player.id), Arc::new(player));
+        }
+        (self.players, self.ranking, self.winners) = (players, ranking, winners);
+        let finishers = (self.players.values()).filter(|it| !it.hidden && it.has_finished(&rules));
+        self.finishers = u32::try_from(finishers.count()).unwrap_or(u32::MAX);
+        self.clues = moved(&self.clues, &clues, clue_count);
+        if let Some(ranks) = &mut self.ranks {
+            ranks.clues = moved(&ranks.clues, &clues, clue_count);
+            ranks.treasures = moved(&ranks.treasures, &treasures, treasure_count);
+        }
+        self.schedule.released = moved_bits(&self.schedule.released, &clues, 1);
+        self.amended = moved_bits(&self.amended, &clues, CLUE_PARTS);
+        self.rules = Arc::new(rules);
+        Ok(())
+    }
+}
+
+/// Returns a list of `count` items that has those of `list` at their new indexes.
+fn moved<T: Clone + Default>(list: &Vector<T>, to: &[Option<usize>], count: usize) -> Vector<T> {
+    let mut moved = vec![T::default(); count];
+    for (item, to) in list.iter().zip(to) {
+        if let Some(to) = to {
+            moved[*to] = item.clone();
+        }
+    }
+    moved.into()
+}
+
+/// As [`moved`], for a bit set with `width` bits for each item.
+fn moved_bits(bits: &[u64], to: &[Option<usize>], width: usize) -> Vec<u64> {
+    let mut moved = Vec::new();
+    for bit in (0..to.len() * width).filter(|&bit| has_bit(bits, bit)) {
+        if let Some(to) = to[bit / width] {
+            set_bit(&mut moved, to * width + bit % width);
+        }
+    }
+    moved
+}

@@ -1,0 +1,75 @@
+//! The changes of a definition that no events can bring about. One of them refuses the whole
+//! amendment (I36).
+
+use std::collections::BTreeSet;
+
+use crate::HuntState::{Cancelled, Finished, Open, Running};
+use crate::hunt::Position;
+use crate::{Hunt, Timestamp};
+
+/// The ends of the keys that can change below feature level 11, if only for earlier play.
+const EARLIER_KEYS: [&str; 12] = [
+    ".answers",
+    ".points",
+    ".max_attempts",
+    ".lockout",
+    ".requires",
+    ".requires_count",
+    ".unlock_after",
+    ".limit",
+    "starts_at",
+    "ends_at",
+    "time_per_solve",
+    " (order)",
+];
+
+/// Returns those of the changed `keys` that keep `real` from becoming `target`, each with the reason.
+pub(super) fn refusals(real: &Hunt, target: &Hunt, keys: &[String], at: Position) -> Vec<String> {
+    let (has_started, would_have_started) = (real.state > Open, target.state > Open);
+    // The clock starts and finishes a hunt whose new times have passed.
+    let is_state_reached = real.state == target.state
+        || matches!(target.state, Running | Finished) && real.state < target.state;
+    let is_end_too_late =
+        real.state == Finished && would_have_started && keys.iter().any(|it| it == "ends_at");
+    let [frozen, would_be_frozen] = [real, target].map(|it| it.frozen().map(|it| it.end_offset));
+    let has_passed = |time: Timestamp| time.due_ms() <= at.time_ms;
+    let would_freeze_late =
+        real.state < Finished && target.rules.definition.freeze_at.is_some_and(has_passed);
+    let is_earlier_key = |key: &str| {
+        EARLIER_KEYS.iter().any(|end| key.ends_with(end))
+            || key.starts_with("treasures") && !key.ends_with(".title")
+    };
+    let solved = real.clue_stats().filter(|it| has_started && it.solves > 0);
+    let solved_keys = BTreeSet::from_iter(solved.map(|it| format!("clues[{}] (removed)", it.clue)));
+
+    let reason = |key: &str| {
+        Some(match key {
+            _ if real.state == Cancelled => "the hunt is cancelled",
+            "max_players" if has_started => "it cannot change once the hunt has started",
+            "starts_at" if has_started && !would_have_started => "the hunt has started already",
+            _ if !at.is_level_11
+                && (!is_earlier_key(key) || key == "starts_at" && !has_started) =>
+            {
+                "changing it needs feature level 11, in the cluster and in the request"
+            }
+            _ if !at.is_level_11 => return None,
+            // An id that is mistyped in the file would otherwise revoke every solve.
+            _ if solved_keys.contains(key) => "players have solved it; give it 0 points instead",
+            "ends_at" if !is_state_reached && is_end_too_late => {
+                "the hunt is finished; give an end that has passed, or reopen the hunt"
+            }
+            "starts_at" if !is_state_reached && !is_end_too_late => {
+                "the hunt was paused or finished before that time"
+            }
+            "freeze_at" if frozen.is_some() && frozen != would_be_frozen => {
+                "the scoreboard is frozen already; thaw it first"
+            }
+            "freeze_at" if frozen.is_none() && (would_be_frozen.is_some() || would_freeze_late) => {
+                "that time has passed, and the public has seen the later standings"
+            }
+            _ => return None,
+        })
+    };
+    let refusal = |key: &String| Some(format!("{key}: {}", reason(key)?));
+    keys.iter().filter_map(refusal).collect()
+}

@@ -80,6 +80,17 @@ for (const [width, colorScheme] of [[360, "light"], [1920, "dark"]]) {
   });
 }
 
+test("a gateway's error shows as not live, and polling goes on", async () => {
+  const tab = await context.newPage();
+  await tab.route(/scoreboard\.json/, (route) => route.fulfill({ status: 502, json: { message: "Bad gateway" } }));
+  await tab.goto(new URL("?search=ada", page.url()).href);
+  await tab.getByText("not live").waitFor();
+  await tab.unrouteAll();
+  await tab.getByRole("link", { name: "Ada" }).waitFor();
+  await tab.getByText("not live").waitFor({ state: "hidden" });
+  await tab.close();
+});
+
 test("it says when the notifier is gone, and keeps its rows", async () => {
   process.kill(site.pid, "SIGTERM");
   await see("not live");

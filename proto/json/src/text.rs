@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 use unicode_properties::{GeneralCategory, UnicodeEmoji as _, UnicodeGeneralCategory as _};
 use unicode_segmentation::UnicodeSegmentation as _;
 use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
@@ -47,6 +48,12 @@ pub fn printable(text: &str) -> String {
         }
     }
     shown
+}
+
+/// Returns `text` without its case, accents and invisible characters.
+pub fn searchable(text: &str) -> String {
+    let is_kept = |c: &char| !is_combining_mark(*c) && !is_deceptive(*c);
+    String::from_iter(text.nfkd().filter(is_kept)).to_uppercase()
 }
 
 fn is_invisible(c: char) -> bool {

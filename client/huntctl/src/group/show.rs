@@ -294,11 +294,11 @@ pub(super) async fn watch(
         pace.tick().await;
         let group = fetch(client, name).await?;
         let (row, differences) = (figures(&group.partitions), differences(&group));
+        // Scripts read these lines, so they keep the released `state`.
+        let keys = FIGURES.map(|(_, key)| if key == "warnings" { "state" } else { key });
         match format {
             Format::Json => output::json_line(&row)?,
-            Format::Table => output::line(
-                &Vec::from_iter(FIGURES.map(|(_, key)| format!("{key}={}", row[key]))).join(" "),
-            )?,
+            Format::Table => output::line(&keys.map(|it| format!("{it}={}", row[it])).join(" "))?,
         }
         output::warn(&differences);
         let lost = losses(name, &group);

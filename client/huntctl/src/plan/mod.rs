@@ -131,7 +131,7 @@ pub(crate) async fn run(
     }
     let fits = misses.is_empty() && (plan.recommended.is_some() || plan.load.nodes.is_some());
     if arguments.write.is_some() && !fits {
-        misses.push("no configuration was written, since the load does not fit".to_owned());
+        misses.push("no configuration was written, since a target is missed".to_owned());
         json["written"] = json!([]);
     } else if let Some(directory) = &arguments.write {
         let files = configs::write(&plan, directory)?;

@@ -5,6 +5,7 @@ use huntlog_client::{CallError, Client};
 use huntlog_json::text::printable;
 use huntlog_json::time::format_time_if;
 use serde_json::{Value, json};
+use unicode_segmentation::UnicodeSegmentation as _;
 
 use crate::groups::is_refused_as;
 use crate::limits;
@@ -128,8 +129,10 @@ fn name(title: &str, id: &str) -> String {
 /// Returns `text` as one printable line. An ellipsis shows where it is cut.
 fn shorten(text: &str, chars_max: usize) -> String {
     let line = printable(&Vec::from_iter(text.split_whitespace()).join(" "));
+    let heads = line.grapheme_indices(true).map(|(end, _)| &line[..end]);
+    let head = heads.take_while(|it| it.chars().count() < chars_max).last();
     match line.chars().count() > chars_max {
-        true => line.chars().take(chars_max - 1).chain(['…']).collect(),
+        true => format!("{}…", head.unwrap_or_default()),
         false => line,
     }
 }
@@ -256,6 +259,11 @@ mod tests {
             for_discord(&line)["content"],
             r"\[h\] \<!channel\> \@everyone \*\*\[a\]\(https\:\/\/b.invalid\)\*\*\\u202e withdrew"
         );
+    }
+
+    #[test]
+    fn a_joined_emoji_is_not_split() {
+        assert_eq!(shorten("ab👩\u{200d}🚀cd", 5), "ab…");
     }
 
     #[test]

@@ -9,6 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use httpdate::parse_http_date;
+use huntlog_client::limits::DELAY;
 use huntlog_json::text::printable;
 use huntlog_json::time::wall_ns;
 use huntlog_tls::rustls::{ClientConfig, crypto};
@@ -101,10 +103,8 @@ impl Sender {
         {
             Ok(Ok(response)) => response,
             Ok(Err(error)) if error.is_connect() => {
-                return Err(failed(
-                    Cause::Unavailable,
-                    describe("cannot connect", &error),
-                ));
+                let reason = describe("cannot connect", &error);
+                return Err(failed(Cause::Unavailable, reason));
             }
             Ok(Err(error)) => return Err(failed(Cause::Unknown, describe("no response", &error))),
             Err(_) => {
@@ -127,13 +127,12 @@ impl Sender {
             400 | 409 | 413 | 422 if self.format == Format::CloudEvents => Cause::Refused,
             _ => Cause::Unknown,
         };
-        let note = if status.is_redirection() {
-            " (redirects are not followed)"
-        } else {
-            ""
+        let note = match status.is_redirection() {
+            true => " (redirects are not followed)",
+            false => "",
         };
         let retry_after = match is_discord {
-            true => discord_retry_after(&head.headers, &body),
+            true => discord_retry_after(self.url.path(), &head.headers, &body),
             false => wait_in(&head.headers, "retry-after"),
         };
         let quoted = quote(&body, &self.url, &self.headers);
@@ -229,11 +228,9 @@ async fn read_start(mut body: Incoming) -> Vec<u8> {
 }
 
 /// The outer errors of the HTTP library say nothing but the stage that has failed.
-fn describe(stage: &str, error: &dyn Error) -> String {
+fn describe(stage: &str, error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(error.source(), |it| (*it).source());
-    let innermost = causes
-        .last()
-        .map_or_else(|| error.to_string(), ToString::to_string);
+    let innermost = causes.last().unwrap_or(error).to_string();
     let advice = match innermost.contains("CaUsedAsEndEntity") {
         true => "; the receiver's certificate is marked as a CA, so issue one with CA:FALSE",
         false => "",
@@ -251,35 +248,31 @@ fn discord_reset(headers: &HeaderMap) -> Option<Duration> {
     wait_in(headers, "x-ratelimit-reset-after").filter(|_| is_used_up)
 }
 
-/// Returns the wait that Discord asks for, in seconds or, under its old API, in whole milliseconds.
+/// Returns the wait that Discord asks for, in seconds or, before API 8, in whole milliseconds.
 /// In doubt, the shorter reading costs a retry, while the longer one silences the channel.
-fn discord_retry_after(headers: &HeaderMap, body: &[u8]) -> Option<Duration> {
+fn discord_retry_after(path: &str, headers: &HeaderMap, body: &[u8]) -> Option<Duration> {
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let version = (path.split('/')).find_map(|it| it.strip_prefix('v')?.parse::<u32>().ok());
+    let may_be_ms = version < Some(8) && !body["retry_after"].is_f64();
     let in_body = parse_retry_after(&body["retry_after"].to_string(), SystemTime::now());
-    let reset = discord_reset(headers);
-    let asked = in_body.or(wait_in(headers, "retry-after")).map(|it| {
-        let is_too_long = it > reset.map_or(limits::PAUSE_MAX, |reset| reset * 10);
-        let is_ms = is_too_long && it.subsec_nanos() == 0;
+    let in_header = wait_in(headers, "retry-after");
+    // A header far below the body's number is in seconds.
+    let known = discord_reset(headers).or(in_header.filter(|it| Some(*it * 10) < in_body));
+    let asked = in_body.or(in_header).map(|it| {
+        let is_too_long = it > known.map_or(limits::PAUSE_MAX, |known| known * 10);
+        let is_ms = may_be_ms && is_too_long && it.subsec_nanos() == 0;
         if is_ms { it / 1_000 } else { it }
     });
-    asked.max(reset)
+    asked.max(known)
 }
 
 /// Parses seconds or a date. The result is at most the longest delay of a group.
 fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
-    let max = huntlog_client::limits::DELAY;
-    match text.parse::<f64>() {
-        Ok(seconds) if seconds >= 0.0 => {
-            Some(Duration::from_secs_f64(seconds.min(max.as_secs_f64())))
-        }
-        _ => Some(
-            httpdate::parse_http_date(text)
-                .ok()?
-                .duration_since(now)
-                .ok()?
-                .min(max),
-        ),
-    }
+    let wait = match text.parse::<f64>() {
+        Ok(seconds) if seconds >= 0.0 => Duration::try_from_secs_f64(seconds).ok(),
+        _ => Some(parse_http_date(text).ok()?.duration_since(now).ok()?),
+    };
+    Some(wait.unwrap_or(Duration::MAX).min(DELAY))
 }
 
 #[cfg(test)]
@@ -297,6 +290,9 @@ mod tests {
             ("2", "", "", "", 2_000),
             ("300", "0", "300", "", 300_000),
             ("91", "4", "1", r#"{"retry_after":90.5}"#, 90_500),
+            ("300", "", "", r#"{"retry_after":300.0}"#, 300_000),
+            ("300", "", "", r#"{"retry_after":300000}"#, 300_000),
+            ("1", "", "", r#"{"retry_after":40}"#, 1_000),
         ] {
             let mut headers = HeaderMap::new();
             for (name, value) in [
@@ -306,8 +302,17 @@ mod tests {
             ] {
                 headers.insert(name, HeaderValue::from_static(value));
             }
-            let wait = discord_retry_after(&headers, body.as_bytes());
+            let wait = discord_retry_after("/api/webhooks/1/a", &headers, body.as_bytes());
             assert_eq!(wait, Some(Duration::from_millis(ms)), "{headers:?} {body}");
+        }
+    }
+
+    #[test]
+    fn discords_wait_is_in_seconds_from_api_8_on() {
+        for (version, ms) in [(6, 300), (8, 300_000), (10, 300_000)] {
+            let path = format!("/api/v{version}/webhooks/1/a");
+            let wait = discord_retry_after(&path, &HeaderMap::new(), br#"{"retry_after":300}"#);
+            assert_eq!(wait, Some(Duration::from_millis(ms)), "{path}");
         }
     }
 
@@ -343,7 +348,7 @@ mod tests {
 
     #[test]
     fn retry_after_is_seconds_or_a_date_and_is_bounded() {
-        let now = httpdate::parse_http_date("Sat, 04 May 2024 10:00:00 GMT").expect("a date");
+        let now = parse_http_date("Sat, 04 May 2024 10:00:00 GMT").expect("a date");
         for (text, ms) in [
             ("7", Some(7_000)),
             ("0.25", Some(250)),

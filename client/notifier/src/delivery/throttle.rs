@@ -1,7 +1,7 @@
 //! The number and the pace of the requests to one endpoint.
 //!
 //! The concurrency adapts like a TCP congestion window: it starts low, doubles with each round trip
-//! until the first failure, halves on failures, and then rises slowly. It stops rising once
+//! until failures show overload, halves on those, and then rises slowly. It stops rising once
 //! responses slow down, because a request that times out in a receiver's queue is still served.
 
 use std::time::Duration;
@@ -31,6 +31,8 @@ struct State {
     is_alone: bool,
     /// The successes that count towards the next rise.
     successes: u32,
+    /// The failures since the last success or decrease.
+    failures: u32,
     lowered_at: Option<Instant>,
     /// The duration of the last request that had none ahead of it.
     unloaded_latency: Duration,
@@ -102,7 +104,7 @@ impl Throttle {
 impl State {
     fn lower_to(&mut self, concurrency: u32) {
         self.concurrency = concurrency;
-        self.successes = 0;
+        (self.successes, self.failures) = (0, 0);
         self.lowered_at = Some(Instant::now());
     }
 }
@@ -110,6 +112,7 @@ impl State {
 impl Permit<'_> {
     pub(super) fn note_success(&self) {
         let (mut state, latency) = (self.throttle.state.lock(), self.started.elapsed());
+        state.failures = 0;
         if self.load == 1 {
             state.unloaded_latency = latency;
         }
@@ -126,10 +129,13 @@ impl Permit<'_> {
         }
     }
 
-    /// Notes a failure that load may have caused. Requests that fail together count once.
+    /// Notes a failure that load may have caused. A timeout or two failures in a row halve the
+    /// concurrency, once for requests that fail together. Receivers also fail at random.
     pub(super) fn note_failure(&self) {
         let mut state = self.throttle.state.lock();
-        if self.load > 1 && state.lowered_at < Some(self.started) {
+        let is_counted = self.load > 1 && state.lowered_at < Some(self.started);
+        state.failures += u32::from(is_counted);
+        if is_counted && (state.failures > 1 || self.started.elapsed() >= self.throttle.timeout) {
             let half = state.concurrency.div_ceil(2);
             state.lower_to(half);
         }
@@ -213,6 +219,26 @@ mod tests {
             drain(&throttle, async || sleep(latency).map(|()| true).await).await;
             assert_eq!(throttle.state.lock().concurrency, 20);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_receiver_with_isolated_failures_gets_the_full_concurrency() {
+        let (throttle, responses) = (Throttle::new(&endpoint("concurrency = 20")), Cell::new(0));
+        let receiver = async || {
+            sleep(SECOND / 5).await;
+            responses.replace(responses.get() + 1) % 20 != 19
+        };
+        assert_eq!(drain(&throttle, receiver).await, 315);
+        assert_eq!(throttle.state.lock().concurrency, 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_timeout_halves_the_concurrency() {
+        let throttle = Throttle::new(&endpoint(""));
+        let permits = [throttle.acquire(false).await, throttle.acquire(false).await];
+        sleep(throttle.timeout).await;
+        permits[1].note_failure();
+        assert_eq!(throttle.state.lock().concurrency, 2);
     }
 
     #[tokio::test(start_paused = true)]

@@ -200,10 +200,8 @@ impl Worker {
         let Err(failed) = sent else {
             permit.note_success();
             self.update_breaker(|it| it.note_delivery(&attempt));
-            let age_ns = (i128::from(wall_ns()) - committed_ns).max(0);
-            self.metrics
-                .delivery_age_seconds
-                .observe(age_ns as f64 / 1e9);
+            let seconds = (i128::from(wall_ns()) - committed_ns).max(0) as f64 / 1e9;
+            self.metrics.delivery_age_seconds.observe(seconds);
             return Ok(());
         };
         // A bad event fails at any load, so its retries say nothing about the load.
@@ -234,9 +232,8 @@ impl Worker {
     async fn send(&self, message: &Message) -> Result<(), Failed> {
         let started = Instant::now();
         let sent = self.sender.send(message).await;
-        self.metrics
-            .request_seconds
-            .observe(started.elapsed().as_secs_f64());
+        let seconds = started.elapsed().as_secs_f64();
+        self.metrics.request_seconds.observe(seconds);
         match sent {
             Ok(_) => self.metrics.delivered.inc(),
             Err(_) => self.metrics.failed.inc(),

@@ -158,6 +158,12 @@ impl Board {
                     *self.history.lock() = history;
                     let _ = tokio::join!(sleep(limits::HISTORY_INTERVAL), changes.changed());
                 }
+                Err(ReadError::Call(CallError::Refused(it)))
+                    if it.reason == ErrorReason::HuntTooLarge =>
+                {
+                    warn!(hunt, "the hunt is too large for the ranks over time");
+                    return;
+                }
                 Err(error) => {
                     info!(hunt, %error, "the ranks over time cannot be read");
                     sleep(limits::HISTORY_RETRY_INTERVAL).await;

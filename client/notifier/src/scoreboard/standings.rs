@@ -1,11 +1,10 @@
 //! The copy of a hunt's standings from which all pages, searches and links are served.
 
 use huntlog_client::proto::{self, GetScoreboardResponse};
-use huntlog_json::text::is_deceptive;
+use huntlog_json::text::{is_deceptive, searchable};
 use huntlog_json::time::format_time_if;
 use huntlog_json::{hunt_state, player_name, points};
 use serde_json::{Value, json};
-use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 
 use crate::config::View;
 use crate::limits;
@@ -32,13 +31,6 @@ impl Query {
         }
         Some(query)
     }
-}
-
-/// Returns `text` without its case, accents and invisible characters.
-fn searchable(text: &str) -> String {
-    let is_kept = |c: &char| !is_combining_mark(*c) && !is_deceptive(*c);
-    let kept = text.nfkd().filter(is_kept);
-    kept.flat_map(char::to_uppercase).collect()
 }
 
 #[derive(PartialEq)]
@@ -111,13 +103,14 @@ impl Standings {
     }
 
     pub(super) fn page(&self, query: &Query) -> Value {
-        let is_near = |index: usize, link: &String| {
-            let near = self.rows.iter().take(index + 1 + limits::NEIGHBOURS);
-            (near.skip(index.saturating_sub(limits::NEIGHBOURS))).any(|row| row.link == *link)
-        };
-        let rows = self.rows.iter().enumerate();
-        let rows = rows.filter(|(index, _)| query.row.iter().all(|link| is_near(*index, link)));
-        let rows = Vec::from_iter(rows.filter(|(_, row)| row.searchable.contains(&query.search)));
+        let is_linked = |index: &usize| query.row.as_ref() == Some(&self.rows[*index].link);
+        let mut is_near = vec![query.row.is_none(); self.rows.len()];
+        for index in (0..self.rows.len()).filter(is_linked) {
+            let end = self.rows.len().min(index + 1 + limits::NEIGHBOURS);
+            is_near[index.saturating_sub(limits::NEIGHBOURS)..end].fill(true);
+        }
+        let mut rows = Vec::from_iter(is_near.into_iter().zip(&self.rows));
+        rows.retain(|(is_near, row)| *is_near && row.searchable.contains(&query.search));
         let mut pages = rows.chunks(self.page_rows);
         let mut document = self.head.clone();
         document["page"] = (query.pages_skipped + 1).into();

@@ -2,6 +2,7 @@
 
 mod deliveries;
 mod failures;
+mod pacing;
 mod scoreboard;
 mod sink;
 

@@ -1,11 +1,9 @@
 //! The players of a hunt: the search for them, and one player's progress at any moment.
 
 use huntlog_client::proto;
-use huntlog_json::text::fitted;
+use huntlog_json::text::{fitted, searchable};
 use huntlog_json::{player_points, points};
-use huntlog_machine::is_unseen;
 use maud::{Markup, html};
-use unicode_normalization::UnicodeNormalization as _;
 
 use super::hunt::{self, clues_of, named, page_of_clues};
 use super::timeline::Chosen;
@@ -39,15 +37,9 @@ pub(super) async fn search(sources: &Sources<'_>, query: &Query) -> Result<View,
     })
 }
 
-/// Returns `text` without case, accents and invisible characters.
-fn folded(text: &str) -> String {
-    let is_kept = |c: &char| !is_unseen(*c) && !('\u{300}'..='\u{36f}').contains(c);
-    String::from_iter(text.nfkd().filter(is_kept)).to_uppercase()
-}
-
 async fn list(sources: &Sources<'_>, query: &Query, status: &str) -> Result<Markup, Problem> {
     let skip: usize = query.parsed("skip")?.unwrap_or(0);
-    let part = folded(query.text("name").trim());
+    let part = searchable(query.text("name").trim());
     let mut request = proto::ListPlayersRequest {
         hunt: query.text("hunt"),
         page_size: 1_000,
@@ -65,7 +57,8 @@ async fn list(sources: &Sources<'_>, query: &Query, status: &str) -> Result<Mark
     }
     let searched = found.len();
     found.retain(|it| status == "all" || describe_status(it).contains(status));
-    found.retain(|it| folded(&it.display_name).contains(&part) || folded(&it.id).contains(&part));
+    let has_part = |text: &str| searchable(text).contains(&part);
+    found.retain(|it| has_part(&it.display_name) || has_part(&it.id));
 
     let to = query.carry(Page::Player, &["hunt"]);
     let rows = found.iter().skip(skip).take(PAGE_ROWS as usize).map(|it| {

@@ -110,7 +110,7 @@ function showChart({ times, top, rows }) {
 
 async function load(file) {
   const response = await fetch(`${table.dataset.path}/${file}?${query}`, { signal: AbortSignal.timeout(SILENCE_MS_MAX) });
-  return response.json();
+  return response.ok ? response.json() : Promise.reject(new Error(`HTTP ${response.status}`));
 }
 
 // Runs `update` while the page is visible.
@@ -159,8 +159,8 @@ document.addEventListener("visibilitychange", () => endStream());
 document.querySelector("input").value = query.get("search") ?? "";
 element("all").hidden = !isSelection;
 repeat(POLL_MS, async () => {
-  await load("scoreboard.json").then(show, () => { element("stale").hidden = false; });
+  await load("scoreboard.json").then(show).catch(() => { element("stale").hidden = false; });
   if (mayStream && !document.hidden) await stream();
 });
-repeat(CHART_POLL_MS, () => load("history.json").then(showChart, () => {}));
+repeat(CHART_POLL_MS, () => load("history.json").then(showChart).catch(() => {}));
 setInterval(showSchedule, 1000);

@@ -81,7 +81,7 @@ pub enum RulingKind {
     },
     /// Replaces the definition of a hunt that nobody has played yet.
     DefinitionReplaced(Box<HuntDefinition>),
-    /// Changes the definition for later play. Points stay as they are.
+    /// Changes the definition for later play.
     DefinitionAmended {
         definition: Box<HuntDefinition>,
         /// The past log time from which timed clues count; `None` keeps it.

@@ -14,7 +14,7 @@ use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -39,11 +39,18 @@ pub(super) async fn start_history(
     call: &Call,
 ) -> Queried<HistoryStream> {
     let asked = history_from_proto(request)?;
-    match asked.is_public {
-        // The question may be passed on, and an earlier release would respond with the full view.
-        true => context.to_read(partition)?.check_level(LEVEL_AMENDMENTS)?,
-        false => call.caller.check_past()?,
+    if !asked.is_public {
+        call.caller.check_past()?;
     }
+    let replica = context.to_read(partition)?;
+    let public_place = if asked.is_public {
+        // The question may be passed on, and an earlier release would respond with the full view.
+        replica.check_level(LEVEL_AMENDMENTS)?;
+        let place = timeout_at(call.deadline, replica.folds().wait_for_public_history());
+        place.await.map_err(|_| ApiError::Deadline)?
+    } else {
+        None
+    };
     let moments = Vec::from_iter(asked.from.into_iter().chain(asked.to));
     let (question, past) = Question::open(
         context,
@@ -62,7 +69,7 @@ pub(super) async fn start_history(
     {
         return Err(QueryError::Elsewhere(holder));
     }
-    let place = context.to_read(partition)?.folds().reserve_history();
+    let place = replica.folds().reserve_history();
     let place = place.ok_or(ApiError::TooMuch {
         resource: Resource::ScoreboardHistories,
     })?;
@@ -108,7 +115,7 @@ pub(super) async fn start_history(
             },
             () = sender.closed() => {}
         }
-        drop(place);
+        drop((place, public_place));
     });
     Ok(ReceiverStream::new(receiver).boxed())
 }

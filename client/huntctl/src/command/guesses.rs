@@ -1,6 +1,6 @@
 //! The export of a hunt's guesses, from which `replay` makes the same scoreboard.
 
-use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, effect::Effect, event::Kind};
@@ -20,8 +20,8 @@ use crate::scoreboard;
 struct Guesses {
     file: ExportFile,
     clock: Clock,
-    /// The players on the scoreboard.
-    ranked: HashSet<String>,
+    /// The players on the scoreboard, with their present names.
+    ranked: HashMap<String, String>,
     /// The name of each of those who has registered so far, until it is written.
     names: HashMap<String, String>,
     /// Their ids, in the order of registration.
@@ -44,7 +44,12 @@ pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<
     let mut guesses = Guesses {
         file: ExportFile::new(),
         clock,
-        ranked: board.rows.into_iter().map(|row| row.player).collect(),
+        ranked: HashMap::from_iter(
+            board
+                .rows
+                .into_iter()
+                .map(|row| (row.player, row.display_name)),
+        ),
         names: HashMap::new(),
         unwritten: VecDeque::new(),
         last_time: None,
@@ -85,12 +90,13 @@ impl Guesses {
         let event = committed.event.unwrap_or_default();
         let kind_name = huntlog_json::kind_name(&event);
         let (player, offset) = (event.player, committed.offset);
-        let is_ranked = player.is_empty() || self.ranked.contains(&player);
+        let is_ranked = player.is_empty() || self.ranked.contains_key(&player);
         match event.kind {
             Some(Kind::ClueAttempted(_)) if !is_ranked => self.left_out += 1,
             _ if !is_ranked => {}
-            Some(Kind::PlayerRegistered(registered)) => {
-                self.names.insert(player.clone(), registered.display_name);
+            Some(Kind::PlayerRegistered(_)) => {
+                self.names
+                    .insert(player.clone(), self.ranked[&player].clone());
                 self.unwritten.push_back(player);
             }
             Some(Kind::ClueAttempted(_)) if committed.redacted => {

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal as _, Write as _};
 
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
+use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
 use huntlog_client::{Client, event};
+use huntlog_ids::composed;
 use serde_json::json;
 
 use super::args::AmendArguments;
@@ -40,44 +42,34 @@ pub(crate) async fn amend(
         .as_deref()
         .map(DefinitionFile::read)
         .transpose()?;
-    let may_be_impossible = file.is_some() || change.starts_at.or(change.ends_at).is_some();
+    let hunt = match file {
+        Some(_) => get_hunt(client, &change.hunt).await?,
+        None => proto::Hunt::default(),
+    };
     let amendment = Amendment {
+        may_be_impossible: file.is_some() || change.starts_at.or(change.ends_at).is_some(),
         request: request_of(client, change, file.as_ref()).await?,
+        new_clue: file.as_ref().and_then(|file| new_clue(&hunt, file)),
         client,
         session,
         format,
         reason,
         yes,
-        may_be_impossible,
     };
-    let Some(file) = file else {
+    let (Some(file), state @ (Draft | Open)) = (file, hunt.state()) else {
         return amendment.correct().await;
     };
-    let hunt = get_hunt(client, &amendment.request.hunt).await?;
-    let judged = client.what_if(amendment.request.clone()).await;
-    let correct = async {
-        if judged.as_ref().is_ok_and(|it| it.changed_keys.is_empty()) {
-            check_no_new_clue(&hunt, &file)?;
-        }
-        amendment.correct().await
-    };
-    let is_draft = hunt.state() == proto::HuntState::Draft;
-    if !is_draft && hunt.state() != proto::HuntState::Open {
-        return correct.await;
-    }
     // A replacement needs neither the history nor the right to answers, and takes larger files.
     submit_definition(&file, async {
-        if is_draft || judged.is_err() {
-            match (amendment.replace(&file).await, &judged) {
+        if state == Draft || client.what_if(amendment.request.clone()).await.is_err() {
+            match amendment.replace(&file).await {
                 // Below feature level 8, answers, points and attempts can still be amended.
-                (Err(Failure::Refused(why)), _) if why.contains("FEATURE_LEVEL") => {
-                    output::warn(&[why])
-                }
-                (Err(Failure::Refused(why)), Err(_)) if why.contains("rejected") => {}
-                (result, _) => return result,
+                Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
+                Err(Failure::Refused(why)) if why.contains("rejected") && state == Open => {}
+                result => return result,
             }
         }
-        correct.await
+        amendment.correct().await
     })
     .await
 }
@@ -91,17 +83,19 @@ struct Amendment<'a> {
     yes: bool,
     /// Whether events below feature level 11 may be unable to make the change.
     may_be_impossible: bool,
+    /// A clue of the file that the hunt lacks. A node before 0.11.0 would drop it.
+    new_clue: Option<String>,
 }
 
 impl Amendment<'_> {
     /// Shows the what-if, and appends its events once they are confirmed.
     async fn correct(&self) -> Result<(), Failure> {
         let mut appended = 0;
-        let response = self.append_all(&mut appended).await.inspect_err(|_| {
-        if appended > 0 {
-            output::warn(&[format!("the amendment is unfinished after {appended} events; repeat the command to complete it")]);
+        let response = self.append_all(&mut appended).await;
+        if response.is_err() && appended > 0 {
+            output::print_message("the amendment is unfinished; repeat the command to complete it");
         }
-    })?;
+        let response = response?;
         let (hunt, events) = (&self.request.hunt, output::counted(appended, "event"));
         match self.format {
             Format::Json => {
@@ -122,6 +116,11 @@ impl Amendment<'_> {
                 let keys = response.refusals.join("\n");
                 return Err(Failure::Refused(format!(
                     "the amendment is refused, since these keys cannot change:\n{keys}"
+                )));
+            }
+            if let (Some(id), 0, []) = (&self.new_clue, *appended, &response.changed_keys[..]) {
+                return Err(Failure::Refused(format!(
+                    "the hunt has no clue `{id}`, and this cluster can add clues only to a draft; nothing was changed"
                 )));
             }
             // A change that alters play and no place has been paid for by an earlier amendment.
@@ -224,17 +223,10 @@ impl Amendment<'_> {
     }
 }
 
-/// Fails if the file has a clue that the hunt lacks: a node before 0.11.0 would drop it.
-fn check_no_new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Result<(), Failure> {
-    let known = hunt.definition.iter().flat_map(|it| &it.clues);
-    let known = BTreeSet::from_iter(known.map(|it| &it.id));
-    match (file.definition().clues.iter()).find(|it| !known.contains(&it.id)) {
-        Some(new) => Err(Failure::Refused(format!(
-            "the hunt has no clue `{}`, and this cluster can add clues only to a draft; nothing was changed",
-            new.id
-        ))),
-        None => Ok(()),
-    }
+fn new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Option<String> {
+    let known = BTreeSet::from_iter(hunt.clues.iter().map(|it| &*it.clue));
+    let mut ids = file.definition().clues.iter().map(|it| composed(&it.id));
+    Some(ids.find(|id| !known.contains(&**id))?.into_owned())
 }
 
 #[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]

@@ -98,6 +98,7 @@ async fn a_new_name_shows_at_every_moment_and_only_the_clock_s_finish_is_reopene
         "player get h bob --at rev:10",
         "player list h --at rev:10",
         "hunt history h --changes",
+        "hunt export h",
     ] {
         let table = run_text(&played.cluster, words).await.0;
         assert!(

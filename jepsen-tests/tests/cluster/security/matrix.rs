@@ -56,7 +56,7 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.HuntService/ListHunts", READERS, Members),
     ("huntlog.v1.HuntService/GetPlayer", READERS, Members),
     ("huntlog.v1.HuntService/ListPlayers", READERS, Members),
-    ("huntlog.v1.HuntService/GetScoreboardHistory", READERS, Members),
+    ("huntlog.v1.HuntService/GetScoreboardHistory", WATCHERS, Members),
     ("huntlog.v1.HuntService/WhatIf", &["judge"], Members),
     ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
     ("huntlog.v1.GroupService/CreateGroup", &["operator"], Members),

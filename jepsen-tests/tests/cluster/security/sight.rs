@@ -135,7 +135,7 @@ async fn answers_are_neither_echoed_nor_logged() {
     assert!(!callers.cluster.nodes()[0].log().contains(GUESS));
 }
 
-/// Asks every RPC that the role `public` has. The matrix checks that it has no other, and no group.
+/// Asks the RPCs of the present that the role `public` has. The matrix checks its rights.
 #[tokio::test]
 async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
     let callers = Callers::start(1, &[("public", "roles = ['public']")]).await;

@@ -51,7 +51,8 @@ impl Hunt {
         let rules = Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?;
         if is_open {
             self.install(rules)?;
-            (self.amended, self.freeze) = (vec![0], Freeze::Ahead);
+            self.amended.clear();
+            self.mark_amended();
             return Ok(());
         }
         let released = moved_bits(&self.schedule.released, &self.clues_in(&rules), 1);

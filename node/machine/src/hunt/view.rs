@@ -37,7 +37,6 @@ pub struct ScoreboardRow<'a> {
     /// The player's rank, from 1.
     pub rank: u64,
     pub player: &'a str,
-    pub display_name: &'a str,
     /// Points, for clues and treasures, less the points paid for hints; 0 if they are negative.
     pub points: u64,
     /// The same with their sign, at most `i64::MAX`.
@@ -252,7 +251,6 @@ fn row(player: &Player, rank: u64) -> ScoreboardRow<'_> {
     ScoreboardRow {
         rank,
         player: &player.id,
-        display_name: &player.display_name,
         points: player.unsigned_points(),
         signed_points: player.signed_points(),
         tie_break_offset: (player.last_gain().map(|gain| gain.offset))

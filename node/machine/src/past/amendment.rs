@@ -100,13 +100,7 @@ pub(super) fn bring_about(
     }
     let is_redefined = at.is_level_11 && trial.needs_whole_definition(real, question, changed);
 
-    // A player whom the target has not admitted stays registered, with nothing.
-    let both = |id| {
-        let (player, wanted) = (real.players.get(id)?, target.players.get(id));
-        let blank = || Arc::new(Player::new(Arc::clone(id), "", player.registration));
-        let wanted = wanted.cloned().or_else(|| at.is_level_11.then(blank))?;
-        Some((&**player, wanted))
-    };
+    let both = |id| Some((&**real.players.get(id)?, &**target.players.get(id)?));
     let players = Vec::from_iter(affected.iter().filter_map(both));
     // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
     let has_treasures =
@@ -133,7 +127,7 @@ pub(super) fn bring_about(
 
     let reached = trial.folded.hunt();
     let count = |differs: &dyn Fn(&Player, &Player) -> bool| {
-        let wanted = players.iter().map(|(_, wanted)| &**wanted);
+        let wanted = players.iter().map(|(_, wanted)| wanted);
         (wanted.filter(|it| differs(&reached.players[&it.id], it))).count() as u64
     };
     let row = |it: &Player| (it.is_ranked(), it.points, it.solved.len(), it.last_solve());
@@ -257,7 +251,7 @@ impl Trial<'_> {
 
     /// Gives the `players`, each as it is and as it should be, their treasures. Both hunts have the
     /// same ones. The places are filled from the front.
-    fn give_treasures(&mut self, players: &[(&Player, Arc<Player>)]) {
+    fn give_treasures(&mut self, players: &[(&Player, &Player)]) {
         let target = self.target;
         let treasures = &target.rules.definition.treasures;
         let mut wins = BTreeMap::<usize, BTreeMap<_, _>>::new();

@@ -33,6 +33,7 @@ pub(super) fn refusals(real: &Hunt, target: &Hunt, keys: &[String], at: Position
         real.state == Finished && would_have_started && keys.iter().any(|it| it == "ends_at");
     let [frozen, would_be_frozen] = [real, target].map(|it| it.frozen().map(|it| it.end_offset));
     let has_passed = |time: Timestamp| time.due_ms() <= at.time_ms;
+    let starts_later = (target.rules.definition.starts_at).is_some_and(|it| !has_passed(it));
     let would_freeze_late =
         real.state < Finished && target.rules.definition.freeze_at.is_some_and(has_passed);
     let is_earlier_key = |key: &str| {
@@ -46,7 +47,9 @@ pub(super) fn refusals(real: &Hunt, target: &Hunt, keys: &[String], at: Position
         Some(match key {
             _ if real.state == Cancelled => "the hunt is cancelled",
             "max_players" if has_started => "it cannot change once the hunt has started",
-            "starts_at" if has_started && !would_have_started => "the hunt has started already",
+            "starts_at" if has_started && (!would_have_started || starts_later) => {
+                "the hunt has started already"
+            }
             _ if !at.is_level_11
                 && (!is_earlier_key(key) || key == "starts_at" && !has_started) =>
             {

@@ -10,6 +10,7 @@ use std::ops::ControlFlow;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::{
     Clue, DecodeError, DefinitionFault, Hunt, HuntDefinition, KindRef, Ruling, RulingKind,
+    Timestamp,
 };
 
 /// Something about a clue that rulings can change.
@@ -244,13 +245,21 @@ pub(super) struct Amended {
     latest: BTreeMap<String, Values>,
     /// The offset of the last replacement of the definition.
     pub(super) replaced_offset: Option<u64>,
-    /// The offset of the last reopening.
-    pub(super) reopened_offset: Option<u64>,
+    /// The offset of each reopening, with the end that it has replaced.
+    reopenings: BTreeMap<u64, Timestamp>,
+    /// The last end.
+    ends_at: Option<Timestamp>,
     /// Whether an amendment has changed the whole definition.
     pub(super) is_redefined: bool,
 }
 
 impl Amended {
+    /// Returns whether `change` came after the hunt's end, and before that was reopened.
+    pub(super) fn is_before_reopening(&self, change: &Change<'_>) -> bool {
+        let next = self.reopenings.range(change.offset..).next();
+        next.is_some_and(|(_, ended_at)| ended_at.due_ms() <= change.time_ms)
+    }
+
     /// Returns the fixed settings, with those of the clues that `definition` adds to `real`.
     pub(super) fn with_added(&self, real: &Hunt, definition: &HuntDefinition) -> Settings {
         let (mut settings, none) = (self.settings.clone(), Values::new());
@@ -278,6 +287,7 @@ impl Survey {
     }
 
     fn see_definition(&mut self, definition: &HuntDefinition) {
+        self.amended.ends_at = definition.ends_at;
         for clue in &definition.clues {
             for hash in &clue.answer_hashes {
                 self.see(&clue.id, Setting::Answer(*hash));
@@ -312,7 +322,11 @@ impl Survey {
                     *old = new;
                 }
             }
-            RulingKind::HuntReopened { .. } => self.amended.reopened_offset = Some(offset),
+            RulingKind::HuntRescheduled { ends_at } => self.amended.ends_at = Some(*ends_at),
+            RulingKind::HuntReopened { ends_at } => {
+                let ended_at = self.amended.ends_at.replace(*ends_at);
+                (self.amended.reopenings).extend(ended_at.map(|it| (offset, it)));
+            }
             _ => {}
         }
         for (setting, value) in values_of_ruling(&ruling.kind) {

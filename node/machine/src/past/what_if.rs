@@ -3,8 +3,9 @@
 //! The history is folded twice in step: under the hunt's own definition, and under the changed one.
 //! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
 //! from the start, and the amendment's corrections are left out. So amendments build on each other,
-//! and one can take back another. Play before a replacement of the definition is not judged again,
-//! and neither is what a hunt rejected as over before its reopening.
+//! and one can take back another. Registrations and the hunt's life cycle keep their recorded
+//! outcomes, since no correction could change them. Play before a replacement of the definition never
+//! counts, and neither does play between an end and a reopening.
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
@@ -115,12 +116,13 @@ impl<A: Archive> Past<A> {
         let changed = Settings::changed(real, definition, &question.named);
         let amended = self.survey(point, real, &changed)?;
         let fixed = amended.with_added(real, definition).then(&changed);
-        let mut other = World::new(definition, fixed, real);
         let is_level_11 = question.level >= LEVEL_AMENDMENTS;
-        other.is_limit_fixed = definition.max_players != own.max_players
+        // Such a change is refused, but its what-if still shows who would have been admitted.
+        let judges_limit = definition.max_players != own.max_players
             && (real.state > HuntState::Open || !is_level_11);
         let mut comparison = Comparison {
-            worlds: [World::new(&own, amended.settings.clone(), real), other],
+            worlds: [(&own, amended.settings.clone()), (definition, fixed)]
+                .map(|(definition, fixed)| World::new(definition, fixed, real, judges_limit)),
             real,
             amended: &amended,
             tightened: tightened_clues(real, definition, &changed),
@@ -283,18 +285,21 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
         if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
             return Ok(ControlFlow::Continue(()));
         }
+        let kind = change.event.kind.event_type();
+        let is_over = self.amended.is_before_reopening(change);
         let is_final = |reason: &RejectReason| match reason {
-            _ if is_replaced => true,
-            RejectReason::HuntOver => Some(change.offset) <= self.amended.reopened_offset,
+            _ if is_replaced || is_over => true,
+            RejectReason::HuntFull => !self.worlds[0].judges_limit,
             // No correction could repeat a grant or a release for a clue that was added later.
             RejectReason::ClueUnknown => matches!(change.event.kind, KindRef::Ruling(_)),
-            _ => false,
+            _ => kind <= EventType::PlayerWithdrawn,
         };
-        if let Some(verdict) = change.rejected.filter(is_final).map(Verdict::Rejected) {
-            self.compare(change, verdict, verdict);
+        let too_late = (is_over && kind.is_play()).then_some(RejectReason::HuntOver);
+        if let Some(reason) = change.rejected.filter(is_final).or(too_late) {
+            self.compare(change, Verdict::Rejected(reason), Verdict::Rejected(reason));
             return Ok(ControlFlow::Continue(()));
         }
-        if is_replaced && change.event.kind.event_type().is_play() {
+        if is_replaced && kind.is_play() {
             return Ok(ControlFlow::Continue(()));
         }
 

@@ -1,7 +1,6 @@
 //! The recorded events of a hunt, judged under one definition.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use super::amendment::credit;
 use super::fold::Folded;
@@ -18,9 +17,8 @@ pub(super) struct World<'d> {
     definition: &'d HuntDefinition,
     /// The settings that hold from the start. Others change when a ruling says so.
     fixed: Settings,
-    /// Whether `max_players` holds from the start. Otherwise it changes when it did in the record,
-    /// since no event can take a registration back.
-    pub(super) is_limit_fixed: bool,
+    /// Whether `max_players` decides who is admitted. Otherwise the record does.
+    pub(super) judges_limit: bool,
     /// The time of the real start, if this world has the same `starts_at`.
     started_ms: Option<u64>,
     pub(super) folded: Folded,
@@ -29,12 +27,17 @@ pub(super) struct World<'d> {
 }
 
 impl<'d> World<'d> {
-    pub(super) fn new(definition: &'d HuntDefinition, fixed: Settings, real: &Hunt) -> Self {
+    pub(super) fn new(
+        definition: &'d HuntDefinition,
+        fixed: Settings,
+        real: &Hunt,
+        judges_limit: bool,
+    ) -> Self {
         let starts_alike = definition.starts_at == real.rules.definition.starts_at;
         Self {
             definition,
             fixed,
-            is_limit_fixed: false,
+            judges_limit,
             started_ms: real.started_ms().filter(|_| starts_alike),
             folded: Folded::default(),
             time_ms: 0,
@@ -49,8 +52,8 @@ impl<'d> World<'d> {
             let created = clues.get(&clue.id).copied();
             self.fixed.initialise(clue, created);
         }
-        if !self.is_limit_fixed {
-            definition.max_players = created.max_players;
+        if !self.judges_limit {
+            definition.max_players = 0;
         }
         definition
     }
@@ -106,13 +109,25 @@ impl<'d> World<'d> {
                 return Ok(None);
             }
         }
+        // A player who has joined or left has done so in every world, whatever its times.
+        let kind = event.kind.event_type();
+        let is_of_roster = matches!(
+            kind,
+            EventType::PlayerRegistered | EventType::PlayerWithdrawn
+        );
+        let hunt = self.folded.hunt.as_mut().filter(|_| is_of_roster);
+        let state = hunt.map(|hunt| std::mem::replace(&mut hunt.state, HuntState::Running));
         let applied = self.folded.apply(event, at, limits);
-        Ok(Some(match applied.map(|mut effects| effects.next()) {
+        let verdict = match applied.map(|mut effects| effects.next()) {
             Err(rejection) => Verdict::Rejected(rejection.reason),
-            Ok(_) if event.kind.event_type() != EventType::ClueAttempted => Verdict::Accepted,
+            Ok(_) if kind != EventType::ClueAttempted => Verdict::Accepted,
             Ok(Some(Effect::ClueSolved { .. })) => Verdict::Solved,
             Ok(_) => Verdict::Wrong,
-        }))
+        };
+        if let (Some(hunt), Some(state)) = (&mut self.folded.hunt, state) {
+            hunt.state = state;
+        }
+        Ok(Some(verdict))
     }
 
     /// Returns the change of the definition that `ruling` is in this world, if it is any.
@@ -127,12 +142,8 @@ impl<'d> World<'d> {
                 let definition = Box::new(self.first_definition(created));
                 Some(RulingKind::DefinitionReplaced(definition))
             }
-            RulingKind::DefinitionAmended { definition, .. } if !self.is_limit_fixed => {
-                Arc::make_mut(&mut hunt.rules).definition.max_players = definition.max_players;
-                None
-            }
-            // This world has had the later end all along, so it is still paused.
-            RulingKind::HuntReopened { .. } if hunt.state == HuntState::Paused => {
+            // This world has had the later end all along, so it may still be paused.
+            RulingKind::HuntReopened { .. } if hunt.state > HuntState::Running => {
                 hunt.state = HuntState::Running;
                 None
             }

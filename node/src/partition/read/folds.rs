@@ -22,7 +22,8 @@ pub(crate) struct Folds {
     waiting: Semaphore,
     running: Arc<Semaphore>,
     what_ifs: Arc<Semaphore>,
-    peer_history: Arc<Semaphore>,
+    histories: Arc<Semaphore>,
+    public_histories: Arc<Semaphore>,
     pub(super) checkpoints: Mutex<Checkpoints>,
 }
 
@@ -32,7 +33,8 @@ impl Default for Folds {
             waiting: Semaphore::new(limits::FOLDS_WAITING_MAX),
             running: Arc::new(Semaphore::new(limits::FOLDS_MAX)),
             what_ifs: Arc::new(Semaphore::new(1)),
-            peer_history: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
+            histories: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
+            public_histories: Arc::new(Semaphore::new(1)),
             checkpoints: Mutex::default(),
         }
     }
@@ -51,7 +53,12 @@ impl Folds {
 
     /// Reserves a place for a history, which holds a folded hunt between its turns.
     pub(crate) fn reserve_history(&self) -> Option<OwnedSemaphorePermit> {
-        self.peer_history.clone().try_acquire_owned().ok()
+        self.histories.clone().try_acquire_owned().ok()
+    }
+
+    /// Waits until no other public history runs, so that organisers keep a fold for themselves.
+    pub(crate) async fn wait_for_public_history(&self) -> Option<OwnedSemaphorePermit> {
+        self.public_histories.clone().acquire_owned().await.ok()
     }
 }
 

@@ -8,7 +8,7 @@ use huntlog_machine::{
 
 use super::plays::{Game, HUNT, definition, ruling, seconds};
 use super::what_if::{amend, board, is_nothing, points_of, what_if, what_if_at_level};
-use crate::support::{attempt, claim, clue, event, register};
+use crate::support::{attempt, claim, clue, create, event, register};
 
 /// Appends one event, and returns the reason if it is rejected.
 fn rejection(game: &mut Game, step_ms: u64, event: Event) -> Option<RejectReason> {
@@ -232,4 +232,71 @@ fn a_disqualification_reaches_the_frozen_standings_from_level_11_on() {
         game.append(0, vec![ruling("p", "", RulingKind::PlayerReinstated)]);
         assert_eq!(first(&game), "p");
     }
+}
+
+#[test]
+fn a_later_start_keeps_a_player_who_registered_before_it() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    // Without an opening, only the start admits players.
+    game.append(0, vec![create("unopened", definition())]);
+    game.append(5_000, vec![register("unopened", "p")]);
+    game.append(20_000, vec![attempt("unopened", "p", "a", "a")]);
+    let later = with(|it| it.starts_at = seconds(9));
+    let amendment = what_if(&game.replica, "unopened", &later, &[]).amendment;
+    let kinds = amendment
+        .events
+        .iter()
+        .map(|it| it.kind.event_type().name());
+    assert_eq!(Vec::from_iter(kinds), ["DefinitionAmended"]);
+}
+
+#[test]
+fn commands_by_hand_do_not_make_impossible_times_possible() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    let refused = |game: &Game, changed| {
+        what_if(&game.replica, HUNT, &changed, &[])
+            .amendment
+            .refusals
+    };
+    game.append(0, vec![event(HUNT, "", EventKind::HuntStarted)]);
+    assert_eq!(
+        refused(&game, with(|it| it.starts_at = seconds(30))),
+        ["starts_at: the hunt has started already"]
+    );
+    assert_eq!(
+        rejection(&mut game, 70_000, event(HUNT, "", EventKind::HuntFinished)),
+        Some(HuntOver)
+    );
+    assert_eq!(refused(&game, with(|it| it.ends_at = seconds(90))).len(), 1);
+}
+
+#[test]
+fn a_reopening_keeps_what_an_amendment_of_the_end_has_given_or_taken() {
+    for (end, points) in [(45, 0), (70, 15)] {
+        let mut game = Game::new(LATEST_LEVEL, definition());
+        game.append(50_000, vec![attempt(HUNT, "p", "a", "a")]);
+        game.append(12_000, vec![claim(HUNT, "p", "gold")]);
+        game.append(20_000, Vec::new());
+        amend(&mut game, &with(|it| it.ends_at = seconds(end)), &[]);
+        assert_eq!(rejection(&mut game, 0, reopened(200)), None);
+        let mut titled = game.hunt().definition();
+        titled.title = "new".to_owned();
+        assert_eq!(amend(&mut game, &titled, &[]).amendment.event_count, 1);
+        assert_eq!(points_of(&game, "p"), points);
+    }
+}
+
+#[test]
+fn play_after_reopening_a_hunt_finished_by_hand_below_level_11_can_be_amended() {
+    let mut game = Game::new(10, definition());
+    game.append(9_000, vec![event(HUNT, "", EventKind::HuntFinished)]);
+    game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+    assert_eq!(rejection(&mut game, 60_000, reopened(200)), None);
+    game.append(1_000, vec![attempt(HUNT, "p", "a", "x")]);
+    let mut changed = game.hunt().definition();
+    changed.clues[0]
+        .answer_hashes
+        .push(AnswerRule::UpperCase.hash(b"salt", "x"));
+    amend(&mut game, &changed, &[]);
+    assert_eq!(points_of(&game, "p"), 10);
 }

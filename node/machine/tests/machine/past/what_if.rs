@@ -155,17 +155,14 @@ proptest! {
         let before = board(game.hunt());
         let what_if = amend(&mut game, &changed, &[]);
         prop_assume!(!keeps_solves(&what_if) && what_if.amendment.refusals.is_empty());
+        // Registrations keep their recorded outcomes.
+        prop_assume!(before.len() == wanted.len());
         for ((player, points, ..), rank) in wanted.iter().zip(1..) {
             let told = what_if.ranks.iter().find(|it| *it.player == **player).and_then(|it| it.after);
             let kept = || before.iter().zip(1..).find(|(row, _)| row.0 == *player).map(|(row, rank)| (rank, row.1));
             prop_assert_eq!(told.map(|it| (it.rank, it.signed_points)).or_else(kept), Some((rank, *points)));
         }
-        // Only a player who was never admitted is beyond the reach of events.
-        let is_reachable = before.len() == wanted.len();
-        prop_assert_eq!(what_if.amendment.caveats.iter().any(|it| matches!(it, Caveat::RowsDiffer(_))), !is_reachable);
-        if is_reachable {
-            prop_assert_eq!(board(game.hunt()), wanted);
-        }
+        prop_assert_eq!((board(game.hunt()), what_if.amendment.caveats), (wanted, Vec::new()));
     }
 
     #[test]

@@ -50,10 +50,15 @@ pub fn printable(text: &str) -> String {
     shown
 }
 
-/// Returns `text` without its case, accents and invisible characters.
+/// Returns `text` without its case, accents, spaces, apostrophes and invisible characters.
 pub fn searchable(text: &str) -> String {
-    let is_kept = |c: &char| !is_combining_mark(*c) && !is_deceptive(*c);
-    String::from_iter(text.nfkd().filter(is_kept)).to_uppercase()
+    let is_dropped = |c: char| c.is_whitespace() || is_deceptive(c) || "'’‘ʼ".contains(c);
+    let kept = text
+        .nfkd()
+        .filter(|&c| !is_combining_mark(c) && !is_dropped(c));
+    // Lower case first, since ẞ is in upper case already. Strokes do not decompose.
+    let upper = String::from_iter(kept).to_lowercase().to_uppercase();
+    upper.replace('Ł', "L").replace('Ø', "O").replace('Đ', "D")
 }
 
 fn is_invisible(c: char) -> bool {
@@ -132,6 +137,17 @@ mod tests {
     use serde_json::Value;
 
     use super::*;
+
+    #[test]
+    fn a_name_is_found_as_people_type_it() {
+        for (name, typed) in [
+            ("Bob’s  Team", "bob's team"),
+            ("Łódź Søren", "lodz soren"),
+            ("Straße", "STRAẞE"),
+        ] {
+            assert_eq!(searchable(name), searchable(typed));
+        }
+    }
 
     #[test]
     fn a_long_name_keeps_both_ends() {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use huntlog_client::Client;
-use huntlog_client::proto::{self, what_if_request::Change};
-use huntlog_json::time::format_time_if;
+use huntlog_client::proto::{self, event::Kind, what_if_request::Change};
+use huntlog_json::time::{format_time, format_time_if, ns_of, wall_ns};
 use huntlog_json::{as_of, event_type, kind_name, points, reject_reason, short_name};
 use serde_json::{Value, json};
 
@@ -268,11 +268,21 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
         .events
         .iter()
         .for_each(|event| *kinds.entry(kind_name(event)).or_default() += 1);
-    for event in &response.events {
-        if let Some(proto::event::Kind::HuntRescheduled(moved)) = &event.kind {
-            let end = format_time_if(moved.ends_at.as_ref()).unwrap_or_default();
-            output::warn(&[format!("this moves the hunt's end to {end}")]);
-        }
+    let moves_end = response.changed_keys.iter().any(|it| it == "ends_at");
+    let new_end = response.events.iter().find_map(|it| match &it.kind {
+        Some(Kind::HuntRescheduled(moved)) => moved.ends_at,
+        Some(Kind::DefinitionAmended(amended)) if moves_end => amended.definition.as_ref()?.ends_at,
+        _ => None,
+    });
+    if let Some(end) = new_end {
+        let so = match ns_of(end) <= wall_ns().into() {
+            true => ", which has passed, so the hunt is finished",
+            false => "",
+        };
+        output::warn(&[format!(
+            "this moves the hunt's end to {}{so}",
+            format_time(&end)
+        )]);
     }
     if let Some(count) = kinds.get("clue_revoked") {
         output::warn(&[format!(

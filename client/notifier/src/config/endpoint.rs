@@ -257,24 +257,31 @@ fn parse_proxy(text: &str) -> Result<Uri, String> {
 fn parse_headers(text: &str) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
     let max = limits::HEADERS_MAX;
     let needed = format!("up to {max} lines such as \"Authorization: Bearer TOKEN\" are needed");
-    let own = "connection content- host transfer- user-agent webhook-".split(' ');
+    let is_own = |name: &str| {
+        matches!(
+            name,
+            "connection" | "host" | "transfer-encoding" | "user-agent"
+        ) || matches!(name.split_once('-'), Some(("content" | "webhook", _)))
+    };
     let mut headers = Vec::new();
     for line in text.lines().map(str::trim).filter(|it| !it.is_empty()) {
         let (name, value) = line.split_once(':').unwrap_or_default();
         match (name.parse::<HeaderName>(), value.trim().parse()) {
-            (Ok(name), _) if own.clone().any(|it| name.as_str().starts_with(it)) => {
+            (Ok(name), _) if is_own(name.as_str()) => {
                 return Err(format!("the header {name} cannot be set"));
             }
             (Ok(name), Ok(value)) if headers.len() < max => headers.push((name, value)),
             _ => return Err(needed),
         }
     }
-    Ok(headers)
+    Some(headers).filter(|it| !it.is_empty()).ok_or(needed)
 }
 
 const NEW_SECRET: &str = "make one with: echo whsec_$(head -c 32 /dev/urandom | base64)";
 
 fn parse_secret(text: &str) -> Result<hmac::Key, String> {
+    // `base64` wraps its lines.
+    let text = String::from_iter(text.split_whitespace());
     let encoded = text.strip_prefix("whsec_");
     let secret = encoded.and_then(|it| STANDARD_NO_PAD.decode(it.trim_end_matches('=')).ok());
     let secret = secret.filter(|it| (24..=64).contains(&it.len()));

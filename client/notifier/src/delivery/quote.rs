@@ -3,6 +3,8 @@
 //! Error pages repeat a URL or a header, and may escape, cut or encode it. So the text is judged
 //! word by word, whatever stands between the words, and a word that looks encoded is masked too.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use huntlog_json::text::printable;
 use hyper::Uri;
 use hyper::header::{HeaderName, HeaderValue};
@@ -13,7 +15,10 @@ use crate::limits;
 /// Returns the start of a body as one line.
 pub(super) fn quote(body: &[u8], url: &Uri, headers: &[(HeaderName, HeaderValue)]) -> String {
     let target = url.path_and_query().map(|it| it.as_str().as_bytes());
-    let sent = Vec::from_iter(headers.iter().map(|it| it.1.as_bytes()).chain(target)).join(&b' ');
+    let values = headers.iter().map(|it| it.1.as_bytes());
+    let login = |value: &[u8]| STANDARD.decode(value.strip_prefix(b"Basic ")?).ok();
+    let logins = values.clone().filter_map(login);
+    let sent = Vec::from_iter(values.chain(target).map(Vec::from).chain(logins)).join(&b' ');
     let sent = percent_decode(&sent).decode_utf8_lossy().to_lowercase();
     let secrets = Vec::from_iter(sent.split(is_separator).filter(|it| !it.is_empty()));
 
@@ -54,6 +59,17 @@ fn is_separator(c: char) -> bool {
 mod tests {
     use super::*;
     use crate::config::tests::endpoint;
+
+    #[tokio::test]
+    async fn a_decoded_password_is_masked() {
+        let endpoint = endpoint("headers = 'Authorization: Basic YWRhOm9wZW5zZXNhbWU='");
+        let quoted = quote(
+            b"bad login ada:opensesame",
+            &endpoint.url,
+            &endpoint.headers,
+        );
+        assert_eq!(quoted, "bad login [masked]:[masked]");
+    }
 
     #[tokio::test]
     async fn a_secret_is_masked_in_any_spelling_and_the_message_stays() {

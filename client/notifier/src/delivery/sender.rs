@@ -198,7 +198,9 @@ fn connector(endpoint: &Endpoint) -> Connector {
         (Some("http"), Some(host), None) => format!("{host}:80").parse::<Uri>().expect("a host"),
         _ => url.clone(),
     };
-    Connector::new(tunnel.map_request(add_port).map_err(io::Error::other))
+    // A proxy that never responds is as unreachable as such a host.
+    let tunnel = tower::timeout::Timeout::new(tunnel.map_request(add_port), endpoint.timeout / 2);
+    Connector::new(tunnel.map_err(io::Error::other))
 }
 
 /// Without `wait`, Discord reports success even if it does not save the message.
@@ -231,9 +233,12 @@ async fn read_start(mut body: Incoming) -> Vec<u8> {
 fn describe(stage: &str, error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(error.source(), |it| (*it).source());
     let innermost = causes.last().unwrap_or(error).to_string();
-    let advice = match innermost.contains("CaUsedAsEndEntity") {
-        true => "; the receiver's certificate is marked as a CA, so issue one with CA:FALSE",
-        false => "",
+    let advice = match &innermost {
+        it if it.contains("CaUsedAsEndEntity") => {
+            "; the receiver's certificate is marked as a CA, so issue one with CA:FALSE"
+        }
+        it if it.contains("unsuccessful") => "; the proxy refuses CONNECT to this host and port",
+        _ => "",
     };
     format!("{stage}: {}{advice}", printable(&innermost))
 }
@@ -251,9 +256,11 @@ fn discord_reset(headers: &HeaderMap) -> Option<Duration> {
 /// Returns the wait that Discord asks for, in seconds or, before API 8, in whole milliseconds.
 /// In doubt, the shorter reading costs a retry, while the longer one silences the channel.
 fn discord_retry_after(path: &str, headers: &HeaderMap, body: &[u8]) -> Option<Duration> {
+    // The CDN in front of Discord has its own page for a ban, and always counts in seconds.
+    let is_ban = !body.starts_with(b"{") && body.windows(4).any(|it| it == b"1015");
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let version = (path.split('/')).find_map(|it| it.strip_prefix('v')?.parse::<u32>().ok());
-    let may_be_ms = version < Some(8) && !body["retry_after"].is_f64();
+    let may_be_ms = version < Some(8) && !body["retry_after"].is_f64() && !is_ban;
     let in_body = parse_retry_after(&body["retry_after"].to_string(), SystemTime::now());
     let in_header = wait_in(headers, "retry-after");
     // A header far below the body's number is in seconds.
@@ -285,6 +292,7 @@ mod tests {
             ("1950", "0", "2", "", 2_000),
             ("40", "0", "1", r#"{"retry_after":40}"#, 1_000),
             ("1950", "", "", "", 1_950),
+            ("3600", "", "", "error code: 1015", 3_600_000),
             ("", "", "", r#"{"retry_after":1950}"#, 1_950),
             ("2", "0", "1.5", r#"{"retry_after":1.5}"#, 1_500),
             ("2", "", "", "", 2_000),

@@ -41,6 +41,11 @@ pub(super) fn looks_like_time(text: &str) -> bool {
 
 /// Converts a time in a `format` of strptime to ISO 8601.
 pub(super) fn to_iso(text: &str, format: &str) -> Result<String, String> {
+    // The parser would take these, and misread or drop a part of the time.
+    let has = |field| format.matches(field).count();
+    if has("%m") > 1 || has("%I") > has("%p") + has("%P") {
+        return Err("in --time-format, minutes are %M, and %I needs %p".to_owned());
+    }
     let iso = strtime::parse(format, text).and_then(|time| {
         match time.offset().is_some() || time.iana_time_zone().is_some() {
             true => time.to_zoned().map(|it| it.timestamp().to_string()),

@@ -227,7 +227,12 @@ fn read_row(
     let iso = iso.unwrap_or(Ok(time));
     let time = iso.and_then(|iso| cells::read_time(&iso, layout.timezone.as_ref()));
     let (time, is_twice) = time.map_err(|why| ("time", why))?;
-    let not_a_number = |_| ("points", format!("{points:?} is not a whole number"));
+    let not_a_number = |_| {
+        (
+            "points",
+            format!("{points:?} is not a whole number from 0 to {}", u32::MAX),
+        )
+    };
     let whole = points.strip_suffix(".0").unwrap_or(&points);
     let worth = (!points.is_empty()).then(|| whole.parse().map_err(not_a_number));
     let guess = Guess {

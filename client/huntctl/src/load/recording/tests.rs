@@ -277,7 +277,10 @@ fn a_puzzle_gets_the_points_of_its_first_solve() {
     assert_eq!(points(&plain), [1, 1, 1]);
     assert_ne!(plain.digest, recording.digest);
     let error = parse_rows(&["a,p,x,Y,2.5"], "--columns points=6").expect_err("a fraction");
-    assert_eq!(error, "line 1: points \"2.5\" is not a whole number");
+    assert_eq!(
+        error,
+        "line 1: points \"2.5\" is not a whole number from 0 to 4294967295"
+    );
 }
 
 #[test]

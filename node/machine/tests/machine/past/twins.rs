@@ -201,7 +201,7 @@ fn play(game: &mut Game, entries: &Entries) {
     }
 }
 
-/// What the amendments of some cases have had.
+/// The kinds of events and the keys that the amendments of some cases have had.
 #[derive(Default)]
 struct Covered {
     kinds: BTreeSet<EventType>,

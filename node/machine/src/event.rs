@@ -203,11 +203,13 @@ pub enum EventType {
     DefinitionAmended = 31,
     PlayerRenamed = 32,
     HuntReopened = 33,
+    PlayerErased = 34,
+    HuntDeleted = 35,
 }
 
 impl EventType {
     /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 33] = [
+    pub const ALL: [Self; 35] = [
         Self::HuntCreated,
         Self::HuntOpened,
         Self::HuntStarted,
@@ -241,6 +243,8 @@ impl EventType {
         Self::DefinitionAmended,
         Self::PlayerRenamed,
         Self::HuntReopened,
+        Self::PlayerErased,
+        Self::HuntDeleted,
     ];
 
     /// Returns the lowest feature level at which a log may hold the event.
@@ -310,6 +314,8 @@ impl EventType {
             Self::DefinitionAmended => "DefinitionAmended",
             Self::PlayerRenamed => "PlayerRenamed",
             Self::HuntReopened => "HuntReopened",
+            Self::PlayerErased => "PlayerErased",
+            Self::HuntDeleted => "HuntDeleted",
         }
     }
 }

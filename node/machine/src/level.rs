@@ -73,6 +73,9 @@ pub const LEVEL_KEYS: u32 = 11;
 /// Adds changes of a whole definition after the opening, new names, and the reopening of a hunt.
 pub const LEVEL_AMENDMENTS: u32 = 11;
 
+/// Adds the erasure of players, the deletion of hunts, and blanked batches.
+pub const LEVEL_ERASURE: u32 = 11;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

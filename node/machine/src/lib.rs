@@ -28,6 +28,7 @@
 //! | `level` | feature levels: which release reads which log |
 //! | `fork` | restores, and the epochs and fences after them |
 //! | `pools` | added partitions, and the ids that belong to them |
+//! | `erasure` | erased players and deleted hunts, and the blanking of their texts |
 //! | `digest` | detection of replicas that diverge |
 //! | `record`, `committed` | the records of apply's decisions; committed events for readers |
 //! | `past` | a hunt at any moment, what-if, and amendments |
@@ -58,6 +59,7 @@ pub mod committed;
 mod definition;
 mod digest;
 mod effect;
+mod erasure;
 mod event;
 mod fork;
 pub mod groups;
@@ -96,6 +98,7 @@ pub use definition::{
 };
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
+pub use erasure::{Blanker, ErasureMark};
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use fork::{Cut, Fork, Forked};
 pub use hunt::{
@@ -106,7 +109,7 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS,
-    LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS,
+    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS,
     LEVEL_MOVE_HISTORY, LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_POOLS, LEVEL_RANKS,
     LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LevelRange, release_of,
 };
@@ -122,6 +125,6 @@ pub use record::RecordHeader;
 pub use reject::RejectReason;
 pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
 pub use sessions::{SessionInfo, key_session};
-pub use snapshot::RestoreError;
+pub use snapshot::{BlankedSnapshot, RestoreError};
 pub use view::View;
 pub use workflow::HuntState;

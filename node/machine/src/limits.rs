@@ -53,7 +53,7 @@ pub struct Limits {
     pub max_in_flight: u32,
     /// The number of latest entries whose digests are kept for comparison.
     pub digests_kept: u32,
-    /// The most hunts created over the partition's whole life: hunts are kept for ever.
+    /// The most hunts that are not deleted. See also [`HUNT_IDS_PER_HUNT`].
     pub hunts_max: u32,
     /// The most players registered for one hunt, whatever its definition says.
     pub players_per_hunt_max: u32,
@@ -163,6 +163,16 @@ pub const UNLOCKED_FRAMING_BYTES: usize = 9;
 /// The most winners of treasures in one frame of a snapshot. In force from feature level
 /// 3 on, and part of the snapshot's format.
 pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
+
+/// The ratio of a partition's limit on hunt ids, those of deleted hunts included, to
+/// [`Limits::hunts_max`]. Like the next two limits, it decides outcomes from feature level 11 on.
+pub const HUNT_IDS_PER_HUNT: usize = 10;
+
+/// The most answers of a hunt that are remembered as having been right.
+pub const KEPT_ANSWERS_MAX: usize = 131_072;
+
+/// The days with erasures that a partition remembers: more than an alert waits.
+pub const ERASURE_MARKS_MAX: usize = 16;
 
 /// The restores that a partition remembers. Cursors of earlier clusters are refused as foreign.
 pub const FORKS_MAX: usize = 64;

@@ -138,6 +138,7 @@ impl Machine {
             bytes: entry,
             entry: &decoded,
             hunts: Vec::new(),
+            erased: Vec::new(),
         };
         let results = application.run();
         Ok(self.finish(log_id, first_offset, results))

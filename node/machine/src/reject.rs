@@ -12,7 +12,7 @@ macro_rules! reject_reasons {
 
         impl RejectReason {
             /// Every reason, in the order of their numbers.
-            pub const ALL: [Self; 25] = [$(Self::$name,)*];
+            pub const ALL: [Self; 27] = [$(Self::$name,)*];
 
             /// Returns the name in the wire contract, without the prefix.
             #[must_use]
@@ -76,10 +76,14 @@ reject_reasons! {
     LockedOut = 24 "LOCKED_OUT",
     /// The player has not solved the clue.
     ClueNotSolved = 25 "CLUE_NOT_SOLVED",
+    /// The player is erased.
+    PlayerErased = 26 "PLAYER_ERASED",
+    /// The hunt is deleted.
+    HuntDeleted = 27 "HUNT_DELETED",
 }
 
 impl RejectReason {
-    /// Returns the reason's number, 1 to 25.
+    /// Returns the reason's number, from 1.
     #[must_use]
     pub fn number(self) -> u8 {
         self as u8

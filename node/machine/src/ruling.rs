@@ -94,6 +94,10 @@ pub enum RulingKind {
     HuntReopened {
         ends_at: Timestamp,
     },
+    /// Makes the player's texts unreadable. The player need not be registered.
+    PlayerErased,
+    /// Makes the hunt's texts unreadable, and removes all of its state but the id.
+    HuntDeleted,
 }
 
 /// The record of a player's progress at one clue, besides the solve itself.
@@ -141,6 +145,8 @@ impl RulingKind {
             Self::DefinitionAmended { .. } => EventType::DefinitionAmended,
             Self::PlayerRenamed { .. } => EventType::PlayerRenamed,
             Self::HuntReopened { .. } => EventType::HuntReopened,
+            Self::PlayerErased => EventType::PlayerErased,
+            Self::HuntDeleted => EventType::HuntDeleted,
         }
     }
 }
@@ -213,6 +219,8 @@ impl Ruling {
             RulingKind::PlayerRenamed { display_name } => out.put_str(display_name),
             RulingKind::ClueRevoked
             | RulingKind::PlayerReinstated
+            | RulingKind::PlayerErased
+            | RulingKind::HuntDeleted
             | RulingKind::ScoreboardFrozen
             | RulingKind::ScoreboardThawed
             | RulingKind::ClueReleased => {}
@@ -233,6 +241,8 @@ pub struct EncodedRuling<'a> {
     pub(crate) event_type: EventType,
     pub(crate) clue: &'a str,
     pub(crate) content: &'a [u8],
+    /// Whether the reason and the name in `content` count as empty.
+    pub(crate) is_erased: bool,
 }
 
 impl<'a> EncodedRuling<'a> {
@@ -242,6 +252,7 @@ impl<'a> EncodedRuling<'a> {
             event_type,
             clue: "",
             content: &[0, 0],
+            is_erased: false,
         }
     }
 
@@ -254,7 +265,8 @@ impl<'a> EncodedRuling<'a> {
     pub fn decode(&self) -> Result<Ruling, DecodeError> {
         let what = "ruling";
         let mut reader = Reader::new(self.content);
-        let (reason, of_amendment) = (reader.string(what)?, reader.flag(what)?);
+        let text = |text: &str| if self.is_erased { "" } else { text }.to_owned();
+        let (reason, of_amendment) = (text(reader.str(what)?), reader.flag(what)?);
         let kind = match self.event_type {
             EventType::AnswersChanged => RulingKind::AnswersChanged {
                 add: reader.list(what, |reader| reader.array(what))?,
@@ -311,11 +323,13 @@ impl<'a> EncodedRuling<'a> {
                 started_ms: reader.option(what, |reader| reader.varint(what))?,
             },
             EventType::PlayerRenamed => RulingKind::PlayerRenamed {
-                display_name: reader.string(what)?,
+                display_name: text(reader.str(what)?),
             },
             EventType::HuntReopened => RulingKind::HuntReopened {
                 ends_at: reader.timestamp()?,
             },
+            EventType::PlayerErased => RulingKind::PlayerErased,
+            EventType::HuntDeleted => RulingKind::HuntDeleted,
             other => {
                 return Err(DecodeError::UnknownTag {
                     what,

@@ -97,7 +97,11 @@ impl View {
                         &hunt.entries
                     }
                 });
-                from_index = first_from(hunts, from_index)?;
+                let deleted = filter.hunts.iter().filter_map(|id| {
+                    let [first, last] = self.hunts.deleted.get(id.as_str())?.entries;
+                    (from_index <= last).then_some(from_index.max(first))
+                });
+                from_index = deleted.chain(first_from(hunts, from_index)).min()?;
             }
             let Some(topics) = topics.filter(|_| self.topics.covers(from_index)) else {
                 break;

@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
 
+use crate::erasure::{DeletedHunt, Erasures};
 use crate::fork::Forks;
 use crate::groups::{ConsumerGroup, Groups};
 use crate::level::FIRST_LEVEL;
+use crate::limits::HUNT_IDS_PER_HUNT;
 use crate::names::Names;
 use crate::pools::Pools;
 use crate::sessions::{Keys, SessionInfo, Sessions};
@@ -38,6 +40,7 @@ pub struct View {
     /// The first entry of feature level 8. A fold of the past has to know which rules an entry had.
     pub(crate) level_8_from: Option<u64>,
     pub(crate) level_11_from: Option<u64>,
+    pub(crate) erasures: Erasures,
     pub(crate) forks: Forks,
     pub(crate) backup_time_ms: Option<u64>,
     pub(crate) digests: Digests,
@@ -63,6 +66,7 @@ impl View {
             counted_from: None,
             level_8_from: None,
             level_11_from: None,
+            erasures: Erasures::default(),
             forks: Forks::default(),
             backup_time_ms: None,
             digests: Digests::default(),
@@ -100,8 +104,10 @@ impl View {
 
     #[must_use]
     pub fn has_hunt_starting(&self, prefix: &str) -> bool {
-        let mut next = self.hunts(Some(prefix), 1);
-        self.hunt(prefix).is_some() || next.any(|hunt| hunt.id().starts_with(prefix))
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let live = self.hunts.by_id.range::<_, str>(from).map(|it| it.0);
+        let deleted = self.hunts.deleted.range::<_, str>(from).map(|it| it.0);
+        (live.take(1).chain(deleted.take(1))).any(|id| id.starts_with(prefix))
     }
 
     /// Returns the feature level in force, which decides what the log may hold from here
@@ -258,13 +264,15 @@ impl View {
     }
 }
 
-/// All hunts, in the order of their creation, and by id.
+/// All hunts, by slot and by id.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Hunts {
     by_id: OrdMap<Arc<str>, u32>,
     slots: Vector<Arc<Hunt>>,
     /// The hunts with a scheduled start or end, as due time and id, soonest first.
     due: OrdSet<(u64, Arc<str>)>,
+    /// The deleted hunts. Revisions and groups' keys rely on an id never being used again.
+    pub(crate) deleted: OrdMap<Arc<str>, DeletedHunt>,
 }
 
 impl Hunts {
@@ -324,13 +332,38 @@ impl Hunts {
         slot
     }
 
+    /// Removes a hunt, and moves the last one to its slot.
+    pub(crate) fn delete(&mut self, slot: u32, deleted: DeletedHunt, names: &mut Names) {
+        let last = self.slots.pop_back().expect("there is a hunt to delete");
+        let last_slot = self.by_id[&last.id];
+        names.remove(&*last.id, last_slot);
+        let mut hunt = last;
+        if slot != last_slot {
+            self.by_id.insert(Arc::clone(&hunt.id), slot);
+            hunt = self.slots.set(slot as usize, hunt);
+            names.remove(&*hunt.id, slot);
+            names.insert(slot, |slot| self.id(slot));
+        }
+        if let Some((due_ms, _)) = hunt.due() {
+            self.due.remove(&(due_ms, Arc::clone(&hunt.id)));
+        }
+        self.by_id.remove(&hunt.id);
+        self.deleted.insert(Arc::clone(&hunt.id), deleted);
+    }
+
+    /// Returns whether there is room for one more hunt, once `added` others are created.
+    pub(crate) fn has_room(&self, added: usize, limits: &Limits) -> bool {
+        let (live, most) = (self.slots.len() + added, limits.hunts_max as usize);
+        live < most && live + self.deleted.len() < most.saturating_mul(HUNT_IDS_PER_HUNT)
+    }
+
     /// Returns the hunt that is due first, if it is due by `now_ms`.
     pub(crate) fn first_due(&self, now_ms: u64) -> Option<u32> {
         let (due_ms, id) = self.due.get_min()?;
         (*due_ms <= now_ms).then(|| self.by_id[id])
     }
 
-    /// Returns the hunts in the order of their creation, for snapshots.
+    /// Returns the hunts by slot.
     pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Hunt>> {
         self.slots.iter()
     }

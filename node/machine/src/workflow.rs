@@ -95,7 +95,7 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// finish too, which is when most mistakes come to light, and from feature level 8 on so is a
 /// disqualification. A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 33] = [
+const TABLE: [(EventType, [Step; 6]); 35] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -130,6 +130,8 @@ const TABLE: [(EventType, [Step; 6]); 33] = [
     (EventType::DefinitionAmended,  [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::PlayerRenamed,      [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
     (EventType::HuntReopened,       [WRONG,         WRONG,         WRONG,         WRONG,         To(Running), OVER]),
+    (EventType::PlayerErased,       [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
+    (EventType::HuntDeleted,        [Stay,          WRONG,         WRONG,         WRONG,         Stay,    Stay]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due

@@ -84,6 +84,7 @@ pub fn encode_committed(
             message::encode(10, &effect_to_proto(effect), out);
         }
         put_number(11, texts_cut.into(), out);
+        put_number(13, committed.event.is_erased.into(), out);
     });
     Ok(())
 }

@@ -62,7 +62,8 @@ pub(crate) fn check_scopes(
     Ok(())
 }
 
-/// Describes the organisers' events of `batch` for the audit log, without answers and new names.
+/// Describes the organisers' events of `batch` for the audit log, without the texts that an erasure
+/// covers.
 /// Returns `None` if it has none. The session and the sequence identify the batch in the log.
 pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Option<String> {
     let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
@@ -89,13 +90,13 @@ pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Op
         let content = match kind {
             Kind::HuntCreated(_) => "HuntCreated".to_owned(),
             Kind::DefinitionReplaced(_) => "DefinitionReplaced".to_owned(),
-            Kind::DefinitionAmended(it) => {
-                format!("DefinitionAmended {{ reason: {:?} }}", it.reason)
-            }
+            Kind::DefinitionAmended(_) => "DefinitionAmended".to_owned(),
             Kind::PlayerRenamed(_) => "PlayerRenamed".to_owned(),
             Kind::AnswersChanged(it) => format!("AnswersChanged {{ clue: {:?} }}", it.clue),
             // The name of the variant repeats that of its message.
             _ => {
+                let mut kind = kind.clone();
+                text_of(&mut kind).map(std::mem::take);
                 let whole = format!("{kind:?}");
                 let inner = whole
                     .split_once('(')
@@ -109,6 +110,33 @@ pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Op
         0 => line,
         more => format!("{line}; and {more} more"),
     })
+}
+
+/// Returns the free text of an organiser's event.
+fn text_of(kind: &mut Kind) -> Option<&mut String> {
+    match kind {
+        Kind::HuntCancelled(it) => Some(&mut it.reason),
+        Kind::Announced(it) => Some(&mut it.text),
+        Kind::PlayerRegistered(it) => Some(&mut it.display_name),
+        _ => private_reason_of(kind),
+    }
+}
+
+/// Returns the reason of an organiser's event, if the public view leaves it out.
+fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
+    match kind {
+        Kind::PlayerDisqualified(v1::PlayerDisqualified { reason })
+        | Kind::ClueCredited(v1::ClueCredited { reason, .. })
+        | Kind::ClueRevoked(v1::ClueRevoked { reason, .. })
+        | Kind::PointsAdjusted(v1::PointsAdjusted { reason, .. })
+        | Kind::PlayerReinstated(v1::PlayerReinstated { reason })
+        | Kind::ProgressCorrected(v1::ProgressCorrected { reason, .. })
+        | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
+        | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
+        | Kind::DefinitionAmended(v1::DefinitionAmended { reason, .. })
+        | Kind::HuntReopened(v1::HuntReopened { reason, .. }) => Some(reason),
+        _ => None,
+    }
 }
 
 fn is_of_organisers(kind: &Kind) -> bool {
@@ -139,6 +167,8 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::DefinitionAmended(_)
         | Kind::PlayerRenamed(_)
         | Kind::HuntReopened(_)
+        | Kind::PlayerErased(_)
+        | Kind::HuntDeleted(_)
         | Kind::DefinitionReplaced(_) => true,
         Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
         Kind::PlayerWithdrawn(_)
@@ -170,6 +200,8 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::DefinitionAmended(_)
         | Kind::PlayerRenamed(_)
         | Kind::HuntReopened(_)
+        | Kind::PlayerErased(_)
+        | Kind::HuntDeleted(_)
         | Kind::DefinitionReplaced(_)
         | Kind::ClueCredited(_)
         | Kind::ClueRevoked(_)
@@ -351,29 +383,15 @@ impl<'a> Visibility<'a> {
             Kind::DefinitionAmended(amended) => {
                 self.redact_definition(&mut amended.definition);
                 committed.redacted = !self.identity.answers;
-                if self.public {
-                    amended.reason.clear();
-                }
             }
             Kind::AnswersChanged(changed) if !self.identity.answers => {
                 (changed.add_hashes, changed.remove_hashes) = Default::default();
                 committed.redacted = true;
             }
-            Kind::PlayerDisqualified(v1::PlayerDisqualified { reason })
-            | Kind::ClueCredited(v1::ClueCredited { reason, .. })
-            | Kind::ClueRevoked(v1::ClueRevoked { reason, .. })
-            | Kind::PointsAdjusted(v1::PointsAdjusted { reason, .. })
-            | Kind::PlayerReinstated(v1::PlayerReinstated { reason })
-            | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
-            | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
-            | Kind::HuntReopened(v1::HuntReopened { reason, .. })
-                if self.public =>
-            {
-                reason.clear()
-            }
             _ => {}
         }
         if self.public {
+            private_reason_of(kind).map(std::mem::take);
             (committed.session, committed.sequence) = Default::default();
             committed.redacted = true;
         }

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_RULINGS, Progress, Ruling,
+    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_ERASURE, LEVEL_RULINGS, Progress, Ruling,
     RulingKind, Timestamp,
 };
 use huntlog_proto::v1::{self, event::Kind};
@@ -51,6 +51,8 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
         Kind::DefinitionAmended(_) => ("definition_amended", false, LEVEL_AMENDMENTS),
         Kind::PlayerRenamed(_) => ("player_renamed", true, LEVEL_AMENDMENTS),
         Kind::HuntReopened(_) => ("hunt_reopened", false, LEVEL_AMENDMENTS),
+        Kind::PlayerErased(_) => ("player_erased", true, LEVEL_ERASURE),
+        Kind::HuntDeleted(_) => ("hunt_deleted", false, LEVEL_ERASURE),
         _ => return None,
     })
 }
@@ -208,6 +210,8 @@ pub(super) fn ruling_from_proto(
         }
         Kind::ScoreboardFrozen(_) => plain(RulingKind::ScoreboardFrozen),
         Kind::ScoreboardThawed(_) => plain(RulingKind::ScoreboardThawed),
+        Kind::PlayerErased(_) => plain(RulingKind::PlayerErased),
+        Kind::HuntDeleted(_) => plain(RulingKind::HuntDeleted),
         Kind::ClueReleased(_) => plain(RulingKind::ClueReleased),
         Kind::PlayerReinstated(it) => (RulingKind::PlayerReinstated, it.reason, false),
         Kind::ProgressCorrected(it) => {
@@ -399,6 +403,8 @@ pub(super) fn ruling_to_proto(
         RulingKind::PlayerRenamed { display_name } => {
             Kind::PlayerRenamed(v1::PlayerRenamed { display_name })
         }
+        RulingKind::PlayerErased => Kind::PlayerErased(v1::PlayerErased {}),
+        RulingKind::HuntDeleted => Kind::HuntDeleted(v1::HuntDeleted {}),
         RulingKind::HuntReopened { ends_at } => Kind::HuntReopened(v1::HuntReopened {
             ends_at: Some(timestamp_to_proto(ends_at)),
             reason,

@@ -105,6 +105,8 @@ kinds! {
     definition_amended: DefinitionAmended,
     player_renamed: PlayerRenamed,
     hunt_reopened: HuntReopened,
+    player_erased: PlayerErased,
+    hunt_deleted: HuntDeleted,
 }
 
 /// Returns the JSON Schemas of [`Event`] and its parts by name, for `/components/schemas` of an

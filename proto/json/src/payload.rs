@@ -68,6 +68,8 @@ rulings! {
     PlayerVisibilityChanged { hidden: bool };
     ScoreboardFrozen {};
     ScoreboardThawed {};
+    PlayerErased {};
+    HuntDeleted {};
     ClueReleased { clue: String };
     PlayerReinstated { reason: String };
     ProgressCorrected {

@@ -10,7 +10,7 @@ use crate::outcome::StoredOutcome;
 use crate::record::changes::Judged;
 use crate::reject::Rejection;
 use crate::sessions::{Admission, Key, Place, RESULT_BYTES, StoredResult, UsedKey};
-use crate::{BatchOutcome, BatchResult, ExpectedRevision, Limits, Refusal, RejectReason};
+use crate::{BatchOutcome, BatchResult, EventType, ExpectedRevision, Refusal, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn batch(
@@ -18,6 +18,9 @@ impl<'e> ApplyContext<'_, 'e> {
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,
     ) -> BatchResult {
+        if self.view.erasures.end_offset > 0 {
+            self.note_late_events(batch, command);
+        }
         let payload_hash = batch.payload_hash();
         let admission = match (batch.key_owner, self.forked_since(batch.epoch)) {
             // A restore keeps a key exactly if it keeps the key's events.
@@ -112,13 +115,13 @@ impl<'e> ApplyContext<'_, 'e> {
         } else if let Some((expectation, actual)) = self.unexpected_revision(&body, &hunts) {
             self.scratch.record.revision_mismatch(expectation, actual);
             planted!(acks_despite_refusal(
-                || self.acknowledge(&acks, &body, &hunts)
+                || self.acknowledge(batch, &acks, &body, &hunts)
             ));
             StoredOutcome::RevisionMismatch {
                 expectation,
                 actual,
             }
-        } else if let Err((position, why)) = self.acknowledge(&acks, &body, &hunts) {
+        } else if let Err((position, why)) = self.acknowledge(batch, &acks, &body, &hunts) {
             self.scratch.record.ack_stale(position, why);
             StoredOutcome::AckStale { position, why }
         } else {
@@ -264,7 +267,12 @@ impl<'e> ApplyContext<'_, 'e> {
             let index = hunts[event.hunt_index];
             let decided = if matches!(event.kind, KindRef::Custom { .. }) {
                 self.scratch.effects.clear();
-                self.hunts[index].custom.map_err(Rejection::from)
+                let touched = &self.hunts[index];
+                let checked = match touched.slot.filter(|_| touched.has_erased) {
+                    Some(slot) => (self.view.hunts.at(slot)).check_not_erased(event.player, EventType::Custom),
+                    None => Ok(()),
+                };
+                checked.and(touched.custom).map_err(Rejection::from)
             } else {
                 self.hunts[index].judged = true;
                 let at = self.position(self.hunts[index].revision);
@@ -273,6 +281,11 @@ impl<'e> ApplyContext<'_, 'e> {
                 self.scratch
                     .record
                     .change(event.hunt, at.offset, at.revision, judged);
+                match decided.map(|()| event.kind.event_type()) {
+                    Ok(EventType::PlayerErased) => self.erased.push((at.offset, event.hunt, event.player)),
+                    Ok(EventType::HuntDeleted) => self.erased.push((at.offset, event.hunt, "")),
+                    _ => {}
+                }
                 decided.inspect(|()| self.scratch.note_topics(event.kind.event_type()))
             };
             let scratch = &mut *self.scratch;
@@ -323,8 +336,9 @@ impl<'e> ApplyContext<'_, 'e> {
 
         let slot = match (touched.slot, event.kind) {
             (Some(slot), _) => slot,
+            (None, _) if touched.is_deleted => return Err(RejectReason::HuntDeleted.into()),
             (None, KindRef::HuntCreated(definition)) => {
-                let rules = rules_of_new_hunt(definition, view.hunt_count(), &view.limits)?;
+                let rules = rules_of_new_hunt(definition, view.hunts.has_room(0, &view.limits))?;
                 let slot = view.hunts.add(Hunt::created(event.hunt.into(), rules, at));
                 self.hunt_names.insert(slot, |slot| view.hunts.id(slot));
                 touched.follow(slot, view.hunts.at(slot));
@@ -340,18 +354,14 @@ impl<'e> ApplyContext<'_, 'e> {
     }
 }
 
-/// Returns the rules of a hunt that is to be created beside `hunt_count` others.
+/// Returns the rules of a hunt that is to be created, if the partition `has_room`.
 pub(super) fn rules_of_new_hunt(
     definition: EncodedDefinition<'_>,
-    hunt_count: u64,
-    limits: &Limits,
+    has_room: bool,
 ) -> Result<Rules, RejectReason> {
     let definition = definition.decode().expect(VALIDATED);
     let rules = Rules::new(definition).map_err(|_| RejectReason::DefinitionInvalid)?;
-    match hunt_count < limits.hunts_max.into() {
-        true => Ok(rules),
-        false => Err(RejectReason::HuntsFull),
-    }
+    has_room.then_some(rules).ok_or(RejectReason::HuntsFull)
 }
 
 fn mismatch(batch: &BatchRef<'_>, expectation: u32, actual: u64) -> Refusal {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::batch::rules_of_new_hunt;
 use super::{ApplyContext, Position, VALIDATED};
-use crate::codec::batch::Body;
+use crate::codec::batch::{BatchRef, Body};
 use crate::codec::event::KindRef;
 use crate::groups::{Ack, Decision, GroupChange, GroupCommand, Groups, Stale};
 use crate::hunt::{Hunt, UnlockedNames};
@@ -38,6 +38,7 @@ impl<'e> ApplyContext<'_, 'e> {
     /// Applies all acknowledgements of a batch, or none. Returns the first void one otherwise.
     pub(super) fn acknowledge(
         &mut self,
+        batch: &BatchRef<'e>,
         acks: &[Ack],
         body: &Body<'e>,
         hunts: &[usize],
@@ -46,15 +47,14 @@ impl<'e> ApplyContext<'_, 'e> {
         for (position, ack) in (0..).zip(acks) {
             let checked = view.groups.check_ack(ack, view.end_offset, &view.limits);
             // A receipt of another partition can have a fence that is valid here.
-            let checked = view
-                .hunt(ack.key.ids().0)
-                .ok_or(Stale::NotDelivered)
-                .and(checked);
+            let hunt = ack.key.ids().0;
+            let is_here = view.hunt(hunt).is_some() || view.is_deleted(hunt);
+            let checked = is_here.then_some(()).ok_or(Stale::NotDelivered).and(checked);
             checked.map_err(|why| (position, why))?;
         }
         // A retry appends all effects again, so none may be appended now.
         if acks.iter().any(|ack| view.groups.refuses_rejections(ack))
-            && let Err(reason) = self.try_events(body, hunts)
+            && let Err(reason) = (batch.blanked).unwrap_or_else(|| self.try_events(body, hunts))
         {
             let (groups, mut decision) = self.decision();
             groups.fail_rejected(acks, Stale::Rejected(reason), &mut decision);
@@ -81,7 +81,7 @@ impl<'e> ApplyContext<'_, 'e> {
         let mut copies: BTreeMap<usize, Option<Hunt>> = BTreeMap::new();
         let (mut names, mut effects) = (UnlockedNames::default(), Vec::new());
         names.level = view.level;
-        let (mut offset, mut hunt_count) = (view.end_offset, view.hunt_count());
+        let (mut offset, mut created) = (view.end_offset, 0);
         while let Some(event) = events.next_with_bytes() {
             let (event, _) = event.expect(VALIDATED);
             let index = hunts[event.hunt_index];
@@ -97,6 +97,7 @@ impl<'e> ApplyContext<'_, 'e> {
             };
             let hunt = match (copy, event.kind) {
                 (Some(hunt), KindRef::Custom { .. }) => {
+                    hunt.check_not_erased(event.player, EventType::Custom)?;
                     if let Step::Refuse(reason) = workflow::step(hunt.state, EventType::Custom) {
                         return Err(reason);
                     }
@@ -108,9 +109,10 @@ impl<'e> ApplyContext<'_, 'e> {
                     decided.map_err(|rejection| rejection.reason)?;
                     hunt
                 }
+                (None, _) if self.hunts[index].is_deleted => return Err(RejectReason::HuntDeleted),
                 (none, KindRef::HuntCreated(definition)) => {
-                    let rules = rules_of_new_hunt(definition, hunt_count, &view.limits)?;
-                    hunt_count += 1;
+                    let rules = rules_of_new_hunt(definition, view.hunts.has_room(created, &view.limits))?;
+                    created += 1;
                     none.insert(Hunt::created(event.hunt.into(), rules, at))
                 }
                 (None, _) => return Err(RejectReason::HuntUnknown),

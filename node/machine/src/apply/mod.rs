@@ -2,6 +2,7 @@
 
 mod batch;
 mod control;
+mod erasure;
 mod groups;
 
 use std::sync::Arc;
@@ -73,6 +74,8 @@ pub(crate) struct ApplyContext<'m, 'e> {
     pub(crate) bytes: &'e Bytes,
     pub(crate) entry: &'e EntryRef<'e>,
     pub(crate) hunts: Vec<TouchedHunt>,
+    /// The offset, the hunt and the player of each erasure so far. A deletion has no player.
+    pub(crate) erased: Vec<(u64, &'e str, &'e str)>,
 }
 
 /// A hunt of the entry, looked up once for all its events.
@@ -82,8 +85,10 @@ pub(crate) struct TouchedHunt {
     /// The revision after the latest event; written back to the hunt at the end of the
     /// entry.
     revision: u64,
-    /// The outcome of a `Custom` event, which depends on nothing but the hunt's state.
+    /// The outcome of a `Custom` event, unless its player is erased.
     custom: Result<(), RejectReason>,
+    has_erased: bool,
+    is_deleted: bool,
     changed: bool,
     /// Whether the hunt's rules have judged an event that is not `Custom`.
     judged: bool,
@@ -95,6 +100,8 @@ impl TouchedHunt {
             slot: None,
             revision: 0,
             custom: Err(RejectReason::HuntUnknown),
+            has_erased: false,
+            is_deleted: false,
             changed: false,
             judged: false,
         }
@@ -102,7 +109,9 @@ impl TouchedHunt {
 
     fn follow(&mut self, slot: u32, hunt: &Hunt) {
         self.slot = Some(slot);
+        (self.has_erased, self.is_deleted) = (!hunt.erased.offsets.is_empty(), hunt.is_deleted);
         self.custom = match workflow::step(hunt.state, EventType::Custom) {
+            _ if hunt.is_deleted => Err(RejectReason::HuntDeleted),
             Step::Refuse(reason) => Err(reason),
             Step::Stay | Step::To(_) => Ok(()),
         };
@@ -120,6 +129,9 @@ impl<'e> ApplyContext<'_, 'e> {
         let commands = self.entry.commands();
         let results = commands.map(|command| self.command(&command)).collect();
         self.write_back();
+        if !self.erased.is_empty() {
+            self.finish_erasures();
+        }
         if self.view.topics.covers(self.log_id.index) {
             self.view
                 .topics
@@ -217,6 +229,9 @@ impl<'e> ApplyContext<'_, 'e> {
                 let hunt = hunts.at(slot);
                 touched.revision = hunt.revision;
                 touched.follow(slot, hunt);
+            } else if let Some(deleted) = hunts.deleted.get(*id) {
+                (touched.revision, touched.is_deleted) = (deleted.revision, true);
+                touched.custom = Err(RejectReason::HuntDeleted);
             }
             self.scratch.record.base_revision(touched.revision);
             self.hunts.push(touched);

@@ -13,6 +13,7 @@
 //!              | 9 is-forgotten:u8                          setting the time of the last backup
 //!              | 10 pool-command                           see `pools`
 //!              | 11 session:str owner:8 hash:8 body         a batch with an idempotency key
+//!              | 12 rejected:u8 batch                       a blanked batch: command 4, 7 or 11
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -21,6 +22,9 @@
 //! sequence number that is reused with other content. If earlier feature levels encode a batch
 //! differently, the batch carries the hash of that earlier encoding (command 4). So a retry is
 //! recognised even if the level was raised after the first attempt.
+//!
+//! A blanked batch carries the hash of the original, and is valid wherever that was. `rejected` is the
+//! reason for which the original's events made its group refuse it, or 0.
 
 use bytes::Bytes;
 use huntlog_ids::PARTITIONS_MAX;
@@ -34,7 +38,7 @@ use crate::level::{
     FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS, LEVEL_PARTITIONS,
     LEVEL_POOLS, release_of,
 };
-use crate::{Batch, ExpectedRevision, Fork, PoolCommand};
+use crate::{Batch, ExpectedRevision, Fork, PoolCommand, RejectReason};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -47,6 +51,7 @@ const FORK: u8 = 8;
 const BACKUP_TIME: u8 = 9;
 const POOL: u8 = 10;
 const BATCH_WITH_KEY: u8 = 11;
+const BLANKED: u8 = 12;
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -188,7 +193,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     for event in &batch.events {
         level = level.max(event.kind.level());
         let hunt = hunts.index(&event.hunt);
-        put_event(&mut events, hunt, event);
+        put_event(&mut events, hunt, event, false);
     }
 
     let mut out = Vec::with_capacity(events.len() + batch.session.len() + 64);
@@ -226,6 +231,33 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         events: u32::try_from(batch.events.len()).expect("a batch has at most 4,096 events"),
         level,
     }
+}
+
+/// Encodes `batch` with the blanked `body` in place of its own.
+pub(crate) fn encode_blanked(
+    batch: &BatchRef<'_>,
+    rejected: Option<RejectReason>,
+    body: &[u8],
+) -> Bytes {
+    let tag = match (batch.key_owner, batch.acks) {
+        (Some(_), _) => BATCH_WITH_KEY,
+        (None, []) => BATCH_KNOWN_AS,
+        (None, _) => BATCH_WITH_ACKS,
+    };
+    let mut out = vec![BLANKED, rejected.map_or(0, RejectReason::number), tag];
+    out.put_str(batch.session);
+    if let Some(owner) = batch.key_owner {
+        out.put_raw(&owner.to_le_bytes());
+    } else {
+        out.put_varint(batch.epoch);
+        out.put_varint(batch.sequence);
+    }
+    out.put_raw(&batch.payload_hash().to_le_bytes());
+    if tag == BATCH_WITH_ACKS {
+        out.put_bytes(batch.acks);
+    }
+    out.put_raw(body);
+    out.into()
 }
 
 fn level_of(expected: &[(usize, ExpectedRevision)]) -> u32 {
@@ -392,6 +424,8 @@ pub struct BatchRef<'a> {
     known_as: Option<u64>,
     /// The encoded acknowledgements; empty if there are none.
     acks: &'a [u8],
+    /// If the batch is blanked, the result that a trial of its original events had.
+    pub(crate) blanked: Option<Result<(), RejectReason>>,
     pub(crate) body: &'a [u8],
 }
 
@@ -402,7 +436,16 @@ impl<'a> CommandRef<'a> {
     /// When the bytes are damaged or of a later release.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        match reader.u8("command")? {
+        let (mut tag, mut blanked) = (reader.u8("command")?, None);
+        if tag == BLANKED {
+            let rejected = RejectReason::from_number(reader.u8("blanked batch")?);
+            (tag, blanked) = (reader.u8("command")?, Some(rejected.map_or(Ok(()), Err)));
+            if !matches!(tag, BATCH_KNOWN_AS | BATCH_WITH_ACKS | BATCH_WITH_KEY) {
+                let what = "blanked batch";
+                return Err(DecodeError::UnknownTag { what, tag });
+            }
+        }
+        match tag {
             tag @ (BATCH | BATCH_KNOWN_AS | BATCH_WITH_ACKS) => Ok(Self::Batch(BatchRef {
                 session: reader.str("session")?,
                 epoch: reader.varint("epoch")?,
@@ -420,6 +463,7 @@ impl<'a> CommandRef<'a> {
                         })?,
                     _ => &[],
                 },
+                blanked,
                 body: reader.rest(),
             })),
             BATCH_WITH_KEY => Ok(Self::Batch(BatchRef {
@@ -429,6 +473,7 @@ impl<'a> CommandRef<'a> {
                 key_owner: Some(u64::from_le_bytes(reader.array("owner")?)),
                 known_as: Some(u64::from_le_bytes(reader.array("hash")?)),
                 acks: &[],
+                blanked,
                 body: reader.rest(),
             })),
             GROUP => Ok(Self::Group(reader.rest())),
@@ -509,6 +554,7 @@ impl<'a> BatchRef<'a> {
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
             _ if self.key_owner.is_some() => LEVEL_KEYS,
+            true if self.blanked.is_some() => FIRST_LEVEL,
             true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_INPUT_CHECKS),
             false => LEVEL_GROUPS,
         }
@@ -608,6 +654,10 @@ impl<'a> Events<'a> {
     #[must_use]
     pub fn remaining(&self) -> u32 {
         self.remaining
+    }
+
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.reader.rest().len()
     }
 
     /// Returns the next event with its encoding.

@@ -65,9 +65,15 @@ impl EntryBuilder {
     /// # Panics
     /// Never: an [`EncodedCommand`] is always valid.
     pub fn push(&mut self, command: &EncodedCommand) {
-        let bytes = command.bytes();
+        let pushed = self.push_bytes(command.bytes().clone());
+        pushed.expect("encoded by this crate");
+        self.events += u64::from(command.events());
+    }
+
+    /// Adds an encoded command without counting its events.
+    pub(crate) fn push_bytes(&mut self, bytes: Bytes) -> Result<(), DecodeError> {
         self.directory.put_len(bytes.len());
-        match CommandRef::decode(bytes).expect("encoded by this crate") {
+        match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession { .. }
             | CommandRef::RaiseLevel { .. }
             | CommandRef::Group(_)
@@ -78,7 +84,7 @@ impl EntryBuilder {
                 self.directory.put_len(0);
             }
             CommandRef::Batch(batch) => {
-                let body = Body::decode(batch.body).expect("encoded by this crate");
+                let body = Body::decode(batch.body)?;
                 self.directory.put_len(body.hunts.len());
                 for index in 0..body.hunts.len() {
                     let global = self.hunt_index(body.hunts.name(index));
@@ -86,9 +92,9 @@ impl EntryBuilder {
                 }
             }
         }
-        self.commands.push(bytes.clone());
         self.commands_bytes += bytes.len();
-        self.events += u64::from(command.events());
+        self.commands.push(bytes);
+        Ok(())
     }
 
     fn hunt_index(&mut self, name: &str) -> usize {

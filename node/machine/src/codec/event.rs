@@ -18,9 +18,10 @@ const HAS_OCCURRED_AT: u8 = 0x20;
 const HAS_NORMALISED: u8 = 0x40;
 /// The same bit for a registration: `hidden` and `early_by_ms` follow the display name.
 const HAS_STANDING: u8 = 0x40;
+const IS_ERASED: u8 = 0x80;
 
 /// Appends an event of the hunt with the index `hunt`.
-pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
+pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event, is_erased: bool) {
     // The head: kind and flags.
     let normalised = match &event.kind {
         EventKind::ClueAttempted { answer, .. } => Some(normalise(answer)).filter(|n| n != answer),
@@ -33,6 +34,9 @@ pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event) {
     }
     if event.occurred_at.is_some() {
         head |= HAS_OCCURRED_AT;
+    }
+    if is_erased {
+        head |= IS_ERASED;
     }
     if normalised.is_some() {
         head |= HAS_NORMALISED;
@@ -120,6 +124,8 @@ pub struct EventRef<'a> {
     /// The time at which the event happened, by the client's clock.
     pub occurred_at: Option<Timestamp>,
     pub kind: KindRef<'a>,
+    /// Whether its texts are blanked. Such an attempt is never right.
+    pub is_erased: bool,
 }
 
 /// [`EventKind`], borrowed from an entry.
@@ -229,6 +235,7 @@ impl<'a> EventRef<'a> {
             player: "",
             occurred_at: None,
             kind,
+            is_erased: false,
         })
     }
 
@@ -274,7 +281,7 @@ impl<'a> EventRef<'a> {
             event_type,
             EventType::ClueAttempted | EventType::PlayerRegistered
         );
-        if head & 0x80 != 0 || (head & HAS_NORMALISED != 0 && !has_flag) {
+        if head & HAS_NORMALISED != 0 && !has_flag {
             return Err(unknown);
         }
 
@@ -342,6 +349,7 @@ impl<'a> EventRef<'a> {
                 event_type,
                 clue: reader.str("clue")?,
                 content: reader.bytes("ruling")?,
+                is_erased: head & IS_ERASED != 0,
             }),
         };
         Ok(Self {
@@ -350,6 +358,7 @@ impl<'a> EventRef<'a> {
             player,
             occurred_at,
             kind,
+            is_erased: head & IS_ERASED != 0,
         })
     }
 

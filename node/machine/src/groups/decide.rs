@@ -84,6 +84,23 @@ impl Groups {
         }
     }
 
+    /// Replaces the failure reasons of the keys whose hunt and player are `is_erased`.
+    pub(crate) fn erase_reasons(&mut self, is_erased: impl Fn(&str, &str) -> bool) {
+        let (erased, is_erased) = (Arc::from("erased"), |key: &Key| {
+            let (hunt, player) = key.ids();
+            is_erased(hunt, player)
+        });
+        for (name, old) in self.by_name.clone() {
+            let keys = old.keys(None).filter(|(_, it)| it.reason.is_some());
+            for (key, _) in keys.filter(|(key, _)| is_erased(key)) {
+                Arc::make_mut(&mut self.by_name[&name]).keys[key].reason = Some(Arc::clone(&erased));
+            }
+            for (offset, _) in old.parked_from(0).filter(|(_, it)| is_erased(&it.key)) {
+                Arc::make_mut(&mut self.by_name[&name]).parked[&offset].reason = Arc::clone(&erased);
+            }
+        }
+    }
+
     pub(super) fn group_mut(&mut self, name: &str) -> Result<&mut ConsumerGroup, GroupRefusal> {
         let group = self.by_name.get_mut(name).ok_or(GroupRefusal::Unknown)?;
         Ok(Arc::make_mut(group))

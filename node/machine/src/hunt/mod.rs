@@ -32,6 +32,7 @@ use imbl::{OrdMap, Vector};
 
 use crate::codec::event::{EventRef, KindRef};
 use crate::effect::{Effect, put_effect};
+use crate::erasure::ErasedPlayers;
 use crate::reject::Rejection;
 use crate::workflow::{self, Step};
 use crate::{EventType, HuntState, Limits, RejectReason};
@@ -65,6 +66,9 @@ pub struct Hunt {
     /// A bit for each part of each clue that an amendment has changed. It is empty until the first
     /// event that a what-if has to know of beforehand.
     pub(crate) amended: Vec<u64>,
+    pub(crate) erased: ErasedPlayers,
+    /// Whether the entry that is being applied has deleted the hunt.
+    pub(crate) is_deleted: bool,
     pub(crate) entries: EntryIndex,
     /// The entries with an event of this hunt that is not `Custom`, whether it was accepted or
     /// rejected. Kept from feature level 5 on.
@@ -115,6 +119,8 @@ impl Hunt {
             schedule: Schedule::default(),
             freeze: Freeze::Ahead,
             amended: Vec::new(),
+            erased: ErasedPlayers::default(),
+            is_deleted: false,
             entries: EntryIndex::default(),
             changes: EntryIndex::default(),
             rules: Arc::new(rules),
@@ -147,6 +153,17 @@ impl Hunt {
         decided
     }
 
+    /// Rejects every event of a deleted hunt, and those that only an erased player can cause.
+    pub(crate) fn check_not_erased(&self, player: &str, kind: EventType) -> Result<(), RejectReason> {
+        use EventType::{Custom, PlayerRegistered, PlayerRenamed};
+        let is_own = kind.is_play() || matches!(kind, Custom | PlayerRegistered | PlayerRenamed);
+        match is_own && self.erased.contains(player) {
+            _ if self.is_deleted => Err(RejectReason::HuntDeleted),
+            true => Err(RejectReason::PlayerErased),
+            false => Ok(()),
+        }
+    }
+
     fn decide(
         &mut self,
         event: &EventRef<'_>,
@@ -156,6 +173,7 @@ impl Hunt {
         effects: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         let kind = event.kind.event_type();
+        self.check_not_erased(event.player, kind)?;
         let step = workflow::step(self.state, kind);
         if let Step::Refuse(reason) = step
             && !(kind.is_play() && self.plays_early(event.player, at.time_ms))
@@ -194,7 +212,7 @@ impl Hunt {
             }
             KindRef::Ruling(ruling) => {
                 let ruling = ruling.decode().expect("it was validated when it was read");
-                self.rule(event, &ruling, at, names, effects)?;
+                self.rule(event, &ruling, at, limits, names, effects)?;
             }
             // The other events change at most the hunt's state.
             _ => {}

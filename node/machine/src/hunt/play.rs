@@ -48,7 +48,7 @@ impl Hunt {
         let player = Arc::make_mut(player);
         player.set_attempts(index, player.attempts(index).saturating_add(1));
         self.clues[index].0 += u64::from(!player.hidden);
-        if !self.rules.is_right(index, answer, normalised) {
+        if event.is_erased || !self.rules.is_right(index, answer, normalised) {
             let wrong = || player.attempts(index).saturating_sub(allowance.extra);
             if let Some(duration_ms) = definition.lockout.and_then(|it| it.duration_ms(wrong())) {
                 player.allowance_mut(index).locked_until_ms =

@@ -61,6 +61,7 @@ impl Hunt {
             state_revision: self.state_revision,
             entries: std::mem::take(&mut self.entries),
             changes: std::mem::take(&mut self.changes),
+            erased: std::mem::take(&mut self.erased),
             ..Self::created(Arc::clone(&self.id), rules, at)
         };
         self.schedule.released = released;
@@ -80,7 +81,9 @@ impl Hunt {
             return Err(DefinitionInvalid);
         }
         let moves_freeze = definition.freeze_at != self.rules.definition.freeze_at;
+        let old = Arc::clone(&self.rules);
         self.install(Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?)?;
+        self.erased.note_definition(&old.definition, at.offset);
         self.mark_amended();
         if moves_freeze && self.frozen().is_none() {
             self.freeze = Freeze::Ahead;

@@ -7,7 +7,8 @@ use super::player::Deduction;
 use super::rules::{ClueIndex, clear_bit, has_bit, set_bit};
 use super::{EntryIndex, Hunt, LastSolve, Position, Solve, UnlockedNames, registered};
 use crate::codec::event::EventRef;
-use crate::{Progress, RejectReason, Ruling, RulingKind};
+use crate::erasure::ErasedPlayers;
+use crate::{Limits, Progress, RejectReason, Ruling, RulingKind};
 
 /// Whether the public sees a hunt's present.
 #[derive(Debug, Clone, Default)]
@@ -54,6 +55,7 @@ impl Hunt {
         event: &EventRef<'_>,
         ruling: &Ruling,
         at: Position,
+        limits: &Limits,
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
@@ -69,6 +71,10 @@ impl Hunt {
             } => {
                 let clue = clue?;
                 Arc::make_mut(&mut self.rules).change_answers(clue, add, remove)?;
+                if at.is_level_11 {
+                    let definition = &self.rules.definition;
+                    (self.erased).note_answers(definition, &definition.clues[clue], remove, at.offset);
+                }
                 self.note_amended(clue, CluePart::Answers, ruling);
             }
             RulingKind::ClueChanged {
@@ -189,10 +195,35 @@ impl Hunt {
                 registered(&mut self.players, event.player)?.display_name = (**display_name).into();
             }
             RulingKind::HuntReopened { ends_at } => self.reopen(ends_at, at)?,
+            RulingKind::PlayerErased => self.erase(event.player, at, limits)?,
+            RulingKind::HuntDeleted => self.is_deleted = true,
         }
         // An amendment ends with the right points, whatever its single steps take.
         if !ruling.of_amendment {
             deduction.report(at, effects);
+        }
+        Ok(())
+    }
+
+    /// Empties a player's name. Points and treasures stay, or other players' ranks would change.
+    fn erase(&mut self, id: &str, at: Position, limits: &Limits) -> Result<(), RejectReason> {
+        let is_full = self.erased.offsets.len() >= limits.players_per_hunt_max as usize;
+        match self.players.contains_key(id) {
+            _ if self.erased.contains(id) => return Ok(()),
+            _ if id.is_empty() => return Err(RejectReason::PlayerUnknown),
+            false if is_full => return Err(RejectReason::HuntFull),
+            _ => {}
+        }
+        (self.erased).note_definition(&self.rules.definition, at.offset);
+        self.erased.offsets.insert(id.into(), at.offset);
+        let frozen = match &mut self.freeze {
+            Freeze::Frozen(frozen) => Some(&mut Arc::make_mut(frozen).hunt.players),
+            Freeze::Ahead | Freeze::Thawed => None,
+        };
+        for players in frozen.into_iter().chain([&mut self.players]) {
+            if let Ok(player) = registered(players, id) {
+                player.display_name = "".into();
+            }
         }
         Ok(())
     }
@@ -304,11 +335,12 @@ impl Hunt {
         released
     }
 
-    /// Returns a copy without the lists of log entries, which only the present hunt needs.
+    /// Returns a copy without the lists of log entries and of erasures, which only the present hunt needs.
     pub(crate) fn without_indexes(&self) -> Self {
         Self {
             entries: EntryIndex::default(),
             changes: EntryIndex::default(),
+            erased: ErasedPlayers::default(),
             ..self.clone()
         }
     }

@@ -207,6 +207,11 @@ impl Hunt {
         Some(PlayerRef { hunt: self, player })
     }
 
+    #[must_use]
+    pub fn is_erased(&self, player: &str) -> bool {
+        self.erased.contains(player)
+    }
+
     /// Returns the players, ordered by id.
     pub fn players(&self) -> impl Iterator<Item = PlayerRef<'_>> {
         self.players

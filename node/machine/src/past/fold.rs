@@ -101,6 +101,7 @@ impl Folded {
             event_type: ruling.kind.event_type(),
             clue: &ruling.clue,
             content: &ruling.content(),
+            is_erased: false,
         });
         let event = EventRef {
             hunt_index: 0,
@@ -108,6 +109,7 @@ impl Folded {
             player,
             occurred_at,
             kind,
+            is_erased: false,
         };
         self.apply(&event, at, limits).map(drop)
     }

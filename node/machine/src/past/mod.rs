@@ -36,6 +36,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::codec::Reader;
+use crate::erasure::blank_entry;
 use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
 use crate::record::changes::{self, Changes};
 use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
@@ -231,26 +232,28 @@ impl<A: Archive> Past<A> {
                     .record(log_index, next)
                     .map_err(PastError::Archive)?;
                 let time_ms = RecordHeader::decode(&record).map_err(&damaged)?.time_ms;
-                let extracted;
-                let encoded =
-                    if let Some(encoded) = changes::of_record(&record).map_err(&damaged)? {
-                        encoded
-                    } else {
-                        let entry = self
-                            .archive
-                            .entry(log_index, next)
-                            .map_err(PastError::Archive)?;
-                        extracted = changes::of_entry(&entry, &record, &id).map_err(&damaged)?;
-                        &extracted
-                    };
-
-                let before = self.changes;
-                let mut changes = Changes {
+                let changes_in = |encoded| Changes {
                     reader: Reader::new(encoded),
                     hunt: &id,
                     log_index,
                     time_ms,
                 };
+                let (extracted, erased) = (&mut Vec::new(), &self.hunt.erased);
+                let repeated = changes::of_record(&record).map_err(&damaged)?;
+                // Only the entry can be blanked.
+                let repeated = repeated.filter(|it| !changes_in(it).concern(erased));
+                if repeated.is_none() {
+                    let entry = self.archive.entry(log_index, next);
+                    let mut entry = entry.map_err(PastError::Archive)?;
+                    if let Some(scope) = erased.scope().filter(|_| !entry.is_empty()) {
+                        let own = |hunt: &str| (*hunt == *id).then_some(scope);
+                        entry = (blank_entry(&entry, &record, own).map_err(&damaged)?).unwrap_or(entry);
+                    }
+                    *extracted = changes::of_entry(&entry, &record, &id).map_err(&damaged)?;
+                }
+
+                let before = self.changes;
+                let mut changes = changes_in(repeated.unwrap_or(extracted));
                 while let Some(change) = changes.next().map_err(&damaged)? {
                     if visitor.has_passed(&change) {
                         continue;

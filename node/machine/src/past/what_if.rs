@@ -292,7 +292,7 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
             RejectReason::HuntFull => !self.worlds[0].judges_limit,
             // No correction could repeat a grant or a release for a clue that was added later.
             RejectReason::ClueUnknown => matches!(change.event.kind, KindRef::Ruling(_)),
-            _ => kind <= EventType::PlayerWithdrawn,
+            _ => kind <= EventType::PlayerWithdrawn || kind == EventType::HuntDeleted,
         };
         let too_late = (is_over && kind.is_play()).then_some(RejectReason::HuntOver);
         if let Some(reason) = change.rejected.filter(is_final).or(too_late) {

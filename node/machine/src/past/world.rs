@@ -176,7 +176,7 @@ impl<'d> World<'d> {
         };
         let rules = &self.folded.hunt().rules;
         let index = rules.clue(clue).expect("its limits have applied");
-        if !has_solved(clue) || !rules.is_right(index, answer, normalised) {
+        if event.is_erased || !has_solved(clue) || !rules.is_right(index, answer, normalised) {
             return false;
         }
         let solve = Solve {

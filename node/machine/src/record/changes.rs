@@ -15,6 +15,7 @@ use crate::codec::entry::EntryRef;
 use crate::codec::event::EventRef;
 use crate::codec::runs::Run;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::erasure::ErasedPlayers;
 use crate::{EventType, RejectReason};
 
 const ACCEPTED: u8 = 0;
@@ -145,6 +146,12 @@ pub(crate) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
+    /// Returns whether any change is of an erased player.
+    pub(crate) fn concern(mut self, erased: &ErasedPlayers) -> bool {
+        let mut all = std::iter::from_fn(|| self.next().ok()?);
+        !erased.offsets.is_empty() && all.any(|it| erased.contains(it.event.player))
+    }
+
     pub(crate) fn next(&mut self) -> Result<Option<Change<'a>>, DecodeError> {
         let (what, reader) = ("change", &mut self.reader);
         while !reader.is_empty() {

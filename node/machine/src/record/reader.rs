@@ -10,7 +10,8 @@ use super::{
 };
 use crate::codec::runs::RunReader;
 use crate::codec::{DecodeError, Reader};
-use crate::{Digest, EventType};
+use crate::groups::Stale;
+use crate::{Digest, EventType, RejectReason};
 
 /// A borrowed record. Its results are decoded when they are read.
 #[derive(Debug, Clone)]
@@ -27,6 +28,11 @@ pub(crate) struct RecordRef<'a> {
 /// When the record is too short to have one.
 pub fn digest_after(record: &[u8]) -> Result<Digest, DecodeError> {
     split_digest(record).map(|(_, digest)| digest)
+}
+
+/// Returns a record without the events that it repeats, and so without any text of a player.
+pub fn without_changes(record: &[u8]) -> Result<&[u8], DecodeError> {
+    split_changes(record).map(|(_, rest)| rest)
 }
 
 /// Splits a record into the changes that it repeats, and the rest.
@@ -127,6 +133,8 @@ pub(crate) struct Results<'a> {
 pub(crate) enum RecordedResult<'a> {
     /// The result of a command that added no events.
     NotApplied,
+    /// A batch whose group has refused it, because the rules reject one of its events.
+    Rejected(RejectReason),
     Applied {
         runs: RunReader<'a>,
         accepted: u64,
@@ -165,7 +173,14 @@ pub(super) fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<
         SEQUENCE_GAP | FENCED | LEVEL | PARTITIONS | NOT_HERE | BACKUP_TIME | POOL => {
             reader.varint("result")?;
         }
-        REVISION_MISMATCH | GROUP | ACK_STALE => {
+        ACK_STALE => {
+            reader.varint("result")?;
+            let why = u8::try_from(reader.varint("result")?).ok();
+            if let Some(Stale::Rejected(reason)) = why.and_then(Stale::from_number) {
+                return Ok(RecordedResult::Rejected(reason));
+            }
+        }
+        REVISION_MISMATCH | GROUP => {
             reader.varint("result")?;
             reader.varint("result")?;
         }

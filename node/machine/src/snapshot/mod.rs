@@ -12,14 +12,15 @@
 //! From level 6 on the first counted entry follows, and the frames of hunts and players are longer:
 //! see `extension`. From level 8 on its first entry follows too, and those frames grow again.
 //! From level 9 on the head frame ends with the time of the last backup, and the forks. From level 10
-//! on the pools and the reserved names follow.
+//! on the pools and the reserved names follow, and from level 11 on the marks of erasures.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
-//! winners and by its players, and that keys, topics and groups come before the digests. The last frame
+//! winners, its players and its erasures, and that deleted hunts, keys, topics and groups come before the digests. The last frame
 //! carries a hash over everything before it: the full-state hash, equal on all replicas that have
 //! applied the same entries. A snapshot does not depend on whether its machine reached the state by
 //! replay or from another snapshot.
 
+mod blank;
 mod extension;
 mod restore;
 mod write;
@@ -27,6 +28,8 @@ mod write;
 use std::io;
 
 use thiserror::Error;
+
+pub use blank::BlankedSnapshot;
 
 use crate::codec::{DecodeError, Put, Reader};
 use crate::groups::Stale;
@@ -46,7 +49,7 @@ const VERSION_2: u8 = 2;
 enum Frame {
     /// Limits, position, time, counts.
     Head = 1,
-    /// One hunt. Hunts come in the order of their creation.
+    /// One hunt. Hunts are ordered by slot.
     Hunt = 2,
     /// One player of the preceding hunt. Players are ordered by id.
     Player = 3,
@@ -71,6 +74,10 @@ enum Frame {
     GroupParked = 12,
     /// One idempotency key, the oldest first. Written at feature level 11 and above.
     Key = 13,
+    /// One erased player of the preceding hunt, or the answers that have been right at one clue.
+    Erasure = 14,
+    /// One deleted hunt. Like the previous kind, written at feature level 11 and above.
+    Deleted = 15,
 }
 
 impl Frame {
@@ -89,6 +96,8 @@ impl Frame {
             Self::GroupKey,
             Self::GroupParked,
             Self::Key,
+            Self::Erasure,
+            Self::Deleted,
         ]
         .into_iter()
         .find(|frame| *frame as u8 == tag)

@@ -17,10 +17,11 @@ use super::{
 use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
 use crate::codec::{DecodeError, Reader};
+use crate::erasure::{DeletedHunt, Erasures};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS,
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS,
     LEVEL_POOLS, LEVEL_RANKS, LEVEL_RULINGS, LEVELS, LevelRange, release_of,
 };
 use crate::sessions::{Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, Sessions, UsedKey};
@@ -75,7 +76,7 @@ impl Hunt {
         let mut is_wanted = false;
         loop {
             let (kind, content) = frames.next()?;
-            let is_of_hunt = matches!(kind, Frame::Hunt | Frame::Winners | Frame::Player);
+            let is_of_hunt = matches!(kind, Frame::Hunt | Frame::Winners | Frame::Player | Frame::Erasure);
             if kind == Frame::Hunt {
                 is_wanted = Reader::new(content).str("hunt")? == id;
             }
@@ -187,6 +188,9 @@ impl Parts {
         if level >= LEVEL_POOLS {
             Arc::make_mut(&mut parts.view.pools).read_rest(&mut reader)?;
         }
+        if level >= LEVEL_ERASURE {
+            parts.view.erasures = Erasures::read(&mut reader, parts.view.time_ms)?;
+        }
         reader.finish("head")?;
         Ok(parts)
     }
@@ -199,8 +203,9 @@ impl Parts {
             Frame::Hunt => matches!(self.stage, Frame::Head | Frame::Hunt | Frame::Player),
             Frame::Winners => self.stage == Frame::Hunt,
             Frame::Player => self.hunt.is_some(),
+            Frame::Erasure => self.hunt.is_some() && self.view.level >= LEVEL_ERASURE,
             Frame::Session | Frame::Result => self.stage as u8 <= kind as u8,
-            Frame::Key => self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS,
+            Frame::Key | Frame::Deleted => self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS,
             Frame::Topic | Frame::Group => self.stage != Frame::Digests && is_indexed,
             Frame::GroupKey | Frame::GroupParked => self.stage == Frame::Group,
             Frame::Digests => self.stage != Frame::Digests,
@@ -208,10 +213,10 @@ impl Parts {
         if !in_order {
             return contradiction("order of frames");
         }
-        if !matches!(kind, Frame::Winners | Frame::Player) {
+        if !matches!(kind, Frame::Winners | Frame::Player | Frame::Erasure) {
             self.close_hunt()?;
         }
-        if !matches!(kind, Frame::Winners | Frame::GroupKey | Frame::GroupParked) {
+        if !matches!(kind, Frame::Winners | Frame::Erasure | Frame::GroupKey | Frame::GroupParked) {
             self.stage = kind;
         }
         match kind {
@@ -250,6 +255,14 @@ impl Parts {
             Frame::Player => {
                 let hunt = self.hunt.as_mut().expect("checked above");
                 add_player(hunt, &mut reader, self.view.level)?;
+            }
+            Frame::Erasure => {
+                let hunt = self.hunt.as_mut().expect("checked above");
+                hunt.erased.read_frame(&mut reader)?;
+            }
+            Frame::Deleted => {
+                let id = reader.str("deleted hunt")?.into();
+                (self.hunts.deleted).insert(id, DeletedHunt::read(&mut reader)?);
             }
             Frame::Session => {
                 let session = read_session(&mut reader)?;
@@ -496,8 +509,8 @@ fn read_key(reader: &mut Reader<'_>) -> Result<UsedKey, DecodeError> {
 }
 
 /// Reads a snapshot frame by frame, and hashes the bytes.
-struct FrameReader<R> {
-    version: u8,
+pub(super) struct FrameReader<R> {
+    pub(super) version: u8,
     input: BufReader<R>,
     hasher: Xxh3,
     /// The length and content of the current frame. Hashing lags one frame behind, because the
@@ -509,7 +522,7 @@ struct FrameReader<R> {
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl<R: Read> FrameReader<R> {
-    fn start(input: R) -> Result<Self, RestoreError> {
+    pub(super) fn start(input: R) -> Result<Self, RestoreError> {
         let mut input = BufReader::with_capacity(BUFFER_BYTES, input);
         let mut head = [0; MAGIC.len() + 1];
         input.read_exact(&mut head).map_err(cut_short)?;
@@ -529,7 +542,7 @@ impl<R: Read> FrameReader<R> {
         })
     }
 
-    fn next(&mut self) -> Result<(Frame, &[u8]), RestoreError> {
+    pub(super) fn next(&mut self) -> Result<(Frame, &[u8]), RestoreError> {
         self.hasher.update(&self.frame);
         self.frame.clear();
         let mut byte = [0];
@@ -553,7 +566,7 @@ impl<R: Read> FrameReader<R> {
     }
 
     /// Compares the hash of everything before the latest frame with `theirs`.
-    fn check(&mut self, theirs: Digest) -> Result<(), RestoreError> {
+    pub(super) fn check(&mut self, theirs: Digest) -> Result<(), RestoreError> {
         let ours = Digest(self.hasher.digest128().to_le_bytes());
         if ours != theirs {
             return Err(RestoreError::HashMismatch { ours, theirs });

@@ -12,7 +12,7 @@ use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
-use crate::level::{LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of};
+use crate::level::{LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of};
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
 use crate::{Digest, View};
@@ -59,6 +59,9 @@ impl View {
                         }
                     })?;
                 }
+                for content in hunt.erased.frames() {
+                    frames.frame(Frame::Erasure, |frame| frame.put_raw(&content))?;
+                }
             }
         }
         let mut sessions = self.sessions.iter();
@@ -70,6 +73,12 @@ impl View {
             frames.frame(Frame::Result, |frame| {
                 put_result(frame, &queued.result);
                 frame.put_varint(queued.previous);
+            })?;
+        }
+        for (id, deleted) in &self.hunts.deleted {
+            frames.frame(Frame::Deleted, |frame| {
+                frame.put_str(id);
+                deleted.put(frame);
             })?;
         }
         for used in self.keys.iter().filter(|_| !planted!(SnapshotWithoutKeys)) {
@@ -151,6 +160,9 @@ impl View {
         }
         if self.level >= LEVEL_POOLS {
             self.pools.put(out);
+        }
+        if self.level >= LEVEL_ERASURE {
+            self.erasures.put(out);
         }
     }
 }

@@ -1,0 +1,64 @@
+//! The parts of an entry that concern erased players and deleted hunts.
+
+use std::collections::BTreeSet;
+
+use super::{ApplyContext, VALIDATED};
+use crate::codec::batch::BatchRef;
+use crate::codec::entry::EncodedCommandRef;
+use crate::erasure::DeletedHunt;
+
+impl<'e> ApplyContext<'_, 'e> {
+    /// Marks the entry if it brings texts that are erased already. The log has them even if their
+    /// batch is refused.
+    pub(super) fn note_late_events(
+        &mut self,
+        batch: &BatchRef<'e>,
+        command: &EncodedCommandRef<'e>,
+    ) {
+        let mut indexes = command.hunts;
+        while let Some(index) = indexes.next().expect(VALIDATED) {
+            let (touched, id) = (&self.hunts[index], self.entry.hunts()[index]);
+            let has_erased_player = |slot| {
+                let erased = &self.view.hunts.at(slot).erased;
+                let mut events = batch.events().expect(VALIDATED).flatten();
+                events.any(|it| it.hunt == id && erased.contains(it.player))
+            };
+            if touched.is_deleted || touched.has_erased && touched.slot.is_some_and(has_erased_player)
+            {
+                return (self.view.erasures).mark(self.log_id.index, self.view.time_ms);
+            }
+        }
+    }
+
+    /// Removes the hunts that the entry has deleted, and the failure reasons that may quote erased
+    /// texts. It comes last, since it moves other hunts' slots.
+    pub(super) fn finish_erasures(&mut self) {
+        let (view, log_index) = (&mut *self.view, self.log_id.index);
+        let mut erased = BTreeSet::new();
+        for (offset, hunt, player) in std::mem::take(&mut self.erased) {
+            view.erasures.end_offset = offset + 1;
+            erased.insert((hunt, player));
+            let slot = view.hunts.slot(hunt);
+            let Some(slot) = slot.filter(|_| player.is_empty()) else {
+                continue;
+            };
+            let hunt = view.hunts.at(slot);
+            let created = hunt.entries.iter_from(0).next().unwrap_or(0);
+            let deleted = DeletedHunt {
+                revision: hunt.revision,
+                offset,
+                entries: [created, log_index],
+            };
+            view.hunts.delete(slot, deleted, self.hunt_names);
+        }
+        view.erasures.mark(log_index, view.time_ms);
+        // The key of a whole hunt may have failed at any player's event.
+        let hunts = BTreeSet::from_iter(erased.iter().map(|(hunt, _)| *hunt));
+        view.groups.erase_reasons(|hunt, player| {
+            hunts.contains(hunt)
+                && (player.is_empty()
+                    || erased.contains(&(hunt, player))
+                    || erased.contains(&(hunt, "")))
+        });
+    }
+}

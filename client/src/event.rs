@@ -60,6 +60,12 @@ pub fn hunt_cancelled(hunt: &str, reason: &str) -> v1::Event {
     of_kind(hunt, "", Kind::HuntCancelled(v1::HuntCancelled { reason }))
 }
 
+/// Returns the event that deletes one hunt. [`crate::Client::delete_hunt`] also deletes its tracks.
+#[must_use]
+pub fn hunt_deleted(hunt: &str) -> v1::Event {
+    of_kind(hunt, "", Kind::HuntDeleted(v1::HuntDeleted {}))
+}
+
 /// Returns the event that registers a player.
 #[must_use]
 pub fn player_registered(hunt: &str, player: &str, display_name: &str) -> v1::Event {

@@ -76,7 +76,7 @@ mod track;
 mod worker;
 
 pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
-pub use client::Client;
+pub use client::{Client, ErasureError};
 pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};
 pub use error::{

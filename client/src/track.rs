@@ -141,15 +141,25 @@ impl Client {
 
     /// Returns the number of shards in a shard's title; `None` if no hunt has that id.
     async fn find_shard(&self, id: &str) -> Result<Option<u32>, CallError> {
-        let title = match self.title_of(id).await {
-            Err(CallError::Refused(it)) if it.reason == ErrorReason::NotFound => return Ok(None),
-            title => title?,
+        let Some(title) = self.find_title(id).await? else {
+            return Ok(None);
         };
-        match (1..=limits::TRACK_SHARDS).find(|shards| title == track_title(*shards)) {
+        match shards_in_title(&title) {
             Some(shards) => Ok(Some(shards)),
             None => Err(invalid(format!(
                 "hunt {id:?} is not a shard of a track: its title is {title:?}"
             ))),
+        }
+    }
+
+    /// Returns `None` if no hunt has that id, or none can have it.
+    pub(crate) async fn find_title(&self, id: &str) -> Result<Option<String>, CallError> {
+        if id.len() > limits::NAME_BYTES {
+            return Ok(None);
+        }
+        match self.title_of(id).await {
+            Err(CallError::Refused(it)) if it.reason == ErrorReason::NotFound => Ok(None),
+            title => title.map(Some),
         }
     }
 
@@ -197,15 +207,19 @@ impl Client {
     }
 
     /// Converts the failure of an append that is safe to repeat.
-    fn call_error(&self, error: &AppendError) -> CallError {
+    pub(crate) fn call_error(&self, error: &AppendError) -> CallError {
         match error.cause() {
             Cause::Refused(refusal) => CallError::Refused(refusal.clone()),
             Cause::Closed => CallError::Closed,
-            cause => CallError::Unavailable {
-                timeout: self.timeout(),
-                attempts: 1,
-                last: transport_refusal(cause.to_string()).into(),
-            },
+            cause => self.unavailable(cause.to_string()),
+        }
+    }
+
+    pub(crate) fn unavailable(&self, why: String) -> CallError {
+        CallError::Unavailable {
+            timeout: self.timeout(),
+            attempts: 1,
+            last: transport_refusal(why).into(),
         }
     }
 }
@@ -215,11 +229,15 @@ fn track_title(shards: u32) -> String {
     format!("Track of {shards} shards")
 }
 
-fn invalid(message: String) -> CallError {
+pub(crate) fn shards_in_title(title: &str) -> Option<u32> {
+    (1..=limits::TRACK_SHARDS).find(|shards| title == track_title(*shards))
+}
+
+pub(crate) fn invalid(message: String) -> CallError {
     CallError::Refused(own_refusal(Code::InvalidArgument, ErrorReason::Invalid, message).into())
 }
 
-fn not_found(message: String) -> CallError {
+pub(crate) fn not_found(message: String) -> CallError {
     CallError::Refused(own_refusal(Code::NotFound, ErrorReason::NotFound, message).into())
 }
 

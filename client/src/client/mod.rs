@@ -2,6 +2,7 @@
 
 mod admin;
 mod backup;
+mod erasure;
 mod hunts;
 mod placement;
 
@@ -18,6 +19,8 @@ use crate::cluster::{Attempt, Cluster, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
 use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
+
+pub use erasure::ErasureError;
 
 /// A client of one cluster. Cloning it is cheap and shares its connections.
 #[derive(Debug, Clone)]

@@ -186,6 +186,8 @@ class Client(_Closing):
     append = _blocking(AsyncClient.append)
     locate = _blocking(AsyncClient.locate)
     track = _blocking(AsyncClient.track)
+    erase_player = _blocking(AsyncClient.erase_player)
+    delete_hunt = _blocking(AsyncClient.delete_hunt)
     hunt = _blocking(AsyncClient.hunt)
     player = _blocking(AsyncClient.player)
     scoreboard = _blocking(AsyncClient.scoreboard)

@@ -10,9 +10,10 @@ from . import _keyed, _loop
 from . import _limits as limits
 from ._cluster import Cluster, Stream, pool_named_by
 from ._config import Options, resolve
+from ._erasure import erase
 from ._fields import check_zone, convert
 from .errors import Error
-from .events import Outcome
+from .events import Outcome, event
 from .producer import AsyncProducer, build_batch, close_all
 from .reader import AsyncReader, Names, build_filter, selection
 from .track import Track, find
@@ -123,6 +124,24 @@ class AsyncClient:
     async def track(self, pool: str, hunt: str) -> Track:
         """Returns the track that `huntctl track create` has made for a hunt. It never changes."""
         return await find(self._cluster, pool, hunt)
+
+    @_loop.threadsafe
+    async def erase_player(self, hunt: str, player: str) -> list[str]:
+        """Erases a player for good, in a hunt and its tracks. Returns the tracks' shards.
+
+        The player need not be registered. After an `Error`, a repeat finishes what is left.
+        """
+        return await erase(self._cluster, hunt, lambda it: [event(it, "player_erased", player)])
+
+    @_loop.threadsafe
+    async def delete_hunt(self, hunt: str) -> list[str]:
+        """Deletes a draft, finished or cancelled hunt and its tracks, as `erase_player` erases."""
+
+        def events(it: str) -> list[Event]:
+            cancelled = [] if it == hunt else [event(it, "hunt_cancelled")]
+            return [*cancelled, event(it, "hunt_deleted")]
+
+        return await erase(self._cluster, hunt, events)
 
     async def hunt(
         self,

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use crate::exposition::Scraper;
-use crate::load::bench::Cluster;
+use crate::load::bench::{CleanUp, Cluster};
 use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
@@ -110,11 +110,12 @@ impl Destination {
     }
 
     /// Returns the endpoints and the credentials for a benchmark.
-    pub(crate) fn into_cluster(self) -> Result<Cluster, Failure> {
+    pub(crate) fn into_cluster(self, clean_up: CleanUp) -> Result<Cluster, Failure> {
         Ok(Cluster {
             scraper: Scraper::new(self.context.read_connector()?, self.token),
             endpoints: self.context.endpoints,
             options: self.options,
+            clean_up,
         })
     }
 

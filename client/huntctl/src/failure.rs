@@ -4,7 +4,8 @@ use std::io;
 use std::process::ExitCode;
 
 use huntlog_client::{
-    AppendError, CallError, Cause, ConfigError, Disposition, TimelineError, proto::ErrorReason,
+    AppendError, CallError, Cause, ConfigError, Disposition, ErasureError, TimelineError,
+    proto::ErrorReason,
 };
 use huntlog_json::ParseError;
 use huntlog_tls::{FileError, issue::IssueError};
@@ -132,6 +133,15 @@ impl From<AppendError> for Failure {
             (_, Cause::Invalid(_)) => Self::Usage(words),
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),
+        }
+    }
+}
+
+impl From<ErasureError> for Failure {
+    fn from(error: ErasureError) -> Self {
+        match error {
+            ErasureError::NotBegun(error) => error.into(),
+            error => Self::Unavailable(error.to_string()),
         }
     }
 }

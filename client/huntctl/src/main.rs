@@ -3,6 +3,7 @@
 mod append;
 mod args;
 mod command;
+mod confirm;
 mod console;
 mod context;
 mod definition_file;
@@ -41,7 +42,7 @@ use destination::Destination;
 use diagnose::{Sampler, debug, doctor, top};
 use failure::{Failure, usage};
 use interrupt::interruptible;
-use load::bench::Cluster;
+use load::bench::{CleanUp, Cluster};
 use security::{access, audit, cert, contexts, token};
 
 /// The allocator that nodes use. It suits huntctl as well, because a load of many sessions
@@ -109,9 +110,10 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
     let client = || destination()?.client();
     let sampler =
         || destination().and_then(|it| Ok(Sampler::new(it.client()?.known_nodes(), it.options)));
+    let clean_up = CleanUp::default();
     // Of a cluster that is to be spawned, only the time limits are known.
     let cluster = |spawn: Option<u16>| match spawn {
-        None => destination()?.into_cluster(),
+        None => destination()?.into_cluster(clean_up.clone()),
         Some(_) if endpoints_given => {
             usage("--spawn starts a cluster of its own: leave --endpoints out")
         }
@@ -167,13 +169,16 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         }
         Command::Play(play) => interruptible(load::play::run(&client()?, format, play)).await,
         Command::Plan(plan) => {
-            interruptible(plan::run(cluster, endpoints_given, format, plan)).await
+            let run = plan::run(cluster, endpoints_given, format, plan);
+            clean_up.after(run).await
         }
         Command::Bench(AnyBenchCommand::Profile(profile)) => {
-            interruptible(plan::profile(cluster, format, profile)).await
+            let run = plan::profile(cluster, format, profile);
+            clean_up.after(run).await
         }
         Command::Bench(AnyBenchCommand::Figures(bench)) => {
-            interruptible(load::bench::run(cluster, endpoints_given, format, bench)).await
+            let run = load::bench::run(cluster, endpoints_given, format, bench);
+            clean_up.after(run).await
         }
         Command::Verify { ledger } => {
             let destination = destination()?;

@@ -42,7 +42,7 @@ pub fn committed(event: &proto::CommittedEvent) -> Value {
         proto::Origin::Clock => "clock",
         proto::Origin::Unspecified => "unknown",
     };
-    json!({
+    let mut document = json!({
         "partition": event.partition,
         "offset": event.offset,
         "revision": event.revision,
@@ -53,7 +53,11 @@ pub fn committed(event: &proto::CommittedEvent) -> Value {
         "sequence": event.sequence,
         "event": event.event.as_ref().map(Event::from),
         "effects": event.effects.iter().map(effect).collect::<Vec<_>>(),
-    })
+    });
+    if event.erased {
+        document["erased"] = true.into();
+    }
+    document
 }
 
 /// Converts the outcome of an event to JSON.

@@ -190,6 +190,13 @@ pub(crate) enum HuntCommand {
         #[arg(long, default_value = "")]
         reason: String,
     },
+    /// Delete a draft, finished or cancelled hunt and its tracks for good. Safe to repeat.
+    Delete {
+        hunt: String,
+        /// Do not ask first.
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
 #[derive(Debug, Subcommand)]
@@ -287,6 +294,15 @@ pub(crate) enum PlayerCommand {
         player: String,
         #[arg(long, default_value = "")]
         reason: String,
+    },
+    /// Erase a player's names, wrong answers and payloads for good, in a hunt and its tracks.
+    /// Points and rank stay. Safe to repeat.
+    Erase {
+        hunt: String,
+        player: String,
+        /// Do not ask first.
+        #[arg(long)]
+        yes: bool,
     },
 }
 

@@ -267,10 +267,10 @@ fn print(
     let detail = document
         .get(kind)
         .map_or_else(String::new, ToString::to_string);
-    let mark = if committed.redacted {
-        " (redacted)"
-    } else {
-        ""
+    let mark = match (committed.erased, committed.redacted) {
+        (true, _) => " (erased)",
+        (_, true) => " (redacted)",
+        _ => "",
     };
     let effects: Vec<String> = committed.effects.iter().map(describe_effect).collect();
     let at = committed

@@ -72,7 +72,7 @@ pub(super) async fn events(
              details,effects,origin,session,sequence,log_index",
         )?;
     }
-    let (mut total, mut redacted, mut cut) = (0, 0, 0);
+    let (mut total, mut redacted, mut erased, mut cut) = (0, 0, 0, 0);
     for &partition in &selection.partitions {
         let bar = file.bar().with_message(format!("partition {partition}"));
         let each = |event: proto::CommittedEvent, end_offset| {
@@ -80,6 +80,7 @@ pub(super) async fn events(
             bar.set_position(event.offset);
             total += 1;
             redacted += u64::from(event.redacted);
+            erased += u64::from(event.erased);
             cut += u64::from(event.texts_cut);
             match format {
                 ExportFormat::Jsonl => file.line(&huntlog_json::committed(&event).to_string()),
@@ -93,6 +94,9 @@ pub(super) async fn events(
     let mut summary = format!("exported {}", output::counted(total, "event"));
     if redacted > 0 {
         summary += &format!("; {redacted} without answers, which this identity may not see");
+    }
+    if erased > 0 {
+        summary += &format!("; {erased} with erased texts");
     }
     if cut > 0 {
         summary += &format!("; {cut} with texts that are too long, and are cut");
@@ -113,6 +117,9 @@ fn write_row(file: &mut ExportFile, committed: &proto::CommittedEvent) -> Result
         let fields = details.as_object_mut();
         fields.and_then(|it| it.remove(key)).unwrap_or_default()
     });
+    if committed.erased {
+        details["erased"] = true.into();
+    }
     let event = &document["event"];
     file.row(&[
         &committed.partition,

@@ -29,6 +29,7 @@ struct Guesses {
     last_time: Option<Timestamp>,
     written: u64,
     left_out: u64,
+    erased: u64,
     /// The kinds of events that have changed scores, and have no place in the file.
     other_kinds: BTreeSet<&'static str>,
 }
@@ -55,6 +56,7 @@ pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<
         last_time: None,
         written: 0,
         left_out: 0,
+        erased: 0,
         other_kinds: BTreeSet::new(),
     };
     guesses.file.line(EXPORT_HEADER)?;
@@ -117,6 +119,7 @@ impl Guesses {
                     Some(Effect::ClueSolved(solved)) => Some(solved.points),
                     _ => None,
                 });
+                self.erased += u64::from(committed.erased);
                 self.write_guess(time, &player, &attempt, points)?;
             }
             Some(
@@ -173,6 +176,9 @@ impl Guesses {
         let mut summary = format!("exported {}", counted(self.written, "attempt"));
         if let count @ 1.. = self.left_out {
             summary += &format!("; left out {count} of players who are not on the scoreboard");
+        }
+        if let count @ 1.. = self.erased {
+            summary += &format!("; {count} with erased answers, which replay as wrong");
         }
         if self.written == 0 {
             summary += "; `replay` needs at least one";

@@ -9,9 +9,9 @@ use huntlog_json::time::format_time_if;
 use serde_json::json;
 
 use super::args::HuntCommand;
-use super::guesses;
 use super::pool::{missing_pool_warning, shard_warning};
 use super::scoreboard::{self, note_moment};
+use super::{erasure, guesses};
 use crate::append::append_one;
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::destination::Destination;
@@ -96,6 +96,9 @@ pub(crate) async fn run(
                 }
                 result => result,
             };
+        }
+        HuntCommand::Delete { hunt, yes } => {
+            return erasure::run(client, format, &hunt, None, yes).await;
         }
         HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
         HuntCommand::Cancel { hunt, reason } => {

@@ -3,6 +3,7 @@
 pub(crate) mod args;
 pub(crate) mod backup;
 pub(crate) mod cluster;
+mod erasure;
 pub(crate) mod event;
 mod export;
 mod guesses;

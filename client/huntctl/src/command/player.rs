@@ -5,6 +5,7 @@ use huntlog_client::{CallError, Client, event, proto};
 use huntlog_json::{as_of, lockouts, player_points, player_status};
 
 use super::args::PlayerCommand;
+use super::erasure;
 use super::scoreboard::{note_moment, table_of_players};
 use crate::append::append_one;
 use crate::destination::Destination;
@@ -120,6 +121,9 @@ pub(crate) async fn run(
                 of_amendment: false,
             };
             event::of_kind(&hunt, &player, Kind::PointsAdjusted(adjusted))
+        }
+        PlayerCommand::Erase { hunt, player, yes } => {
+            return erasure::run(client, format, &hunt, Some(&player), yes).await;
         }
         PlayerCommand::Withdraw { hunt, player } => event::player_withdrawn(&hunt, &player),
         PlayerCommand::Disqualify {

@@ -1,7 +1,6 @@
 //! `hunt amend`.
 
 use std::collections::BTreeSet;
-use std::io::{IsTerminal as _, Write as _};
 
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::HuntState::{Draft, Open};
@@ -13,6 +12,7 @@ use serde_json::json;
 use super::args::AmendArguments;
 use super::what_if::{get_hunt, note_cuts, print, request_of, to_json};
 use crate::append::{check_none_rejected, count_rejected, open};
+use crate::confirm;
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -32,11 +32,7 @@ pub(crate) async fn amend(
         reason,
         yes,
     } = arguments;
-    if !yes && (format == Format::Json || !std::io::stdin().is_terminal()) {
-        return Err(Failure::Usage(
-            "confirmation needs a terminal and table output; nothing was changed; review `hunt whatif`, then give --yes".to_owned(),
-        ));
-    }
+    confirm::check_possible(yes, format, "review `hunt whatif`, then give --yes")?;
     let file = change
         .file
         .as_deref()
@@ -147,7 +143,7 @@ impl Amendment<'_> {
                     return Ok(response);
                 }
                 let events = output::counted(response.events.len(), "event");
-                self.confirm(&format!("Append {events} to {hunt}?")).await?;
+                confirm::ask(self.yes, &format!("Append {events} to {hunt}?")).await?;
                 confirmed.clone_from(&response.events);
             }
 
@@ -195,8 +191,7 @@ impl Amendment<'_> {
     /// Replaces the definition of a hunt that nobody has played, so there is nothing to judge again.
     async fn replace(&self, file: &DefinitionFile) -> Result<(), Failure> {
         let (client, hunt) = (self.client, &self.request.hunt);
-        self.confirm(&format!("Replace the definition of {hunt}?"))
-            .await?;
+        confirm::ask(self.yes, &format!("Replace the definition of {hunt}?")).await?;
         let before = get_hunt(client, hunt).await?.definition;
         let definition = Some(file.definition().clone());
         let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
@@ -214,39 +209,12 @@ impl Amendment<'_> {
             Format::Table => output::line(&format!("{hunt}: the definition is replaced")),
         }
     }
-
-    async fn confirm(&self, question: &str) -> Result<(), Failure> {
-        match self.yes || ask(question).await? {
-            true => Ok(()),
-            false => Err(Failure::Refused("not confirmed".to_owned())),
-        }
-    }
 }
 
 fn new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Option<String> {
     let known = BTreeSet::from_iter(hunt.clues.iter().map(|it| &*it.clue));
     let mut ids = file.definition().clues.iter().map(|it| composed(&it.id));
     Some(ids.find(|id| !known.contains(&**id))?.into_owned())
-}
-
-#[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]
-async fn ask(question: &str) -> Result<bool, Failure> {
-    eprint!("{question} [y/N] ");
-    let read = tokio::task::spawn_blocking(|| {
-        let mut line = String::new();
-        std::io::stderr()
-            .flush()
-            .and_then(|()| std::io::stdin().read_line(&mut line))
-            .map(|_| line)
-    });
-    let line = read
-        .await
-        .unwrap_or_else(|panic| Err(std::io::Error::other(panic)));
-    let line = line.map_err(Failure::io("reading the answer"))?;
-    Ok(matches!(
-        line.trim().to_ascii_lowercase().as_str(),
-        "y" | "yes"
-    ))
 }
 
 fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {

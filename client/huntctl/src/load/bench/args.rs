@@ -100,6 +100,9 @@ pub(crate) struct CommonArguments {
     /// not hold, the exit status is 3.
     #[arg(long, value_name = "CONDITIONS")]
     pub assert: Option<String>,
+    /// Cancel and delete the hunts that the run has made, also if it fails or is interrupted.
+    #[arg(long)]
+    pub clean_up: bool,
 }
 
 /// The cluster of a profile or of a trial.
@@ -124,6 +127,9 @@ pub(crate) struct TargetArguments {
         value_name = "ADDRESSES"
     )]
     pub metrics: Vec<String>,
+    /// Cancel and delete the hunts that the run has made, also if it fails or is interrupted.
+    #[arg(long)]
+    pub clean_up: bool,
 }
 
 impl TargetArguments {
@@ -135,6 +141,7 @@ impl TargetArguments {
             spawn_port: None,
             spawn_dir: self.spawn_dir.clone(),
             metrics: self.metrics.clone(),
+            clean_up: self.clean_up,
             runs: 1,
             assert: None,
         }

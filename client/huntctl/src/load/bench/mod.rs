@@ -9,6 +9,7 @@
 pub(crate) mod args;
 mod assertion;
 mod check;
+mod clean_up;
 mod connect;
 mod disk;
 mod failover;
@@ -37,6 +38,7 @@ use crate::failure::Failure;
 use crate::output::{self, Format};
 
 use args::{BenchCommand, ClusterCommand};
+pub(crate) use clean_up::CleanUp;
 pub(crate) use profile::profile;
 use report::Report;
 pub(crate) use spawn::Cluster;

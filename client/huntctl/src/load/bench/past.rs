@@ -40,6 +40,7 @@ pub(super) async fn run(target: &mut Target, bench: &PastArguments) -> Result<Re
     let ids = ids.filter(|id| huntlog_client::partition_of(id, target.layout.original) == 0);
     let hunts = Vec::from_iter(ids.take(1 + bench.hunts as usize));
     let producer = target.client()?.at(0).session(&target.name).await?;
+    target.clean_up.note(hunts.clone());
     let offsets = fill(&producer, &recording, &hunts, bench).await?;
     target.options.answer_timeout = target.options.timeout;
 

@@ -11,6 +11,7 @@ use huntlog_client::{Client, ClientOptions, Tls};
 use tempfile::TempDir;
 
 use super::args::CommonArguments;
+use super::clean_up::CleanUp;
 use crate::exposition::Scraper;
 use crate::failure::Failure;
 use crate::launch::{LocalNode, node_binary, write_files};
@@ -30,6 +31,7 @@ pub(crate) struct Cluster {
     pub options: ClientOptions,
     /// The client of the nodes' admin ports.
     pub scraper: Scraper,
+    pub clean_up: CleanUp,
 }
 
 /// A cluster that is killed and removed when this value is dropped.
@@ -89,6 +91,7 @@ impl Spawned {
             },
             // Admin ports need no credentials on loopback.
             scraper: Scraper::default(),
+            clean_up: CleanUp::default(),
         })
     }
 

@@ -4,9 +4,11 @@ use std::iter;
 use std::sync::LazyLock;
 
 use huntlog_client::{Client, ClientOptions, Layout, Producer, StartAll, Track, event, proto};
+use huntlog_ids::shard_id;
 use tokio::runtime::Runtime;
 
 use super::args::{CommonArguments, LoadArguments, Protocol};
+use super::clean_up::CleanUp;
 use super::observe::Observer;
 use super::payload;
 use super::recorder::Offsets;
@@ -43,6 +45,7 @@ pub(super) struct Target {
     pub track: Option<Track>,
     /// The prefix of the names of this benchmark's sessions and hunts.
     pub name: String,
+    pub clean_up: CleanUp,
 }
 
 impl Target {
@@ -60,10 +63,16 @@ impl Target {
             endpoints,
             options,
             scraper,
+            clean_up,
         } = match &spawned {
             Some(spawned) => spawned.cluster(existing.options)?,
             None => existing,
         };
+        // A spawned cluster is removed whole.
+        if common.clean_up && spawned.is_none() {
+            let client = Client::connect(&endpoints, options.clone())?;
+            clean_up.enable(client).await?;
+        }
         let (admin, needs_all) = match &spawned {
             Some(cluster) => (
                 cluster.nodes.iter().map(|it| it.admin.clone()).collect(),
@@ -89,6 +98,7 @@ impl Target {
             endpoints,
             options,
             observer,
+            clean_up,
             name: format!("bench-{:08x}", rand::random::<u32>()),
         })
     }
@@ -125,6 +135,8 @@ impl Target {
         let home = client.at(client.locate(&self.name).await?);
         self.create_hunts_in(&home, std::slice::from_ref(&self.name), 0)
             .await?;
+        let ids = (0..shards).map(|shard| shard_id(name, &self.name, shard));
+        self.clean_up.note(ids);
         let track = client.create_track(name, &self.name, shards).await?;
         let homes = track
             .hunts()
@@ -236,6 +248,7 @@ impl Target {
             ..Default::default()
         };
         let producer = client.session(&format!("{}-hunts", self.name)).await?;
+        self.clean_up.note(hunts.to_vec());
         let mut first = None;
         for hunts in hunts.chunks(CREATED_AT_ONCE) {
             let created = hunts

@@ -1,0 +1,82 @@
+//! `player erase` and `hunt delete`.
+
+use huntlog_client::{CallError, Client, proto};
+use serde_json::json;
+
+use crate::confirm;
+use crate::failure::Failure;
+use crate::output::{self, Format};
+
+const FILES: &str = "the nodes' files keep the texts until `huntlog-node compact` has run on every node; `huntctl doctor` names those that need it";
+
+/// Erases `player`, or without one deletes the hunt.
+pub(super) async fn run(
+    client: &Client,
+    format: Format,
+    hunt: &str,
+    player: Option<&str>,
+    yes: bool,
+) -> Result<(), Failure> {
+    confirm::check_possible(yes, format, "give --yes")?;
+    output::print_message(&describe(client, hunt, player).await?);
+    confirm::ask(yes, "Go on?").await?;
+    let (shards, done) = match player {
+        Some(player) => (client.erase_player(hunt, player).await?, "player erased"),
+        None => (client.delete_hunt(hunt).await?, "deleted"),
+    };
+    match format {
+        Format::Json => output::json(&json!({"hunt": hunt, "player": player, "shards": shards}))?,
+        Format::Table => {
+            let hunts = [vec![hunt.to_owned()], shards].concat();
+            output::line(&format!("{}: {done}", hunts.join(", ")))?;
+        }
+    }
+    output::print_message(FILES);
+    Ok(())
+}
+
+/// Says what the command will do, with enough detail to show a misspelt id.
+async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<String, Failure> {
+    let request = proto::GetHuntRequest {
+        hunt: hunt.to_owned(),
+        ..Default::default()
+    };
+    let state = match found(client.hunt(request).await)?.and_then(|it| it.hunt) {
+        Some(it) => format!(
+            "{:?}, {}, {}",
+            it.definition.unwrap_or_default().title,
+            huntlog_json::hunt_state(it.state),
+            output::counted(it.players, "player")
+        ),
+        None => "unknown, or deleted already".to_owned(),
+    };
+    let searching = |error| Failure::from(error).during("looking for tracks in every pool");
+    let shards = client.shards_of(hunt).await.map_err(searching)?;
+    let tracks = match shards.is_empty() {
+        true => "none".to_owned(),
+        false => shards.join(", "),
+    };
+    let scope = format!("and cannot be undone\nhunt {hunt}: {state}\ntracks: {tracks}");
+    let Some(player) = player else {
+        return Ok(format!("this deletes a hunt and its tracks, {scope}"));
+    };
+    let request = proto::GetPlayerRequest {
+        hunt: hunt.to_owned(),
+        player: player.to_owned(),
+        ..Default::default()
+    };
+    let name = match found(client.player(request).await)?.and_then(|it| it.player) {
+        Some(it) => format!("named {:?}", it.display_name),
+        None => "NOT REGISTERED; check the id".to_owned(),
+    };
+    Ok(format!(
+        "this erases a player's names, wrong answers and payloads, {scope}\nplayer {player}: {name}"
+    ))
+}
+
+fn found<T>(result: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match result {
+        Err(CallError::Refused(it)) if it.reason == proto::ErrorReason::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}

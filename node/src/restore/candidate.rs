@@ -37,6 +37,8 @@ pub(super) struct Candidate {
     /// partition has missed no entry.
     pub is_open_ended: bool,
     pub digests: BTreeMap<u64, Digest>,
+    /// The state after the last intact entry, if anything is erased in it.
+    pub end: Option<View>,
     /// The fault that has ended the replay.
     pub fault: Option<RestoreError>,
 }
@@ -62,13 +64,16 @@ impl Candidate {
             complete_until_ms: 0,
             is_open_ended: false,
             digests: search.probes.iter().filter_map(known).collect(),
+            end: None,
             fault: None,
         };
         let mut early_cut = None;
         found.fault = fault.or(found
             .apply_all(&mut log, search, &mut early_cut, replay)
             .err());
-        let end = describe(log.machine.view(), found.cut.log_bytes);
+        let view = log.machine.view();
+        found.end = (view.erasure_end_offset() > 0).then(|| view.clone());
+        let end = describe(view, found.cut.log_bytes);
         found.last = end.cut_log_index;
         found.complete_until_ms = found.complete_until_ms.max(found.last_entry_ms);
         if let Some(cut) = &early_cut {

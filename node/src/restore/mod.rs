@@ -7,6 +7,7 @@
 //! node writes its own share instead.
 
 mod candidate;
+mod erasures;
 mod placed;
 mod plan;
 mod source;
@@ -19,6 +20,7 @@ use huntlog_machine::{ApplyError, LevelRange, Limits, RestoreError as SnapshotFa
 use huntlog_raft::{EntryFormatError, MachineRules};
 use huntlog_storage::{FatalError, IdentityError, ReadError, SnapshotError};
 
+pub use erasures::Erasure;
 pub use placed::{Placement, PlannedMember};
 pub use plan::{Goal, PartitionPlan, Plan, plan};
 pub use source::{BackupSource, DirectorySource, Source};

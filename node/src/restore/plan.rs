@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::candidate::{Candidate, Search};
 use super::source::committed_by_majority;
-use super::{Placement, Replay, RestoreError, Source};
+use super::{Erasure, Placement, Replay, RestoreError, Source};
 use crate::partition::time_in_words;
 
 /// The cuts of a restore, and the parts that it leaves out.
@@ -25,6 +25,8 @@ pub struct Plan {
     pub added_pools: Vec<Pool>,
     /// Whether the cut becomes the time of the last backup, of which a first backup has no record.
     pub sets_backup_time: bool,
+    /// The newer generations whose erasures may be missing from the lists, each with the reason.
+    pub unsearched_generations: Vec<String>,
     /// The new cluster, if each node restores only its share.
     #[serde(flatten)]
     pub placement: Option<Placement>,
@@ -57,6 +59,13 @@ pub struct PartitionPlan {
     pub overdue_hunt_count: usize,
     /// The first of those hunts.
     pub overdue_hunts: Vec<String>,
+    /// The number of erasures and deletions that the sources have after the cut.
+    pub undone_erasure_count: usize,
+    /// The first of those.
+    pub undone_erasures: Vec<Erasure>,
+    /// The offset after the last erasure in any source.
+    #[serde(skip)]
+    pub erasure_end_offset: u64,
     /// The pools that the state at the cut lists. Only partition 0 lists all.
     #[serde(skip)]
     pub pools: Vec<Pool>,
@@ -140,6 +149,7 @@ pub fn plan(sources: &[Source<'_>], goal: Goal, replay: Replay<'_>) -> Result<Pl
         partitions,
         left_out_partitions: (total..known).collect(),
         added_pools,
+        unsearched_generations: Vec::new(),
         placement: None,
     })
 }
@@ -257,6 +267,12 @@ impl Copies {
                 is_outdated,
             )
         });
+        // The states are dropped here, or those of all partitions would be in memory at once.
+        for position in 0..copies.len() {
+            if let Some(end) = copies[position].end.take() {
+                copies[0].cut.note_erasures(&end);
+            }
+        }
         Ok(Self(copies))
     }
 

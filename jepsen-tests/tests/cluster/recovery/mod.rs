@@ -3,6 +3,7 @@
 mod bad_input;
 mod damage;
 mod destinations;
+mod erasures;
 mod generations;
 mod placed;
 mod sources;

@@ -169,6 +169,21 @@ impl Inputs {
         }
     }
 
+    /// Adds to `plan` the erasures in the generations that are newer than its `sources`.
+    pub(super) fn search_newer(&self, sources: &[Source<'_>], plan: &mut Plan, replay: Replay<'_>) {
+        let names = Vec::from_iter(sources.iter().map(|it| Path::new(&it.origin().name)));
+        let is_unused = |it: &&Generation| !names.contains(&it.directory.location());
+        for all in &self.generations {
+            for newer in all.iter().skip_while(is_unused).filter(is_unused) {
+                let source = BackupSource::open(&newer.directory).map(Source::Backup);
+                if let Err(fault) = source.and_then(|it| plan.search_erasures(&it, replay)) {
+                    let name = newer.directory.location().display();
+                    plan.unsearched_generations.push(format!("{name}: {fault}"));
+                }
+            }
+        }
+    }
+
     /// Plans with the newest generation that covers the goal's time.
     pub(super) fn plan(
         &self,

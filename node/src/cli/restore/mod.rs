@@ -243,7 +243,9 @@ impl RestoreArgs {
                 to_time_ms: self.to_time,
                 accepts_loss: self.accept_loss,
             };
-            return Ok(inputs.plan(goal, replay)?);
+            let (sources, mut plan) = inputs.plan(goal, replay)?;
+            inputs.search_newer(&sources, &mut plan, replay);
+            return Ok((sources, plan));
         };
         let sources = inputs.sources_of(&plan.parent_cluster_id)?;
         plan.choose_sources(&sources, replay)?;

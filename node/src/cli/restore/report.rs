@@ -167,7 +167,31 @@ pub(super) fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
             groups.join(", ")
         ));
     }
+    notes.extend(erasure_notes(plan));
     notes
         .iter()
         .try_for_each(|note| writeln!(out, "{}", printable(note)))
+}
+
+fn erasure_notes(plan: &Plan) -> Vec<String> {
+    let quoted = |id: &str| format!("'{}'", id.replace('\'', r"'\''"));
+    let mut notes = Vec::new();
+    for it in (plan.partitions.iter()).filter(|it| it.undone_erasure_count > 0) {
+        let (partition, count) = (it.partition, it.undone_erasure_count);
+        notes.push(format!(
+            "Erasures undone in partition {partition}: {count}. Repeat them; {} are listed:",
+            it.undone_erasures.len()
+        ));
+        for erasure in &it.undone_erasures {
+            let hunt = quoted(&erasure.hunt);
+            notes.push(match erasure.player.as_str() {
+                "" => format!("  huntctl hunt delete -- {hunt}"),
+                player => format!("  huntctl player erase -- {hunt} {}", quoted(player)),
+            });
+        }
+    }
+    let unsearched = plan.unsearched_generations.iter();
+    notes.extend(unsearched.map(|it| format!("Not searched for all erasures: {it}")));
+    notes.push("Any erasure after the intact end of the sources is undone, and not listed.".into());
+    notes
 }

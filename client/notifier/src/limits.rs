@@ -34,6 +34,11 @@ pub(crate) const QUOTED_BYTES_MAX: usize = 120;
 /// The idle time of a connection to an endpoint. Common servers close theirs after 5 s, and a
 /// request that crosses such a close fails.
 pub(crate) const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+/// The time for one event above which others may have waited in memory past an erasure.
+pub(crate) const SLOW_DELIVERY: Duration = Duration::from_millis(250);
+/// The time after a slow delivery in which events are read again. Two events of each of 64
+/// partitions can wait for each handler, and fast deliveries have sent them all by then.
+pub(crate) const REREAD_PERIOD: Duration = SLOW_DELIVERY.saturating_mul(2 * 64);
 /// The pause before a worker that the cluster has refused tries again.
 pub(crate) const ATTACH_INTERVAL: Duration = Duration::from_secs(2);
 

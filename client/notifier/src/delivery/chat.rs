@@ -23,7 +23,12 @@ impl Context {
             hunt: event.hunt.clone(),
             ..Default::default()
         };
-        let hunt = client.hunt(request).await?.hunt.unwrap_or_default();
+        let found = client.hunt(request).await;
+        // A deleted hunt's remaining events are described by their ids.
+        if is_refused_as(&found, ErrorReason::NotFound) {
+            return Ok(Self::default());
+        }
+        let hunt = found?.hunt.unwrap_or_default();
         let mut context = Self {
             definition: hunt.definition.unwrap_or_default(),
             player: proto::Player::default(),
@@ -85,6 +90,8 @@ impl Context {
             Some(Kind::PlayerWithdrawn(_)) => format!("{who} withdrew"),
             Some(Kind::PlayerDisqualified(_)) => format!("{who} was disqualified"),
             Some(Kind::PointsAdjusted(it)) => format!("{who} got {:+} points{now}", it.delta),
+            Some(Kind::PlayerErased(_)) => format!("{who} was erased"),
+            Some(Kind::PlayerRenamed(_)) if committed.erased => format!("{who} was renamed"),
             // The name in the event may be one that a later event has replaced.
             Some(Kind::PlayerRenamed(_)) => format!("player {} is now called {who}", event.player),
             Some(Kind::PlayerVisibilityChanged(it)) if it.hidden => format!("{player} was hidden"),
@@ -245,6 +252,14 @@ mod tests {
             let line = line("Ada", event::of_kind("h", "p", kind));
             assert_eq!(line, format!("[h] {wanted}"));
         }
+    }
+
+    #[test]
+    fn lines_about_erasures_have_only_ids() {
+        let erased = event::of_kind("h", "p", Kind::PlayerErased(proto::PlayerErased {}));
+        let deleted = event::of_kind("h", "", Kind::HuntDeleted(proto::HuntDeleted {}));
+        assert_eq!(line("", erased), "[h] p was erased");
+        assert_eq!(line("", deleted), "[h] hunt deleted");
     }
 
     #[test]

@@ -79,6 +79,7 @@ pub(super) fn cloud_event(id: &str, committed: &proto::CommittedEvent) -> Value 
     let event = committed.event.as_ref().unwrap_or(&none);
     let mut data = huntlog_json::committed(committed);
     data["redacted"] = committed.redacted.into();
+    data["erased"] = committed.erased.into();
     if committed.redacted
         && let Some(Value::Object(attempt)) = data.pointer_mut("/event/clue_attempted")
     {

@@ -34,6 +34,8 @@ pub(crate) struct Worker {
     /// One bit for each partition in which the worker is not attached.
     detached: AtomicU64,
     is_paused: AtomicBool,
+    /// The time until which events are read again before they are sent.
+    reread_until: Mutex<Instant>,
     stopping: watch::Sender<bool>,
 }
 
@@ -47,6 +49,7 @@ impl Worker {
             metrics,
             detached: AtomicU64::new(u64::MAX),
             is_paused: AtomicBool::new(false),
+            reread_until: Mutex::new(Instant::now()),
             stopping: watch::Sender::new(false),
             endpoint,
         }
@@ -146,9 +149,42 @@ impl Worker {
 
     async fn handle(self: Arc<Self>, delivery: Delivery) -> Result<Done, HandlerError> {
         for event in delivery.events {
-            self.deliver(event, delivery.attempt).await?;
+            let began = Instant::now();
+            let delivered = self.deliver(event, delivery.attempt).await;
+            self.note_delay(began);
+            delivered?;
         }
         Ok(Done::default())
+    }
+
+    fn note_delay(&self, began: Instant) {
+        if began.elapsed() > limits::SLOW_DELIVERY {
+            *self.reread_until.lock() = Instant::now() + limits::REREAD_PERIOD;
+        }
+    }
+
+    /// Reads an event again if it may have waited, since its texts can have been erased meanwhile.
+    async fn refresh(&self, committed: &mut proto::CommittedEvent) -> Result<(), CallError> {
+        if *self.reread_until.lock() <= Instant::now() {
+            return Ok(());
+        }
+        let request = proto::ReadRequest {
+            from_offset: committed.offset,
+            max_events: 1,
+            // An identity with scopes may read only its own hunts.
+            filter: committed.event.as_ref().map(|it| proto::Filter {
+                hunts: vec![it.hunt.clone()],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let mut reader = self.client.at(committed.partition).read(request);
+        while let Some(page) = reader.next_page().await? {
+            if let Some(present) = page.into_iter().find(|it| it.offset == committed.offset) {
+                *committed = present;
+            }
+        }
+        Ok(())
     }
 
     /// Waits for the event's turn. Fails if the worker stops, or if an open circuit allows no trial.
@@ -165,25 +201,34 @@ impl Worker {
         let (now, breaker) = (Instant::now(), self.breaker.lock());
         match breaker.open() {
             Some(open) if now < open.until => Err(HandlerError::Unavailable {
-                reason: format!("circuit open: {}", open.reason),
+                reason: format!("circuit open: {}", without_quote(&open.reason)),
                 delay: breaker.pause(now),
             }),
             _ => Ok(permit),
         }
     }
 
-    async fn deliver(&self, event: proto::CommittedEvent, number: u32) -> Result<(), HandlerError> {
-        let id = id_of(&event);
+    async fn deliver(
+        &self,
+        mut event: proto::CommittedEvent,
+        number: u32,
+    ) -> Result<(), HandlerError> {
+        let (id, began) = (id_of(&event), Instant::now());
         let permit = self.admit(&id, number).await?;
+        self.note_delay(began);
+        let refreshed = self.refresh(&mut event).await;
         let committed_ns = ns_of(event.committed_at.unwrap_or_default());
         let context = match (self.endpoint.format, &event.event) {
             (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
             (_, Some(event)) => chat::Context::read(&self.client, event).await,
         };
-        let context = context.map_err(|error| {
-            let reason = format!("reading the names: {error}");
+        let context = refreshed.and(context).map_err(|error| {
+            let reason = format!("reading the event or its names: {error}");
             self.metrics.failed.inc();
-            warn!(endpoint = self.name(), reason, "a line cannot be written");
+            warn!(
+                endpoint = self.name(),
+                reason, "a message cannot be written"
+            );
             HandlerError::Unavailable {
                 reason,
                 delay: None,
@@ -294,5 +339,26 @@ impl Worker {
                 NotDone::Park(reason).into()
             }
         }
+    }
+}
+
+/// Removes the start of the response from a reason. It can repeat one player's event, and an erasure
+/// of that player does not reach the reasons of other keys.
+fn without_quote(reason: &str) -> &str {
+    let status = reason
+        .split_once(':')
+        .filter(|_| reason.starts_with("HTTP "));
+    status.map_or(reason, |(status, _)| status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_of_an_open_circuit_quotes_no_response() {
+        assert_eq!(without_quote("HTTP 500: bad name: Ada"), "HTTP 500");
+        let refused = "cannot connect: refused";
+        assert_eq!(without_quote(refused), refused);
     }
 }

@@ -28,7 +28,7 @@ pub(super) struct Board {
     history: Mutex<History>,
     /// The first page as a server-sent event; empty until the hunt has been read.
     event: watch::Sender<Bytes>,
-    /// Whether the last read has succeeded, or has found that there is no such hunt yet.
+    /// Whether the last read has succeeded, or has found that there is no such hunt.
     is_current: AtomicBool,
 }
 
@@ -99,7 +99,12 @@ impl Board {
             ticks.tick().await;
             let read = self.read(&client, &hunt, view, version.take()).await;
             let is_missing = matches!(&read, Err(ReadError::Call(CallError::Refused(it))) if it.reason == ErrorReason::NotFound);
-            let is_missing = is_missing && self.head().is_none();
+            if is_missing && self.head().is_some() {
+                // An empty document also replaces the rows on the pages that are open.
+                let new = Some(Standings::deleted(&hunt, view));
+                (self.standings).send_if_modified(|it| std::mem::replace(it, new) != *it);
+                *self.history.lock() = History::default();
+            }
             self.is_current.store(read.is_ok() || is_missing, Relaxed);
             let outcome = Some((read.is_ok(), is_missing));
             match &read {

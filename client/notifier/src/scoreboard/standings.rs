@@ -102,6 +102,16 @@ impl Standings {
         }
     }
 
+    pub(super) fn deleted(id: &str, view: View) -> Self {
+        let hunt = proto::Hunt {
+            id: id.to_owned(),
+            ..Default::default()
+        };
+        let mut standings = Self::new(&hunt, GetScoreboardResponse::default(), view);
+        standings.head["state"] = "deleted".into();
+        standings
+    }
+
     pub(super) fn page(&self, query: &Query) -> Value {
         let is_linked = |index: &usize| query.row.as_ref() == Some(&self.rows[*index].link);
         let mut is_near = vec![query.row.is_none(); self.rows.len()];

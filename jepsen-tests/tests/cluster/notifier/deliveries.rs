@@ -3,6 +3,7 @@
 use std::fs;
 
 use huntlog_client::event;
+use huntlog_client::proto::{self, event::Kind};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -202,6 +203,46 @@ async fn reloads_and_stops_lose_and_duplicate_no_delivery() {
     stage.expect("init", 0, "it repeats the events since").await;
     stage.configure(PORT, &table.replace("announced", "custom"));
     stage.expect("init", 3, "several earlier groups").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_events_lose_erased_texts_and_a_deleted_hunts_events_are_delivered() {
+    let stage = Stage::start(1, 1, false).await;
+    let Some(sink) = Sink::start(&stage).await else {
+        return;
+    };
+    let tables = [
+        sink.endpoint("a", "kinds = ['player_registered']\nconcurrency = 1"),
+        sink.endpoint("discord", "format = 'discord'\nkinds = ['hunt_deleted']"),
+    ];
+    stage.configure(PORT, &tables.concat());
+    stage.expect("init", 0, "is created").await;
+    for (hunt, player, name) in [("pier", "bo", "Bo"), ("the reef", "ada", "Ada")] {
+        let registered = event::player_registered(hunt, player, name);
+        stage.append([registered]).await;
+    }
+
+    // Both events reach the notifier at once, and the second waits for the first one's response.
+    sink.set_mode("a", "slow");
+    let _notifier = stage.run(PORT);
+    let first = sink.receives(&stage, "a", 1).await.remove(0);
+    sink.set_mode("a", "200");
+    let erased = Kind::PlayerErased(proto::PlayerErased {});
+    stage
+        .append([
+            event::of_kind("pier", "bo", erased.clone()),
+            event::of_kind("the reef", "ada", erased),
+            event::hunt_finished("the reef"),
+            event::of_kind("the reef", "", Kind::HuntDeleted(proto::HuntDeleted {})),
+        ])
+        .await;
+    let second = sink.receives(&stage, "a", 2).await.remove(1);
+    assert_eq!(first["body"]["data"]["erased"], false);
+    assert_eq!(second["body"]["data"]["erased"], true);
+    let body = second["body"].to_string();
+    assert!(!body.contains("Ada") && !body.contains("Bo"), "{body}");
+    let chat = sink.receives(&stage, "discord", 1).await;
+    assert_eq!(chat[0]["body"]["content"], r"\[the reef\] hunt deleted");
 }
 
 #[tokio::test]

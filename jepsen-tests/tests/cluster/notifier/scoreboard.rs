@@ -347,6 +347,38 @@ async fn a_frozen_history_ends_at_the_freeze_and_follows_renamed_and_hidden_play
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_erased_name_and_a_deleted_hunt_leave_every_response() {
+    let stage = Stage::start(1, 1, false).await;
+    let notifier = stage.serve_scoreboard("hide_player_ids = true").await;
+    let mut browser = Browser::open(&stage).await;
+    let erased = |player| event::of_kind(HUNT, player, Kind::PlayerErased(proto::PlayerErased {}));
+    let frozen = event::of_kind(HUNT, "", Kind::ScoreboardFrozen(proto::ScoreboardFrozen {}));
+
+    stage.append([erased("bo")]).await;
+    let names = json!(["Ada", "(no name)"]);
+    let board = browser.until(|it| it["rows"][1]["name"] == names[1]).await;
+    assert_eq!(column(&board.expect("the stream goes on"), "name"), names);
+
+    stage.append([frozen, event::hunt_finished(HUNT)]).await;
+    browser.sees("frozen", true).await;
+    stage.append([erased("ada")]).await;
+    let board = browser.until(|it| it["rows"][0]["name"] == names[1]).await;
+    assert_eq!(board.expect("the stream goes on")["rows"][0]["points"], 5);
+    assert_eq!(stage.names("search=ada").await, json!([]));
+    let history = stage.serves("history.json", |_| true).await;
+    assert_eq!(column(&history, "name"), json!(["(no name)", "(no name)"]));
+
+    let deleted = Kind::HuntDeleted(proto::HuntDeleted {});
+    stage.append([event::of_kind(HUNT, "", deleted)]).await;
+    assert_eq!(browser.sees("state", "deleted").await["rows"], json!([]));
+    for path in ["scoreboard.json", "history.json"] {
+        assert_eq!(stage.serves(path, |_| true).await["rows"], json!([]));
+    }
+    assert!(!get(&stage.site(), "/").await.contains("Harbour"));
+    stage.shows(&notifier, "/readyz", "200 OK").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn browsers_add_no_cluster_load_and_survive_reloads_and_outages() {
     let mut stage = Stage::start(1, 1, false).await;
     let notifier = stage.serve_scoreboard("connections = 300").await;

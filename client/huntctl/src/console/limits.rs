@@ -13,6 +13,9 @@ pub(super) const PAGE_ROWS: u32 = 50;
 pub(super) const VIEW_LIFETIME: Duration = Duration::from_secs(1);
 /// The time after which a view that is not live is read again. Names change even in the past.
 pub(super) const SETTLED_VIEW_LIFETIME: Duration = Duration::from_secs(30);
+/// The longest time since a view was last asked for, if it is to be shown in an outage. An older one
+/// can have texts that have been erased since.
+pub(super) const OUTAGE_VIEW_LIFETIME: Duration = Duration::from_mins(1);
 /// The least time between two live updates that read from the cluster, over all tabs. It allows as
 /// many as two tabs cause.
 pub(super) const REFRESH_GAP: Duration = Duration::from_millis(500);

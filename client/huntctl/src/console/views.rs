@@ -10,7 +10,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval};
 use super::cache::Cache;
 use super::commands::Commands;
 use super::limits::{
-    REFRESH_GAP, REFUSAL_PAUSE, RESPONSE_TIMEOUT, SETTLED_VIEW_LIFETIME, VIEW_LIFETIME,
+    OUTAGE_VIEW_LIFETIME, REFRESH_GAP, REFUSAL_PAUSE, RESPONSE_TIMEOUT, SETTLED_VIEW_LIFETIME,
+    VIEW_LIFETIME,
 };
 use super::monitor::Monitor;
 use super::pages::{self, Sources, View};
@@ -152,6 +153,7 @@ impl Views {
         if let (Err(problem), Some(before)) = (&shown.view.body, &*latest)
             && problem.kind == Kind::Unavailable
             && before.view.body.is_ok()
+            && shown.tried_at < before.tried_at + OUTAGE_VIEW_LIFETIME
         {
             shown = Shown {
                 failed: Some(problem.clone()),

@@ -22,6 +22,7 @@ async fn pages_show_the_cluster_until_it_is_gone() {
     the_shown_command_amends(&console).await;
     recorded_times_follow_new_events(&site, &console).await;
     players_are_found_by_name_and_status(&site, &console).await;
+    erased_texts_leave_every_page(&site, &console).await;
     outages_are_shown(&mut site, &console).await;
 }
 
@@ -346,6 +347,36 @@ async fn the_shown_command_amends(console: &Console) {
     succeed(shell).await;
     let ann = wait_for(console, "/player?hunt=cove&player=ann", "1 of 1").await;
     expect(&ann, 200, &["<dt>Rank</dt><dd>1</dd>"]);
+}
+
+async fn erased_texts_leave_every_page(site: &Site, console: &Console) {
+    use proto::event::Kind;
+    let registered = event::player_registered("dune", "cy", "Marker");
+    let events = vec![created("dune"), event::hunt_started("dune"), registered];
+    append(&site.client, events).await;
+    // The chart needs a span of time.
+    sleep(Duration::from_millis(5)).await;
+    let solve = event::clue_attempted("dune", "cy", "bollard", "seven");
+    append(&site.client, vec![solve]).await;
+    let page = wait_for(console, "/hunt?hunt=dune", "Ranks over time").await;
+    expect(&page, 200, &["Marker"]);
+
+    let erased = event::of_kind("dune", "cy", Kind::PlayerErased(proto::PlayerErased {}));
+    append(&site.client, vec![erased]).await;
+    // No tab has read these views, but the first one's chart comes from the cached past.
+    for (path, part) in [
+        ("/hunt?hunt=dune&skip=0", "Ranks over time"),
+        ("/player?hunt=dune&player=cy", "1 of 1"),
+        ("/events?hunt=dune", "player_registered"),
+    ] {
+        let page = console.get(path).await;
+        expect(&page, 200, &[part]);
+        assert!(!page.contains("Marker"), "{page}");
+    }
+
+    let deleted = event::of_kind("dune", "", Kind::HuntDeleted(proto::HuntDeleted {}));
+    append(&site.client, vec![event::hunt_finished("dune"), deleted]).await;
+    expect(&console.get("/hunt?hunt=dune&clues=0").await, 404, &[]);
 }
 
 async fn outages_are_shown(site: &mut Site, console: &Console) {

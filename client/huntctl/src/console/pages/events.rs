@@ -200,6 +200,7 @@ fn row(committed: &CommittedEvent, partition_count: u32) -> Vec<Markup> {
             @for (name, content) in fields { span.field { span.id { (name) } " " code { bdi { (content) } } } " " }
             @if committed.texts_cut { "…" }
             @if committed.redacted { " " (badge(Tone::Plain, "redacted")) }
+            @if committed.erased { " " (badge(Tone::Plain, "erased")) }
             .muted.small { bdi { (cut(&effects)) } }
         },
     ]

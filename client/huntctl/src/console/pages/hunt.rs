@@ -78,10 +78,11 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
     let past = timeout(PAST_WAIT, past).await.ok();
 
     let shown = board.as_ref().ok().and_then(|(time, _)| *time);
+    let rows = board.as_ref().map_or(&[][..], |(_, it)| &it.rows[..]);
     let chart = past
         .iter()
         .flatten()
-        .find_map(|it| timeline::ranks(it, shown));
+        .find_map(|it| timeline::ranks(it, &hunt, rows, shown));
     let title = hunt.definition.as_ref().map_or("", |it| &it.title);
     let head = html! {
         .title {

@@ -139,8 +139,13 @@ pub(super) fn controls(
 }
 
 /// Draws the ranks of those who lead at the end. Each name stands at the end of its line, so that
-/// no two colours have to be told apart.
-pub(super) fn ranks(past: &Past, shown: Option<Timestamp>) -> Option<Chart> {
+/// no two colours have to be told apart. `named` are rows that were just read.
+pub(super) fn ranks(
+    past: &Past,
+    hunt: &proto::Hunt,
+    named: &[proto::ScoreboardRow],
+    shown: Option<Timestamp>,
+) -> Option<Chart> {
     let span = Span::of(past).filter(|_| !past.leaders.is_empty())?;
     let rows = past.frames.iter().flat_map(|frame| &frame.rows);
     let lowest = rows
@@ -153,14 +158,19 @@ pub(super) fn ranks(past: &Past, shown: Option<Timestamp>) -> Option<Chart> {
     let even = lowest.min(CHART_PLAYERS) as f64;
     let depth = |rank: f64| rank.min(even) - 1.0 + 1.5 * (rank / even).max(1.0).log2();
     let height = |rank: u64| depth(rank as f64) / depth(lowest as f64);
+    // The names in an older past may have been erased. The role `public` gets no state revision.
+    let is_current = hunt.state_revision > 0 && !past.is_behind(hunt);
     let line = |leader: &proto::ScoreboardRow| {
+        let present = named.iter().find(|it| it.player == leader.player);
+        let present = present.or(is_current.then_some(leader));
+        let name = present.map_or(leader.player.as_str(), player_name);
         let points = past.frames.iter().map(|frame| {
             let row = frame.rows.iter().find(|it| it.player == leader.player)?;
             Some((span.share(frame.time?), height(row.rank)))
         });
         Line {
             points: points.collect(),
-            label: Some((height(leader.rank), fitted(player_name(leader), NAME_WIDTH))),
+            label: Some((height(leader.rank), fitted(name, NAME_WIDTH))),
         }
     };
     let lower = (1..32).map(|power| CHART_PLAYERS << power);

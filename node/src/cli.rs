@@ -1,5 +1,6 @@
 //! The command line of `huntlog-node`, and the meaning of its exit status.
 
+mod compact;
 mod config;
 mod inspect;
 mod restore;
@@ -10,6 +11,7 @@ use std::{
     process::{ExitCode, Termination},
 };
 
+pub use compact::{CompactArgs, CompactFailure};
 pub use config::{ConfigCommand, ConfigFailure};
 pub use inspect::{InspectArgs, InspectFailure};
 pub use restore::{RestoreArgs, RestoreFailure};
@@ -20,7 +22,9 @@ use clap_complete::Shell;
 use huntlog_json::path::destination;
 
 use crate::auth::Policy;
+use crate::cluster::FormationError;
 use crate::config::{Config, Fault, Faults, KEYS, Loaded, Severity, Sources, disagreements, flag};
+use crate::server::NodeError;
 
 const EXIT_STATUS_HELP: &str = "\
 Exit status:
@@ -35,7 +39,7 @@ Exit status:
   4  refused to run with this data directory: damaged, of another node or
      cluster, of a member that was removed, or behind what its peers remember:
      an operator has to decide
-  5  inspect, restore: there are faults in the directory that was read
+  5  inspect, restore, compact: there are faults in the directory that was read
 
 A supervisor should restart the node after 1 or a kill by a signal, and not otherwise.";
 
@@ -83,6 +87,10 @@ pub enum Command {
     /// new cluster from it. The source is never changed.
     #[command(after_help = EXIT_STATUS_HELP)]
     Restore(RestoreArgs),
+    /// Rewrite a stopped node's data directory without the texts of erased players and deleted hunts.
+    /// An interruption leaves the old directory or the new one, whole.
+    #[command(after_help = EXIT_STATUS_HELP)]
+    Compact(CompactArgs),
     /// Print the completion script for a shell.
     Completions {
         /// The shell.
@@ -132,8 +140,43 @@ pub enum ExitStatus {
     Environment = 3,
     /// The data directory must not be used as it is.
     Data = 4,
-    /// `inspect` or `restore` found faults in the directory that it read.
+    /// `inspect`, `restore` or `compact` found faults in the directory that it read.
     Faults = 5,
+}
+
+impl ExitStatus {
+    /// Returns the status of a process that ends with `error`.
+    pub fn of(error: &NodeError) -> Self {
+        match error {
+            NodeError::Policy(_) => Self::Configuration,
+            NodeError::Descriptors(_)
+            | NodeError::Bind(_)
+            | NodeError::Reflection(_)
+            | NodeError::DataDir(_) => Self::Environment,
+            NodeError::Open(error) if !error.is_lasting() => Self::Environment,
+            NodeError::Storage(error) if error.is_disk_full() => Self::Environment,
+            NodeError::Identity(fault) | NodeError::Formation(FormationError::Identity(fault))
+                if !fault.is_lasting() =>
+            {
+                Self::Environment
+            }
+            NodeError::Formation(FormationError::Storage(_)) => Self::Environment,
+            NodeError::Partition(error) if error.is_lasting() => Self::Data,
+            NodeError::Open(_)
+            | NodeError::Identity(_)
+            | NodeError::Restoring(_)
+            | NodeError::Formation(_)
+            | NodeError::Stale(_)
+            | NodeError::Removed(_)
+            | NodeError::Apply { .. }
+            | NodeError::Differs(_)
+            | NodeError::Contradicted(_) => Self::Data,
+            NodeError::Partition(_)
+            | NodeError::Storage(_)
+            | NodeError::Raft { .. }
+            | NodeError::Panicked(_) => Self::Failure,
+        }
+    }
 }
 
 impl Termination for ExitStatus {

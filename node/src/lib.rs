@@ -19,6 +19,7 @@ mod api;
 mod auth;
 pub mod cli;
 pub mod cluster;
+pub mod compact;
 pub mod config;
 mod consumer;
 mod http_api;

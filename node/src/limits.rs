@@ -396,6 +396,12 @@ pub const BACKUP_READS_MAX: usize = 4;
 pub const BACKUP_MESSAGE_BYTES_TARGET: usize = 512 * KIB;
 /// The entries of a `ReadLog` message.
 pub const BACKUP_MESSAGE_ENTRIES_MAX: u64 = 4_096;
+
+/// The most entries that a compaction has in memory at once.
+pub(crate) const COMPACT_ENTRIES_MAX: u64 = 4_096;
+
+/// The time for which a compaction waits for a leader's decision on a dormant replica.
+pub(crate) const COMPACT_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of the messages prepared for all `Read` streams of a node together.
 pub const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
 /// Maximum number of queries that a node relays at once. Further ones wait.

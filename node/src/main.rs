@@ -10,10 +10,9 @@ use std::time::Duration;
 use clap::{CommandFactory as _, Parser as _};
 use clap_complete::Shell;
 use huntlog_node::cli::{
-    CheckArgs, Cli, Command, ConfigCommand, ConfigFailure, ExitStatus, InspectArgs, InspectFailure,
-    RestoreArgs, RunArgs,
+    CheckArgs, Cli, Command, CompactArgs, ConfigCommand, ConfigFailure, ExitStatus, InspectArgs,
+    InspectFailure, RestoreArgs, RunArgs,
 };
-use huntlog_node::cluster::FormationError;
 use huntlog_node::config::Config;
 use huntlog_node::server::{Node, NodeError};
 use huntlog_node::signals::StopSignals;
@@ -51,6 +50,7 @@ fn main() -> ExitStatus {
         Command::Config(command) => config(&command),
         Command::Inspect(arguments) => inspect(&arguments),
         Command::Restore(arguments) => restore(&arguments),
+        Command::Compact(arguments) => compact(&arguments),
         Command::Run(arguments) => run(&arguments),
         Command::Completions { shell } => completions(shell),
         Command::Manual { dir } => manual(&dir),
@@ -117,6 +117,25 @@ fn restore(arguments: &RestoreArgs) -> ExitStatus {
     // As in `run`.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     match arguments.restore(&mut std::io::stdout().lock()) {
+        Ok(()) => ExitStatus::Success,
+        Err(error) => {
+            complain([&error]);
+            error.exit_status()
+        }
+    }
+}
+
+fn compact(arguments: &CompactArgs) -> ExitStatus {
+    // As in `run`.
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    let config = match arguments.node.load() {
+        Ok(loaded) => loaded.config,
+        Err(faults) => {
+            complain(&faults.0);
+            return ExitStatus::Configuration;
+        }
+    };
+    match arguments.compact(&config, &mut std::io::stdout().lock()) {
         Ok(()) => ExitStatus::Success,
         Err(error) => {
             complain([&error]);
@@ -254,33 +273,5 @@ fn give_up(error: &NodeError, logs: &LogQueue) -> ExitStatus {
     // Flush first, so that the queue has room for the error.
     logs.flush();
     tracing::error!(%error, "the node stops");
-    match error {
-        NodeError::Policy(_) => ExitStatus::Configuration,
-        NodeError::Descriptors(_)
-        | NodeError::Bind(_)
-        | NodeError::Reflection(_)
-        | NodeError::DataDir(_) => ExitStatus::Environment,
-        NodeError::Open(error) if !error.is_lasting() => ExitStatus::Environment,
-        NodeError::Storage(error) if error.is_disk_full() => ExitStatus::Environment,
-        NodeError::Identity(fault) | NodeError::Formation(FormationError::Identity(fault))
-            if !fault.is_lasting() =>
-        {
-            ExitStatus::Environment
-        }
-        NodeError::Formation(FormationError::Storage(_)) => ExitStatus::Environment,
-        NodeError::Partition(error) if error.is_lasting() => ExitStatus::Data,
-        NodeError::Open(_)
-        | NodeError::Identity(_)
-        | NodeError::Restoring(_)
-        | NodeError::Formation(_)
-        | NodeError::Stale(_)
-        | NodeError::Removed(_)
-        | NodeError::Apply { .. }
-        | NodeError::Differs(_)
-        | NodeError::Contradicted(_) => ExitStatus::Data,
-        NodeError::Partition(_)
-        | NodeError::Storage(_)
-        | NodeError::Raft { .. }
-        | NodeError::Panicked(_) => ExitStatus::Failure,
-    }
+    ExitStatus::of(error)
 }

@@ -190,6 +190,20 @@ bugs! {
     KeyEvictedWhenFull "key-evicted-when-full" => "I3",
     /// An amendment with a key that cannot change still has the events for its other keys.
     AmendmentInPart "amendment-in-part" => "I36",
+    /// Blanking also empties the answer of a solve.
+    SolveBlanked "solve-blanked" => "I37",
+    /// Blanking leaves the payloads of custom events.
+    PayloadNotBlanked "payload-not-blanked" => "I38",
+    /// A coordinator delivers the events that it has read before an erasure.
+    LookAheadKeepsErased "look-ahead-keeps-erased" => "I38",
+    /// A compaction leaves the erased names in earlier snapshots.
+    SnapshotNotBlanked "snapshot-not-blanked" => "I39",
+    /// A compaction does not copy the vote.
+    CompactionForgetsVote "compaction-forgets-vote" => "I26",
+    /// A node may drop a replica of which it is still a member.
+    MemberDropsReplica "member-drops-replica" => "I26",
+    /// A node that has dropped a replica votes as if its log had always been empty.
+    DroppedReplicaVotes "dropped-replica-votes" => "I26",
 }
 
 /// The error for a name that no bug has.

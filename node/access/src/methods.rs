@@ -23,6 +23,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.peer.v1.PeerService/CompareAccess", Rule(Peer, Neither)),
     ("huntlog.peer.v1.PeerService/CompareDigest", Rule(Peer, Neither)),
     ("huntlog.peer.v1.PeerService/CompareLog", Rule(Peer, Neither)),
+    ("huntlog.peer.v1.PeerService/ConfirmDrop", Rule(Peer, Neither)),
     ("huntlog.peer.v1.PeerService/Hello", Rule(Peer, Neither)),
     ("huntlog.peer.v1.PeerService/InstallSnapshot", Rule(Peer, Neither)),
     ("huntlog.peer.v1.PeerService/PreVote", Rule(Peer, Neither)),

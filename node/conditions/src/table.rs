@@ -47,6 +47,7 @@ impl Condition {
     pub fn why_not_provoked(self) -> Option<&'static str> {
         match self {
             Self::ScrubStalled => Some("it takes three days"),
+            Self::ErasurePending => Some("the alert takes 14 days"),
             Self::BackupOld => Some("it takes more than a day"),
             _ => self
                 .ends_node()
@@ -582,8 +583,8 @@ conditions! {
     DormantReplicas = "dormant_replicas", Info {
         meaning: "Replicas that have left a node still take up space on its disk",
         impact: "The space is not available to the node's other replicas, or to new ones.",
-        next_step: "Only the node's retention frees this space. If the disk gets short, enlarge it, \
-            or replace the node with `huntctl member replace`. Delete nothing in the data directory.",
+        next_step: "Stop the node, run `huntlog-node compact --drop-dormant` with its \
+            configuration, and start it again. Delete nothing in the data directory.",
         command: "df -h {data_dir}",
     }
     SyncSlow = "sync_slow", Warning {
@@ -620,6 +621,13 @@ conditions! {
         next_step: "Run `systemctl start huntlog-backup` on the machine that makes the backups, \
             and act on its error. If you no longer make backups, run `huntctl backup --forget`.",
         command: "journalctl --unit huntlog-backup",
+    }
+    ErasurePending = "erasure_pending", Warning {
+        meaning: "A node has not been compacted since a player was erased or a hunt deleted",
+        impact: "No request returns the erased texts, but the node's files may still have them.",
+        next_step: "Stop the node, run `huntlog-node compact --drop-dormant` with its \
+            configuration, and start it again. Do so for one node at a time.",
+        command: "huntctl node drain --node {address}",
     }
     MemoryNearLimit = "memory_near_limit", Warning {
         meaning: "A node uses most of the memory that its machine or cgroup has",

@@ -37,6 +37,8 @@ pub const SNAPSHOT_FACTOR: f64 = 4.0;
 pub const SCRUB_SECONDS: f64 = 3.0 * 86_400.0;
 /// The age of the last backup: a day, and two hours for the next one to finish.
 pub const BACKUP_AGE_SECONDS: f64 = 26.0 * 3_600.0;
+/// The age of an erasure at which a node that is not compacted raises an alert.
+pub const ERASURE_SECONDS: f64 = 14.0 * 86_400.0;
 /// Remaining validity of a certificate at which a node warns: in seconds, and as a share of its
 /// lifetime. The shorter one counts, so that a short-lived certificate has time to be renewed.
 pub const CERTIFICATE_WARNING: (f64, f64) = (14.0 * 86_400.0, 1.0 / 6.0);

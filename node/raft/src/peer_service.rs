@@ -25,7 +25,7 @@ use super::peer_wire::{
 };
 use super::snapshot::{Snapshot, SnapshotReception};
 use super::state_machine::Raft;
-use super::types::{Ballot, TypeConfig, Vote, ballot, data_bytes};
+use super::types::{Ballot, LogId, TypeConfig, Vote, ballot, data_bytes, raft_log_id};
 use crate::{Peers, limits};
 
 /// The handler of the peers' requests to one partition's Raft group.
@@ -34,6 +34,8 @@ pub struct PeerRaft {
     raft: Raft,
     snapshots: huntlog_storage::SnapshotStore,
     log: huntlog_storage::PartitionLog,
+    /// The last entry of a replica that this node has dropped.
+    dropped: Option<LogId>,
     partition: PartitionId,
     peers: Arc<Peers>,
     pub(crate) following: Arc<Following>,
@@ -78,6 +80,7 @@ impl PeerRaft {
             raft,
             snapshots: storage.snapshots(),
             log: storage.partition(partition),
+            dropped: storage.compacted(partition).dropped.map(raft_log_id),
             partition,
             peers,
             following: Arc::new(following),
@@ -125,6 +128,25 @@ impl PeerRaft {
             ))));
         }
         Ok(())
+    }
+
+    /// Refuses a candidate that a dropped replica would have refused. It may have a membership that
+    /// is long over, and must not win with the votes of empty logs (I26).
+    fn check_candidate(&self, last: Option<LogId>) -> Result<(), Status> {
+        match last < self.dropped && !planted!(DroppedReplicaVotes) {
+            true => Err(Status::failed_precondition(
+                "the candidate's log is outdated",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether this node may stand for election, as far as a dropped replica is concerned.
+    pub(crate) fn may_stand(&self) -> bool {
+        self.dropped.is_none()
+            || self
+                .check_candidate(self.log.last().map(raft_log_id))
+                .is_ok()
     }
 
     /// Responds to a heartbeat whose sender has `header`. `connection` is as in
@@ -245,6 +267,7 @@ impl PeerRaft {
         let is_transfer = request.leadership_transfer;
         let mut request = vote_request_from_proto(request).map_err(invalid)?;
         self.check_term(&request.vote)?;
+        self.check_candidate(request.last_log_id)?;
         if is_transfer {
             // Releases before 0.11.0 do not say which leader has asked for the election.
             let from = &mut request.leadership_transfer_from;
@@ -261,6 +284,7 @@ impl PeerRaft {
     pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Status> {
         let request = vote_request_from_proto(request).map_err(invalid)?;
         self.check_term(&request.vote)?;
+        self.check_candidate(request.last_log_id)?;
         let response = self.raft.pre_vote(request).await.map_err(|e| stopped(&e))?;
         Ok(vote_response_to_proto(&response))
     }

@@ -174,8 +174,15 @@ impl Source {
                 ..Chunk::default()
             });
         }
+        // A holder that lags behind an erasure would still send its texts.
+        let erased_end = self
+            .partition
+            .replica()
+            .machine()
+            .view()
+            .erasure_end_offset();
         let stale = v1::consistency::Level::Stale(v1::Stale {
-            min_offset: start + 1,
+            min_offset: erased_end.max(start + 1),
         });
         let read = v1::ReadRequest {
             partition: id.0,

@@ -154,7 +154,7 @@ async fn open<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
 }
 
 fn to_json(event: &v1::CommittedEvent) -> Value {
-    let flags = [("redacted", event.redacted), ("texts_cut", event.texts_cut), ("erased", event.erased)];
+    let flags = [("redacted", event.redacted), ("texts_cut", event.texts_cut)];
     with_flags(huntlog_json::committed(event), &flags)
 }
 

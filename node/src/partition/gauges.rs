@@ -11,7 +11,12 @@ use huntlog_raft::{NodeId, Progress, RaftGroup, RaftStatus};
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the replica's gauges up to date.
-pub(super) async fn follow_raft(raft: RaftGroup, replica: Arc<Replica>, metrics: PartitionMetrics) {
+pub(super) async fn follow_raft(
+    raft: RaftGroup,
+    replica: Arc<Replica>,
+    metrics: PartitionMetrics,
+    clean_through: u64,
+) {
     let mut watch = raft.watch();
     let mut leader = None;
     let mut last_leader = None;
@@ -44,6 +49,11 @@ pub(super) async fn follow_raft(raft: RaftGroup, replica: Arc<Replica>, metrics:
         }
         let age_seconds = snapshot.1.elapsed().as_secs_f64();
         metrics.replica.snapshot_age_seconds.set(age_seconds);
+        let pending_ms = replica.pending_erasure_ms(clean_through);
+        let age_seconds = pending_ms.map_or(0, |at| {
+            (replica.log_time_ms().saturating_sub(at) / 1_000).max(1)
+        });
+        metrics.replica.erasure_pending_seconds.set(age_seconds);
         record(&state, &progress, &replica, &metrics);
         record_peers(&progress, &mut peers, &metrics);
         tokio::select! {

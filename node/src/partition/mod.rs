@@ -37,7 +37,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub(crate) use budgets::Budgets;
-pub(crate) use compaction::{Retention, SnapshotEvery, SnapshotTaken};
+pub(crate) use compaction::{
+    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, replay_stored,
+    verify_snapshot,
+};
 pub(crate) use error::AdminError;
 pub(crate) use hosting::{Elsewhere, PartitionTotal};
 pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use huntlog_machine::committed::Filter;
 use huntlog_machine::{ApplyError, DigestCheck, Machine};
+use huntlog_proto::peer;
 use huntlog_storage::PartitionLog;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
@@ -46,6 +47,8 @@ pub struct Replica {
     group_versions: watch::Sender<()>,
     /// Cloned by each backup that reads this log, so that retention can wait for it.
     pub(super) backups: Arc<()>,
+    /// The newest marks of erasures that a member has reported. A dormant replica applies none.
+    reported_erasures: Mutex<Vec<peer::Erasure>>,
     /// The nodes that serve the partition while this replica is dormant.
     pub(super) elsewhere: watch::Sender<Option<Elsewhere>>,
 }
@@ -83,6 +86,7 @@ impl Replica {
             topics_end: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
             backups: Arc::default(),
+            reported_erasures: Mutex::default(),
             elsewhere: watch::Sender::default(),
         }
     }
@@ -109,6 +113,28 @@ impl Replica {
     pub(crate) fn is_trimmed(&self) -> bool {
         let start = self.log.history_start();
         start > 0 && self.trimmed_to.load(Ordering::Relaxed) == start
+    }
+
+    pub(crate) fn note_erasures(&self, marks: &[peer::Erasure]) {
+        let last = |marks: &[peer::Erasure]| marks.last().map(|it| it.log_index);
+        let mut known = self.reported_erasures.lock();
+        if last(marks) > last(&known) {
+            *known = marks.to_vec();
+        }
+    }
+
+    /// Returns the log time of the oldest erasure after `clean_through`, if this node stores any log.
+    pub(super) fn pending_erasure_ms(&self, clean_through: u64) -> Option<u64> {
+        self.log.last()?;
+        let (machine, reported) = (self.machine(), self.reported_erasures.lock());
+        let own = machine
+            .view()
+            .erasure_marks()
+            .iter()
+            .map(|it| (it.log_index, it.time_ms));
+        let all = own.chain(reported.iter().map(|it| (it.log_index, it.time_ms)));
+        all.filter_map(|(index, time_ms)| (index > clean_through).then_some(time_ms))
+            .min()
     }
 
     /// Replaces the state, to simulate memory corruption.

@@ -218,6 +218,12 @@ impl Partition {
             metrics.attempts(Job::Snapshot),
         ));
         tasks.spawn(retention_task.run(metrics.attempts(Job::Retention)));
-        tasks.spawn(gauges::follow_raft(raft(), replica(), self.metrics.clone()));
+        let clean_through = self.storage.compacted(self.id).clean_through;
+        tasks.spawn(gauges::follow_raft(
+            raft(),
+            replica(),
+            self.metrics.clone(),
+            clean_through,
+        ));
     }
 }

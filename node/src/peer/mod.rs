@@ -19,6 +19,7 @@ use crate::auth::Caller;
 use crate::cluster::{
     ClusterState, reserve_pool, respond_to_comparison, respond_to_log_comparison, take_adoption,
 };
+use crate::compact::respond_to_drop;
 use crate::limits;
 use crate::partition::{Partition, Partitions, ReadIndexError, wall_clock_ms};
 use crate::status::{ApiError, Operation};
@@ -310,6 +311,18 @@ impl PeerService for PeerServer {
         Ok(Response::new(
             respond_to_log_comparison(partition.replica().log(), from, request).await,
         ))
+    }
+
+    async fn confirm_drop(
+        &self,
+        request: Request<peer::ConfirmDropRequest>,
+    ) -> Result<Response<peer::ConfirmDropResponse>, Status> {
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        self.admit_member(&caller, &request.header)?;
+        let asker = NodeId(request.header.as_ref().map_or(0, |it| it.from_node_id));
+        respond_to_drop(&self.state, asker, &request)
+            .await
+            .map(Response::new)
     }
 
     async fn compare_access(

@@ -98,6 +98,8 @@ metric_set! {
             "Time of the last successful backup, which partition 0 records; 0 if there is none";
         backup_age_seconds: Level = "backup_age" in Unit::Seconds,
             "Time since that backup; 0 if there is none";
+        erasure_pending_seconds: Level = "erasure_pending" in Unit::Seconds,
+            "Age of the oldest erasure since this replica's last compaction; 0 if there is none";
         subscriber_lag_events_max: Level = "subscriber_lag_events_max",
             "Events applied here that the slowest subscriber has not reached yet";
         forward_seconds: Seconds = "forward" in Unit::Seconds,

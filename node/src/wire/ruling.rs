@@ -5,8 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_ERASURE, LEVEL_RULINGS, Progress, Ruling,
-    RulingKind, Timestamp,
+    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_ERASURE, LEVEL_RULINGS,
+    Progress, Ruling, RulingKind, Timestamp,
 };
 use huntlog_proto::v1::{self, event::Kind};
 

@@ -63,6 +63,7 @@ mod pipeline;
 mod ranges;
 mod read_only;
 mod recovery;
+mod replacement;
 mod scrub;
 mod segment;
 mod segment_files;
@@ -94,6 +95,7 @@ pub use options::{
 };
 pub use partition::{ClosedSegment, PartitionLog};
 pub use read_only::{ReadOnlyError, ReadOnlyStorage};
+pub use replacement::Compacted;
 pub use scrub::{Scrub, ScrubStep};
 pub use snapshot::{
     RawSnapshot, ReceivedSnapshot, SnapshotInfo, SnapshotReader, SnapshotReceiver, SnapshotStore,

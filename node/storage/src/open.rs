@@ -14,12 +14,12 @@ use crate::pipeline::{Driver, Pipeline};
 use crate::recovery::{
     Context, PriorKnowledge, Recovered, ReplayError, States, bring_up_to_date, recover,
 };
-use crate::segment;
 use crate::segment_files::SegmentFiles;
 use crate::snapshot::{self, Catalogue, SnapshotStore};
 use crate::state::PartitionState;
 use crate::storage::Storage;
 use crate::writer::Writer;
+use crate::{replacement, segment};
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
 use std::fs;
@@ -56,6 +56,7 @@ impl Storage {
                 .map_err(io("sync"))?;
         }
         let lock = lock(dir)?;
+        replacement::settle(dir).map_err(io("finish the compaction of"))?;
         let index_dir = dir.join(index::DIR);
         let cache_bytes = options.index_cache_bytes;
         let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexFault> {
@@ -146,6 +147,7 @@ pub(crate) fn open_with(
         None => first_version(&*files, identity.is_some(), fresh_salt)?,
     };
     let catalogue = Catalogue::open(files.clone())?;
+    let markers = replacement::load_markers(&*files)?;
 
     // The log is the source of truth, and the index follows it.
     let context = Context {
@@ -198,7 +200,10 @@ pub(crate) fn open_with(
     );
     let owner = Owner::start(pipeline, lock)?;
     let snapshots = SnapshotStore::new(owner.clone(), catalogue);
-    Ok((Storage::new(owner, snapshots, identity, version), report))
+    Ok((
+        Storage::new(owner, snapshots, identity, version, markers),
+        report,
+    ))
 }
 
 /// Creates the directories, and syncs them. If the last process was killed between a rename and

@@ -6,6 +6,7 @@ use crate::files::{DiskSpace, with_descriptor};
 use crate::identity::Identity;
 use crate::owner::Owner;
 use crate::partition::PartitionLog;
+use crate::replacement::{Compacted, Markers};
 use crate::snapshot::SnapshotStore;
 use huntlog_ids::PartitionId;
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ pub struct Storage {
     snapshots: SnapshotStore,
     identity: Arc<Mutex<Option<Identity>>>,
     version: Arc<Mutex<DataVersion>>,
+    markers: Arc<Markers>,
 }
 
 impl std::fmt::Debug for Storage {
@@ -34,12 +36,14 @@ impl Storage {
         snapshots: SnapshotStore,
         identity: Option<Identity>,
         version: DataVersion,
+        markers: Markers,
     ) -> Self {
         Self {
             owner,
             snapshots,
             identity: Arc::new(Mutex::new(identity)),
             version: Arc::new(Mutex::new(version)),
+            markers: Arc::new(markers),
         }
     }
 
@@ -104,6 +108,10 @@ impl Storage {
     /// Ids of the partitions with a vote or an entry.
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.owner.pipeline.partitions.used()
+    }
+
+    pub fn compacted(&self, id: PartitionId) -> Compacted {
+        self.markers.get(&id).copied().unwrap_or_default()
     }
 
     pub fn snapshots(&self) -> SnapshotStore {

@@ -117,6 +117,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         UnsafeFileSystem => nodes(&node::unsafe_file_system),
         SnapshotStale => nodes(&node::snapshot_stale),
         ScrubStalled => nodes(&node::scrub_stalled),
+        ErasurePending => nodes(&node::erasure_pending),
         BackupOld => partitions(cluster::backup_old),
         MemoryNearLimit => nodes(&node::memory_near_limit),
         DescriptorsNearLimit => nodes(&node::descriptors_near_limit),

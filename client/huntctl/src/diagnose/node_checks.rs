@@ -375,6 +375,12 @@ pub(super) fn snapshot_stale(node: &NodeSample) -> Option<String> {
     }))
 }
 
+pub(super) fn erasure_pending(node: &NodeSample) -> Option<String> {
+    let ages = node.metrics.by_partition("huntlog_erasure_pending_seconds");
+    let seconds = ages.into_values().fold(0.0, f64::max);
+    (seconds > 0.0).then(|| format!("for {:.1} days", seconds / 86_400.0))
+}
+
 pub(super) fn scrub_stalled(node: &NodeSample) -> Option<String> {
     let seconds = node.metrics.value("huntlog_storage_scrub_idle_seconds");
     (seconds > SCRUB_SECONDS).then(|| format!("idle for {:.0} hours", seconds / 3_600.0))

@@ -67,6 +67,10 @@ fn conditions_that_cannot_be_provoked_are_found() {
             Condition::ScrubStalled => {
                 node.metrics = Exposition::parse("huntlog_storage_scrub_idle_seconds 300000");
             }
+            Condition::ErasurePending => {
+                node.metrics =
+                    Exposition::parse("huntlog_erasure_pending_seconds{partition=\"0\"} 1");
+            }
             Condition::BackupOld => {
                 node.metrics =
                     Exposition::parse("huntlog_backup_age_seconds{partition=\"0\"} 99000");

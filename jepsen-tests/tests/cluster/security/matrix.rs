@@ -103,6 +103,7 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.peer.v1.PeerService/CompareDigest", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareAccess", &[], Nodes),
     ("huntlog.peer.v1.PeerService/CompareLog", &[], Nodes),
+    ("huntlog.peer.v1.PeerService/ConfirmDrop", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Hello", &[], Nodes),
     ("huntlog.peer.v1.PeerService/Announce", &[], Nodes),
     ("huntlog.peer.v1.PeerService/ReservePool", &[], Nodes),

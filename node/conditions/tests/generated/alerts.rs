@@ -259,6 +259,12 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "5m",
             &format!("min by (job) (huntlog_backup_age_seconds > 0) > {BACKUP_AGE_SECONDS}"),
         ),
+        ErasurePending => (
+            "5m",
+            &format!(
+                "max without (partition) (huntlog_erasure_pending_seconds) > {ERASURE_SECONDS}"
+            ),
+        ),
         MemoryNearLimit => (
             "5m",
             &format!("huntlog:limit_used:ratio{{what='memory_bytes'}} > {LIMIT_RATIO}"),

@@ -188,6 +188,9 @@ const NODE: &[PanelRow] = &[
         graph("Age of the last backup, or 0", "s", "{{instance}}",
             "huntlog_backup_age_seconds{@}")
             .runbook(BackupOld),
+        graph("Age of the oldest erasure that awaits a compaction, or 0", "s", "{{instance}}",
+            "max by (instance) (huntlog_erasure_pending_seconds{@})")
+            .runbook(ErasurePending),
         graph("Failing background jobs", "none", "{{task}}",
             "huntlog_jobs_failing{@}")
             .runbook(JobFailed),

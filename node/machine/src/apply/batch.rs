@@ -269,7 +269,9 @@ impl<'e> ApplyContext<'_, 'e> {
                 self.scratch.effects.clear();
                 let touched = &self.hunts[index];
                 let checked = match touched.slot.filter(|_| touched.has_erased) {
-                    Some(slot) => (self.view.hunts.at(slot)).check_not_erased(event.player, EventType::Custom),
+                    Some(slot) => {
+                        (self.view.hunts.at(slot)).check_not_erased(event.player, EventType::Custom)
+                    }
                     None => Ok(()),
                 };
                 checked.and(touched.custom).map_err(Rejection::from)
@@ -282,7 +284,9 @@ impl<'e> ApplyContext<'_, 'e> {
                     .record
                     .change(event.hunt, at.offset, at.revision, judged);
                 match decided.map(|()| event.kind.event_type()) {
-                    Ok(EventType::PlayerErased) => self.erased.push((at.offset, event.hunt, event.player)),
+                    Ok(EventType::PlayerErased) => {
+                        self.erased.push((at.offset, event.hunt, event.player))
+                    }
                     Ok(EventType::HuntDeleted) => self.erased.push((at.offset, event.hunt, "")),
                     _ => {}
                 }

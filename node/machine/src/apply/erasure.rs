@@ -23,7 +23,8 @@ impl<'e> ApplyContext<'_, 'e> {
                 let mut events = batch.events().expect(VALIDATED).flatten();
                 events.any(|it| it.hunt == id && erased.contains(it.player))
             };
-            if touched.is_deleted || touched.has_erased && touched.slot.is_some_and(has_erased_player)
+            if touched.is_deleted
+                || touched.has_erased && touched.slot.is_some_and(has_erased_player)
             {
                 return (self.view.erasures).mark(self.log_id.index, self.view.time_ms);
             }

@@ -49,7 +49,10 @@ impl<'e> ApplyContext<'_, 'e> {
             // A receipt of another partition can have a fence that is valid here.
             let hunt = ack.key.ids().0;
             let is_here = view.hunt(hunt).is_some() || view.is_deleted(hunt);
-            let checked = is_here.then_some(()).ok_or(Stale::NotDelivered).and(checked);
+            let checked = is_here
+                .then_some(())
+                .ok_or(Stale::NotDelivered)
+                .and(checked);
             checked.map_err(|why| (position, why))?;
         }
         // A retry appends all effects again, so none may be appended now.
@@ -111,7 +114,8 @@ impl<'e> ApplyContext<'_, 'e> {
                 }
                 (None, _) if self.hunts[index].is_deleted => return Err(RejectReason::HuntDeleted),
                 (none, KindRef::HuntCreated(definition)) => {
-                    let rules = rules_of_new_hunt(definition, view.hunts.has_room(created, &view.limits))?;
+                    let rules =
+                        rules_of_new_hunt(definition, view.hunts.has_room(created, &view.limits))?;
                     created += 1;
                     none.insert(Hunt::created(event.hunt.into(), rules, at))
                 }

@@ -12,6 +12,7 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch::{Body, CommandRef, EncodedCommand};
 use super::hunts::check_distinct;
@@ -232,6 +233,25 @@ impl<'a> EntryRef<'a> {
     #[must_use]
     pub fn commands(&self) -> Commands<'a> {
         self.commands.clone()
+    }
+
+    /// Returns a hash of the entry that blanking does not change.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        let check = self.check.map_or([0; 16], |it| it.digest.0);
+        self.commands().fold(
+            xxh3_64_with_seed(&check, self.stamp_ms),
+            |seed, command| match command.decode() {
+                Ok(CommandRef::Batch(it)) => {
+                    let numbers = [it.epoch, it.sequence, it.payload_hash()].map(u64::to_le_bytes);
+                    xxh3_64_with_seed(
+                        it.session.as_bytes(),
+                        xxh3_64_with_seed(numbers.as_flattened(), seed),
+                    )
+                }
+                _ => xxh3_64_with_seed(command.bytes, seed),
+            },
+        )
     }
 
     /// Reads the whole entry, so that a second reading cannot fail.

@@ -93,10 +93,12 @@ impl Groups {
         for (name, old) in self.by_name.clone() {
             let keys = old.keys(None).filter(|(_, it)| it.reason.is_some());
             for (key, _) in keys.filter(|(key, _)| is_erased(key)) {
-                Arc::make_mut(&mut self.by_name[&name]).keys[key].reason = Some(Arc::clone(&erased));
+                Arc::make_mut(&mut self.by_name[&name]).keys[key].reason =
+                    Some(Arc::clone(&erased));
             }
             for (offset, _) in old.parked_from(0).filter(|(_, it)| is_erased(&it.key)) {
-                Arc::make_mut(&mut self.by_name[&name]).parked[&offset].reason = Arc::clone(&erased);
+                Arc::make_mut(&mut self.by_name[&name]).parked[&offset].reason =
+                    Arc::clone(&erased);
             }
         }
     }

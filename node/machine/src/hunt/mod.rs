@@ -154,7 +154,11 @@ impl Hunt {
     }
 
     /// Rejects every event of a deleted hunt, and those that only an erased player can cause.
-    pub(crate) fn check_not_erased(&self, player: &str, kind: EventType) -> Result<(), RejectReason> {
+    pub(crate) fn check_not_erased(
+        &self,
+        player: &str,
+        kind: EventType,
+    ) -> Result<(), RejectReason> {
         use EventType::{Custom, PlayerRegistered, PlayerRenamed};
         let is_own = kind.is_play() || matches!(kind, Custom | PlayerRegistered | PlayerRenamed);
         match is_own && self.erased.contains(player) {

@@ -73,7 +73,12 @@ impl Hunt {
                 Arc::make_mut(&mut self.rules).change_answers(clue, add, remove)?;
                 if at.is_level_11 {
                     let definition = &self.rules.definition;
-                    (self.erased).note_answers(definition, &definition.clues[clue], remove, at.offset);
+                    (self.erased).note_answers(
+                        definition,
+                        &definition.clues[clue],
+                        remove,
+                        at.offset,
+                    );
                 }
                 self.note_amended(clue, CluePart::Answers, ruling);
             }

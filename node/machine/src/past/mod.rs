@@ -247,7 +247,8 @@ impl<A: Archive> Past<A> {
                     let mut entry = entry.map_err(PastError::Archive)?;
                     if let Some(scope) = erased.scope().filter(|_| !entry.is_empty()) {
                         let own = |hunt: &str| (*hunt == *id).then_some(scope);
-                        entry = (blank_entry(&entry, &record, own).map_err(&damaged)?).unwrap_or(entry);
+                        entry =
+                            (blank_entry(&entry, &record, own).map_err(&damaged)?).unwrap_or(entry);
                     }
                     *extracted = changes::of_entry(&entry, &record, &id).map_err(&damaged)?;
                 }

@@ -26,8 +26,8 @@ use reader::split_changes;
 
 pub use cut::cut_record;
 pub use outcome::batch_outcome;
-pub use reader::{digest_after, without_changes};
 pub(crate) use reader::{ClockEvent, ClockEvents, RecordRef, RecordedResult, Results};
+pub use reader::{digest_after, without_changes};
 pub(crate) use writer::{Finished, RecordWriter};
 
 const VERSION: u8 = 1;

@@ -45,7 +45,11 @@ impl<R: Read> BlankedSnapshot<R> {
                 let (player, name) = (reader.str("player")?, reader.str("display name")?);
                 let stays = (self.later.hunt(&self.hunt)).is_some_and(|it| !it.is_erased(player));
                 frame.put_str(player);
-                frame.put_str(if stays || planted!(SnapshotNotBlanked) { name } else { "" });
+                frame.put_str(if stays || planted!(SnapshotNotBlanked) {
+                    name
+                } else {
+                    ""
+                });
             }
             _ => {}
         }

@@ -21,8 +21,8 @@ use crate::erasure::{DeletedHunt, Erasures};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_PARTITIONS,
-    LEVEL_POOLS, LEVEL_RANKS, LEVEL_RULINGS, LEVELS, LevelRange, release_of,
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS,
+    LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_RULINGS, LEVELS, LevelRange, release_of,
 };
 use crate::sessions::{Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, Sessions, UsedKey};
 use crate::view::{Digests, Hunts};
@@ -76,7 +76,10 @@ impl Hunt {
         let mut is_wanted = false;
         loop {
             let (kind, content) = frames.next()?;
-            let is_of_hunt = matches!(kind, Frame::Hunt | Frame::Winners | Frame::Player | Frame::Erasure);
+            let is_of_hunt = matches!(
+                kind,
+                Frame::Hunt | Frame::Winners | Frame::Player | Frame::Erasure
+            );
             if kind == Frame::Hunt {
                 is_wanted = Reader::new(content).str("hunt")? == id;
             }
@@ -205,7 +208,9 @@ impl Parts {
             Frame::Player => self.hunt.is_some(),
             Frame::Erasure => self.hunt.is_some() && self.view.level >= LEVEL_ERASURE,
             Frame::Session | Frame::Result => self.stage as u8 <= kind as u8,
-            Frame::Key | Frame::Deleted => self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS,
+            Frame::Key | Frame::Deleted => {
+                self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS
+            }
             Frame::Topic | Frame::Group => self.stage != Frame::Digests && is_indexed,
             Frame::GroupKey | Frame::GroupParked => self.stage == Frame::Group,
             Frame::Digests => self.stage != Frame::Digests,
@@ -216,7 +221,10 @@ impl Parts {
         if !matches!(kind, Frame::Winners | Frame::Player | Frame::Erasure) {
             self.close_hunt()?;
         }
-        if !matches!(kind, Frame::Winners | Frame::Erasure | Frame::GroupKey | Frame::GroupParked) {
+        if !matches!(
+            kind,
+            Frame::Winners | Frame::Erasure | Frame::GroupKey | Frame::GroupParked
+        ) {
             self.stage = kind;
         }
         match kind {

@@ -12,7 +12,9 @@ use crate::codec::Put;
 use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
-use crate::level::{LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of};
+use crate::level::{
+    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of,
+};
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
 use crate::{Digest, View};

@@ -32,6 +32,7 @@ impl RaftGroup {
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
         }
         let elects = !is_dormant
+            && self.peer_raft.may_stand()
             && !self.elections.abstains.load(Ordering::Relaxed)
             && !following.is_behind_transfer();
         // The switch wakes Raft's core.
@@ -58,6 +59,9 @@ impl RaftGroup {
 
     /// Starts an election now.
     pub async fn ask_for_votes(&self) -> Result<(), Stopped> {
+        if !self.peer_raft.may_stand() {
+            return Ok(());
+        }
         self.raft.trigger().elect(true).await.map_err(stopped)
     }
 

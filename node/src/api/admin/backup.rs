@@ -47,7 +47,7 @@ impl AdminApi {
             last = partition.replica().log().last().unwrap_or(last);
         }
         let snapshot = match request.after.map(log_id) {
-            None => copy.open_base().await?,
+            None => copy.open_base(view.clone()).await?,
             Some(after) => {
                 check_continuation(&partition, after, last)?;
                 if let Some(known) = request.digest.filter(|_| !planted!(BackupIgnoresDigest)) {
@@ -71,10 +71,13 @@ impl AdminApi {
                 .then(|| timestamp_of_ms(asked_at_ms)),
         });
         // The transport pulls each part, so nothing is read ahead of a slow client.
-        let rest = stream::try_unfold((copy, permit), move |(mut copy, permit)| async move {
-            let part = copy.next(last.index).await?;
-            Ok(part.map(|part| (part_to_proto(part), (copy, permit))))
-        });
+        let rest = stream::try_unfold(
+            (copy, view, permit),
+            move |(mut copy, view, permit)| async move {
+                let part = copy.next(last.index, &view).await?;
+                Ok(part.map(|part| (part_to_proto(part), (copy, view, permit))))
+            },
+        );
         let parts = stream::iter([Ok(head)]).chain(rest);
         Ok(parts
             .map_ok(|part| v1::ReadLogResponse { part: Some(part) })

@@ -2,7 +2,7 @@
 
 mod inputs;
 mod report;
-mod target;
+pub(super) mod target;
 
 use std::fs;
 use std::io::{self, Write};

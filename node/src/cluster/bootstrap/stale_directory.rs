@@ -149,8 +149,8 @@ fn check_remembered(
     remembered: &peer::Remembered,
 ) -> Result<(), StaleDirectory> {
     let partition = PartitionId(remembered.partition);
-    // A partition that the directory lacks counts as empty. Replicas are never erased (D82), so such
-    // a directory is a copy from before the partition's pool was added, or its replica moved here.
+    // A partition that the directory lacks counts as empty. A dropped replica leaves its vote and a
+    // marker (D82), so such a directory is a copy from before the partition's pool was added, or its replica moved here.
     let log = storage.partition(partition);
     let term = remembered
         .vote
@@ -164,7 +164,13 @@ fn check_remembered(
             .snapshots()
             .newest(partition)
             .map(|it| it.log_id.index);
-        let found = log.last().map(|id| id.index).max(snapshot).unwrap_or(0);
+        let dropped = storage.compacted(partition).dropped.map(|id| id.index);
+        let found = log
+            .last()
+            .map(|id| id.index)
+            .max(snapshot)
+            .max(dropped)
+            .unwrap_or(0);
         if found < log_id.index {
             return Err(StaleDirectory::Log {
                 peer,

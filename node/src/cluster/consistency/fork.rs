@@ -5,6 +5,7 @@
 //! of some events. Its digests differ too, but the remedy for a wrong state would discard that
 //! copy.
 
+use huntlog_machine::EntryRef;
 use huntlog_proto::peer;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers, Purpose};
@@ -43,7 +44,12 @@ async fn hash_entries(log: &PartitionLog, mut indexes: Vec<u64>) -> Vec<peer::En
         let entry = log.read_history(log_index..log_index + 1, 0).ok()?.pop()?;
         let seed = entry.id.term.rotate_left(32) ^ entry.id.node_id.0;
         let hash = xxh3_64_with_seed(&entry.payload, seed);
-        Some(peer::EntryHash { log_index, hash })
+        let fingerprint = EntryRef::decode(&entry.payload).map_or(0, |it| it.fingerprint() ^ seed);
+        Some(peer::EntryHash {
+            log_index,
+            hash,
+            fingerprint,
+        })
     };
     let hashed = spawn_blocking(move || indexes.into_iter().filter_map(hash).collect());
     hashed.await.unwrap_or_default()
@@ -52,7 +58,13 @@ async fn hash_entries(log: &PartitionLog, mut indexes: Vec<u64>) -> Vec<peer::En
 /// Returns this node's own entry in place of which `theirs` has another.
 async fn find_other(log: &PartitionLog, theirs: &[peer::EntryHash]) -> Option<peer::EntryHash> {
     let ours = hash_entries(log, theirs.iter().map(|it| it.log_index).collect()).await;
-    ours.into_iter().rfind(|it| !theirs.contains(it))
+    // A compaction changes an entry's bytes, but not its fingerprint.
+    ours.into_iter().rfind(|own| {
+        let mut same_index = theirs.iter().filter(|it| it.log_index == own.log_index);
+        !same_index.any(|it| {
+            it.hash == own.hash || it.fingerprint != 0 && it.fingerprint == own.fingerprint
+        })
+    })
 }
 
 /// Compares the last entries up to index `through` that both this node and `peer` have committed.

@@ -68,6 +68,7 @@ pub async fn probe_members(
                     for history in &response.histories {
                         if let Some(partition) = all.get(&PartitionId(history.partition)) {
                             partition.note_history(*id, history.earliest_offset);
+                            partition.replica().note_erasures(&history.erasures);
                         }
                     }
                     Some(response)

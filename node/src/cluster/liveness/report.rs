@@ -15,6 +15,12 @@ use crate::telemetry::Condition;
 
 async fn history_of(partition: &Partition) -> Option<peer::History> {
     let stored_offset = partition.earliest_offset().await.ok();
+    let erasures = partition
+        .replica()
+        .machine()
+        .view()
+        .erasure_marks()
+        .to_vec();
     Some(peer::History {
         partition: partition.id().0,
         // Events that cannot be read here are not offered to others.
@@ -24,6 +30,10 @@ async fn history_of(partition: &Partition) -> Option<peer::History> {
         },
         stored_offset,
         is_trimmed: partition.replica().is_trimmed(),
+        erasures: Vec::from_iter(erasures.iter().map(|it| peer::Erasure {
+            log_index: it.log_index,
+            time_ms: it.time_ms,
+        })),
     })
 }
 
@@ -90,7 +100,7 @@ impl ClusterState {
     }
 
     /// Sends a hello to each of the other `members`, and records and returns the responses.
-    pub(in crate::cluster) async fn greet_all(
+    pub(crate) async fn greet_all(
         &self,
         members: &Members,
     ) -> Vec<(NodeId, Result<peer::HelloResponse, String>)> {

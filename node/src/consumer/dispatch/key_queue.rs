@@ -206,6 +206,14 @@ impl KeyQueue {
         std::mem::take(&mut self.bytes)
     }
 
+    /// Drops all events, so that they are read again. Returns the bytes freed.
+    pub(super) fn drop_events(&mut self) -> usize {
+        self.unread_from = (self.events.front().map(|first| first.offset)).or(self.unread_from);
+        self.events.clear();
+        self.in_flight.iter_mut().for_each(|it| it.kept = None);
+        std::mem::take(&mut self.bytes)
+    }
+
     /// Drops the newest events until at most `bytes_max` are left. Returns the bytes freed.
     pub(super) fn cut_to(&mut self, bytes_max: usize) -> usize {
         let before = self.bytes;

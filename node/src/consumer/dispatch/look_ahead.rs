@@ -33,6 +33,8 @@ pub(in crate::consumer) struct Fetch {
     /// The group's filter, narrowed to some hunts; `None` if it is not narrowed.
     pub(in crate::consumer) narrow: Option<Filter>,
     purpose: Purpose,
+    /// The offset after the last erasure before the read.
+    erased_end: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,11 +53,13 @@ impl Dispatcher {
         {
             return None;
         }
+        let erased_end = self.erased_end;
         let fetch = |offsets, narrow, purpose| {
             Some(Fetch {
                 offsets,
                 narrow,
                 purpose,
+                erased_end,
             })
         };
         if let Some((offset, _)) = self
@@ -147,9 +151,28 @@ impl Dispatcher {
         }
     }
 
+    /// Drops the events in memory after a new erasure, so that they are read again without its texts.
+    /// Returns whether there is one.
+    pub(in crate::consumer) fn observe_erasures(&mut self, erased_end: u64) -> bool {
+        let is_new = std::mem::replace(&mut self.erased_end, erased_end) != erased_end;
+        if is_new && !planted!(LookAheadKeepsErased) {
+            for queue in self.queues.values_mut() {
+                self.window.bytes -= queue.drop_events();
+            }
+            for replay in self.replays.values_mut() {
+                if matches!(replay.stage, ReplayStage::Read(_)) {
+                    replay.stage = ReplayStage::Unread;
+                }
+            }
+            self.reschedule_all();
+        }
+        is_new
+    }
+
     /// Takes in what was read for `fetch`.
     pub(in crate::consumer) fn feed(&mut self, fetch: Fetch, chunk: Chunk) {
         match fetch.purpose {
+            _ if fetch.erased_end != self.erased_end => {}
             Purpose::NewEvents if fetch.offsets.start == self.read_to => self.feed_new(chunk),
             Purpose::NewEvents => {}
             Purpose::Reread => self.feed_reread(&fetch, chunk),

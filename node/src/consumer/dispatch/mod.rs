@@ -50,6 +50,8 @@ pub(super) struct Dispatcher {
     log_ms: u64,
     /// The end of the log, as last observed.
     end_offset: u64,
+    /// The offset after the last erasure, as last observed.
+    erased_end: u64,
     /// The active feature level, as last observed.
     level: u32,
     /// The group's loss, as last measured. It includes what the state does not have yet.
@@ -100,6 +102,7 @@ impl Dispatcher {
             now_ms: 0,
             log_ms: 0,
             end_offset: state.floor,
+            erased_end: 0,
             level: LEVEL_GROUPS,
             loss: v1::GroupLoss::default(),
             keys_max: limits.group_keys_max as usize,

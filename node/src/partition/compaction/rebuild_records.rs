@@ -126,7 +126,7 @@ fn fill_gap(
 /// Applies the entries of `range` to `machine`, whose state must be the one just before
 /// them. Purged entries are read from the history. Passes the entries with their records to
 /// `applied`, several at a time. Blocks.
-pub(super) fn replay(
+pub(crate) fn replay(
     log: &PartitionLog,
     machine: &mut Machine,
     range: Range<u64>,
@@ -207,7 +207,7 @@ pub(in crate::partition) async fn set_damaged_snapshots_aside(
 
 /// Returns whether every byte of the snapshot is as it was written. A damaged snapshot is
 /// logged and set aside. Blocks.
-pub(super) fn verify(
+pub(crate) fn verify(
     snapshots: &SnapshotStore,
     info: &SnapshotInfo,
 ) -> Result<bool, RebuildRecordsError> {
@@ -229,7 +229,7 @@ pub(super) fn verify(
     }
 }
 
-fn apply(machine: &mut Machine, entry: &LogEntry) -> Result<Bytes, RebuildRecordsError> {
+pub(crate) fn apply(machine: &mut Machine, entry: &LogEntry) -> Result<Bytes, RebuildRecordsError> {
     let id = huntlog_machine::LogId {
         term: entry.id.term,
         node_id: entry.id.node_id,

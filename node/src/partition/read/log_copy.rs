@@ -1,15 +1,16 @@
-//! Reading the retained log as it is stored, for a backup.
+//! Reading the retained log for a backup: as it is stored, but without erased texts.
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
 
-use huntlog_machine::Digest;
 use huntlog_machine::record::digest_after;
+use huntlog_machine::{BlankedSnapshot, Digest, View};
 use huntlog_raft::LogId;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_storage::{LogEntry, ReadError, SnapshotReader, SnapshotStore};
 
 use super::ReadEventsError;
+use super::tail::TailLookup;
 use crate::limits;
 use crate::partition::Replica;
 
@@ -24,7 +25,7 @@ pub(crate) enum LogPart {
 pub(crate) struct LogCopy {
     replica: Arc<Replica>,
     snapshots: SnapshotStore,
-    snapshot: Option<SnapshotReader>,
+    snapshot: Option<BlankedSnapshot<SnapshotReader>>,
     next_index: u64,
     _holds_history: Arc<()>,
 }
@@ -46,7 +47,7 @@ impl LogCopy {
 
     /// Starts at the oldest snapshot that the retained log continues, if the log's beginning is
     /// gone. Returns the snapshot's last entry.
-    pub(crate) async fn open_base(&mut self) -> Result<Option<LogId>, ReadEventsError> {
+    pub(crate) async fn open_base(&mut self, view: View) -> Result<Option<LogId>, ReadEventsError> {
         let log = self.replica.log();
         let start = log.history_start();
         if start == 0 {
@@ -56,16 +57,21 @@ impl LogCopy {
         let base = all.find(|info| info.log_id.index + 1 >= start);
         let (base, store) = (base.ok_or_else(|| self.not_kept())?, self.snapshots.clone());
         let last = base.log_id;
-        let opened = spawn_blocking(move || store.open(&base)).await?;
-        self.snapshot = Some(opened.map_err(|error| unreadable(io::Error::other(error)))?);
+        let opened = spawn_blocking(move || {
+            let reader = store.open(&base).map_err(io::Error::other)?;
+            BlankedSnapshot::new(reader, view).map_err(io::Error::other)
+        });
+        self.snapshot = Some(opened.await?.map_err(unreadable)?);
         self.next_index = last.index + 1;
         Ok(Some(last))
     }
 
-    /// Returns the next part; `None` once the entry at `last_index` has been returned.
+    /// Returns the next part; `None` once the entry at `last_index` has been returned. `view` has
+    /// applied that entry.
     pub(crate) async fn next(
         &mut self,
         last_index: u64,
+        view: &View,
     ) -> Result<Option<LogPart>, ReadEventsError> {
         let _permit = self.replica.place_to_read().await;
         if let Some(mut reader) = self.snapshot.take() {
@@ -85,8 +91,16 @@ impl LogCopy {
         }
         // Blank entries have no payload, so their number needs its own limit.
         let end = (last_index + 1).min(self.next_index + limits::BACKUP_MESSAGE_ENTRIES_MAX);
-        let (log, range) = (self.replica.log().clone(), self.next_index..end);
-        let read = move || log.read_history(range, limits::BACKUP_MESSAGE_BYTES_TARGET);
+        let (replica, view, range) = (self.replica.clone(), view.clone(), self.next_index..end);
+        let read = move || {
+            let entries = replica
+                .log()
+                .read_history(range, limits::BACKUP_MESSAGE_BYTES_TARGET)?;
+            let blanked = entries
+                .into_iter()
+                .map(|entry| blank(&replica, &view, entry));
+            blanked.collect::<Result<Vec<_>, _>>()
+        };
         let entries = spawn_blocking(read).await??;
         self.next_index = entries.last().ok_or_else(|| self.not_kept())?.id.index + 1;
         let digest = self.digest_at(self.next_index - 1).await;
@@ -112,6 +126,21 @@ impl LogCopy {
             kept: log.history(),
         }
     }
+}
+
+fn blank(replica: &Replica, view: &View, entry: LogEntry) -> Result<LogEntry, ReadEventsError> {
+    let (id, index) = (entry.id, entry.id.index);
+    if !view.may_blank(&entry.payload) {
+        return Ok(entry);
+    }
+    let record = match replica.tail().get(index) {
+        TailLookup::Entry(applied) => Some(applied.record.clone()),
+        TailLookup::Older | TailLookup::NotYet => replica.log().record(index)?,
+    };
+    let record = record.ok_or(ReadEventsError::NoRecord { index })?;
+    let blanked = view.blank_entry(&entry.payload, &record);
+    let blanked = blanked.map_err(|source| ReadEventsError::Decode { index, source })?;
+    Ok(blanked.map_or(entry, |payload| LogEntry { id, payload }))
 }
 
 fn unreadable(source: io::Error) -> ReadError {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use huntlog_machine::committed::{self, CommittedEvent, Filter};
-use huntlog_machine::{DecodeError, RecordHeader, View, record};
+use huntlog_machine::{Blanker, DecodeError, RecordHeader, View, record};
 use huntlog_storage::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -130,6 +130,11 @@ impl EventReader {
     ) -> Result<bool, ReadEventsError> {
         let mut budget = limits::LOG_READ_BYTES_MAX;
         let mut kept = self.kept.take();
+        let view = {
+            let machine = self.replica.machine();
+            (machine.view().erasure_end_offset() > 0).then(|| machine.view().clone())
+        };
+        let mut blanker = view.as_ref().map(Blanker::new);
         while self.skip_to_concerned(end.next_index) {
             // Entries read from disk count against the memory budget until they are
             // delivered.
@@ -154,7 +159,7 @@ impl EventReader {
                 },
             };
             for entry in entries {
-                if self.deliver(&entry, &mut sink)? == Flow::Full {
+                if self.deliver(&entry, &mut blanker, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
                         drop(room);
                         self.keep(entry);
@@ -207,6 +212,7 @@ impl EventReader {
     fn deliver(
         &mut self,
         entry: &ReadEntry,
+        blanker: &mut Option<Blanker<'_>>,
         sink: &mut impl FnMut(u64, &CommittedEvent<'_>) -> Flow,
     ) -> Result<Flow, ReadEventsError> {
         let index = entry.index;
@@ -219,7 +225,10 @@ impl EventReader {
             committed::events_from(&entry.data, &entry.record, self.next_offset, &self.filter)
                 .map_err(decode)?;
         for event in events {
-            let event = event.map_err(decode)?;
+            let mut event = event.map_err(decode)?;
+            if let Some(blanker) = blanker {
+                blanker.blank(&mut event);
+            }
             let flow = sink(index, &event);
             self.next_offset = event.offset + 1;
             if flow == Flow::Full {

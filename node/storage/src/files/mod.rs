@@ -15,6 +15,7 @@ mod sim;
 pub(crate) use os::OsFiles;
 pub(crate) use overlay::OverlayFiles;
 pub(crate) use read_only::ReadOnlyFiles;
+pub(crate) use remover::DIR as REMOVED_DIR;
 #[cfg(feature = "simulation")]
 pub use sim::{Crash, SimFiles};
 

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 
 /// Directory of removed files whose space is not freed yet; their names are numbers.
-const DIR: &str = "removed";
+pub(crate) const DIR: &str = "removed";
 /// Bytes freed in one transaction.
 const STEP_BYTES: u64 = 4 << 20;
 

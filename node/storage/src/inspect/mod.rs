@@ -71,6 +71,10 @@ pub enum InspectError {
         segment::DIR
     )]
     NotADataDirectory { path: String },
+    #[error(
+        "a compaction of {path} was interrupted; start the node or run `huntlog-node compact` to finish it"
+    )]
+    Compacting { path: String },
     #[error("{path} is in use by a node{}; stop it first, because concurrent writes would look like damage", holder.map(|p| format!(" (pid {p})")).unwrap_or_default())]
     InUse {
         path: String,
@@ -112,6 +116,10 @@ fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> I
 pub(crate) fn lock_for_reading(dir: &Path) -> Result<Option<fs::File>, InspectError> {
     fs::read_dir(dir).map_err(io_error("open", dir))?;
     let has = |name| dir.join(name).exists();
+    if has(crate::replacement::COMMITTED) {
+        let path = dir.display().to_string();
+        return Err(InspectError::Compacting { path });
+    }
     if !has(data_version::NAME) && !has(segment::DIR) {
         return Err(InspectError::NotADataDirectory {
             path: dir.display().to_string(),

@@ -7,7 +7,7 @@
 
 use huntlog_ids::{NodeId, PartitionId};
 
-use crate::past::plays;
+use crate::past::{erasure, plays};
 use crate::support::{Replica, announce, batch, create, custom, small_definition};
 use crate::{forks, groups, keys, model, pools};
 use bytes::Bytes;
@@ -108,6 +108,15 @@ fn write_the_fixture() {
         let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, definition);
         put_log(&mut out, &game.play(&entries.current()).replica);
     }
+    for deletes in [false, true] {
+        let entries = erasure::any_entries_with_erasures().new_tree(&mut runner);
+        let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, plays::definition());
+        let mut replica = game.play(&entries.expect("one").current()).replica;
+        if deletes {
+            erasure::delete_all(&mut replica);
+        }
+        put_log(&mut out, &erasure::blanked(&replica, |index| index % 2 == 0));
+    }
     fs::write(fixture(LATEST_LEVEL), out).expect("written");
 }
 
@@ -132,6 +141,29 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
             assert_eq!(release_of(level), Some(release));
             encode_raise_level(level)
         }
+    }
+}
+
+#[test]
+fn logs_of_every_level_decide_alike_once_their_hunts_are_deleted_and_blanked() {
+    for level in FIRST_LEVEL..=LATEST_LEVEL {
+        let bytes = fs::read(fixture(level)).expect("the release that brought it wrote it");
+        let (mut rest, mut blanked) = (bytes.as_slice(), 0);
+        while !rest.is_empty() {
+            let mut replica = Replica::with_limits(model::limits());
+            for _ in 0..take_number(&mut rest) {
+                match (take(&mut rest), take(&mut rest)) {
+                    ([], _) => replica.blank(),
+                    (entry, _) => drop(replica.apply_entry(Bytes::copy_from_slice(entry))),
+                }
+            }
+            take(&mut rest);
+            erasure::delete_all(&mut replica);
+            let copy = erasure::blanked(&replica, |_| true);
+            let both = copy.log.iter().zip(&replica.log);
+            blanked += both.filter(|(ours, theirs)| ours.entry != theirs.entry).count();
+        }
+        assert!(blanked > 8, "level {level}");
     }
 }
 
@@ -164,6 +196,10 @@ fn logs_of_every_level_replay_with_their_original_results() {
                     continue;
                 }
                 for command in EntryRef::decode(&entry).expect("sound").commands() {
+                    // A blanked batch cannot be made from its events alone.
+                    if command.bytes()[0] == 12 {
+                        continue;
+                    }
                     let again = encode_again(&command.decode().expect("sound"));
                     assert_eq!(again.bytes(), command.bytes());
                     assert!(again.level() <= level);
@@ -177,8 +213,8 @@ fn logs_of_every_level_replay_with_their_original_results() {
             assert_eq!(restored.view().level(), level);
             logs += 1;
         }
-        // Level 6 adds four logs with rulings.
-        assert_eq!(logs, if level < 6 { 8 } else { 12 });
+        // Level 6 adds four logs with rulings, and level 11 two with erasures.
+        assert_eq!(logs, 8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11));
     }
 }
 

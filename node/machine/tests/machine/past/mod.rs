@@ -1,5 +1,6 @@
 //! The rulings and the past of hunts, on random plays of one hunt.
 
+pub(crate) mod erasure;
 mod fold;
 mod keys;
 mod model;

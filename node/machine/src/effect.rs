@@ -5,6 +5,7 @@
 
 use crate::codec::event::KindRef;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::numbered::numbered_enum;
 use crate::{EncodedRuling, HuntState};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,43 +61,18 @@ pub enum Effect<'a> {
     },
 }
 
-/// A kind of effect without its content, as used by filters. The numbers are those of
-/// `huntlog.v1.EffectType` and never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum EffectType {
-    AnswerWrong = ANSWER_WRONG,
-    ClueSolved = CLUE_SOLVED,
-    ClueUnlocked = CLUE_UNLOCKED,
-    TreasureWon = TREASURE_WON,
-    HuntWon = HUNT_WON,
-    HuntStateChanged = HUNT_STATE_CHANGED,
-    HintRevealed = HINT_REVEALED,
-    DeductionCut = DEDUCTION_CUT,
-}
-
-impl EffectType {
-    /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 8] = [
-        Self::AnswerWrong,
-        Self::ClueSolved,
-        Self::ClueUnlocked,
-        Self::TreasureWon,
-        Self::HuntWon,
-        Self::HuntStateChanged,
-        Self::HintRevealed,
-        Self::DeductionCut,
-    ];
-
-    /// Returns the kind's number, from 1.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        self as u8
-    }
-
-    #[must_use]
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.number() == number)
+numbered_enum! {
+    /// A kind of effect without its content, as used by filters. The numbers are those of
+    /// `huntlog.v1.EffectType` and never change.
+    pub enum EffectType {
+        AnswerWrong = ANSWER_WRONG,
+        ClueSolved = CLUE_SOLVED,
+        ClueUnlocked = CLUE_UNLOCKED,
+        TreasureWon = TREASURE_WON,
+        HuntWon = HUNT_WON,
+        HuntStateChanged = HUNT_STATE_CHANGED,
+        HintRevealed = HINT_REVEALED,
+        DeductionCut = DEDUCTION_CUT,
     }
 }
 

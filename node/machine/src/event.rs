@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use crate::level::{FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_RULINGS, LEVELS};
+use crate::numbered::numbered_enum;
 use crate::{HuntDefinition, Ruling, Timestamp};
 
 /// The events of one append, logged as a whole. (session, sequence) identifies the batch
@@ -164,89 +165,50 @@ impl EventKind {
     }
 }
 
-/// A kind of event without its content, as used by filters, the workflow table and the
-/// log's encoding. The numbers are those of `huntlog.v1.EventType` and never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum EventType {
-    HuntCreated = 1,
-    HuntOpened = 2,
-    HuntStarted = 3,
-    HuntPaused = 4,
-    HuntResumed = 5,
-    HuntFinished = 6,
-    HuntCancelled = 7,
-    PlayerRegistered = 8,
-    PlayerWithdrawn = 9,
-    PlayerDisqualified = 10,
-    ClueAttempted = 11,
-    TreasureClaimed = 12,
-    HintTaken = 13,
-    Custom = 14,
-    Announced = 15,
-    /// The first of the kinds of [`Ruling`].
-    AnswersChanged = 16,
-    ClueChanged = 17,
-    ClueCredited = 18,
-    ClueRevoked = 19,
-    PointsAdjusted = 20,
-    AttemptsGranted = 21,
-    PlayerVisibilityChanged = 22,
-    ScoreboardFrozen = 23,
-    ScoreboardThawed = 24,
-    ClueReleased = 25,
-    PlayerReinstated = 26,
-    ProgressCorrected = 27,
-    TreasureCorrected = 28,
-    HuntRescheduled = 29,
-    DefinitionReplaced = 30,
-    DefinitionAmended = 31,
-    PlayerRenamed = 32,
-    HuntReopened = 33,
-    PlayerErased = 34,
-    HuntDeleted = 35,
+numbered_enum! {
+    /// A kind of event without its content, as used by filters, the workflow table and the
+    /// log's encoding. The numbers are those of `huntlog.v1.EventType` and never change.
+    pub enum EventType {
+        HuntCreated = 1 "HuntCreated",
+        HuntOpened = 2 "HuntOpened",
+        HuntStarted = 3 "HuntStarted",
+        HuntPaused = 4 "HuntPaused",
+        HuntResumed = 5 "HuntResumed",
+        HuntFinished = 6 "HuntFinished",
+        HuntCancelled = 7 "HuntCancelled",
+        PlayerRegistered = 8 "PlayerRegistered",
+        PlayerWithdrawn = 9 "PlayerWithdrawn",
+        PlayerDisqualified = 10 "PlayerDisqualified",
+        ClueAttempted = 11 "ClueAttempted",
+        TreasureClaimed = 12 "TreasureClaimed",
+        HintTaken = 13 "HintTaken",
+        Custom = 14 "Custom",
+        Announced = 15 "Announced",
+        /// The first of the kinds of [`Ruling`].
+        AnswersChanged = 16 "AnswersChanged",
+        ClueChanged = 17 "ClueChanged",
+        ClueCredited = 18 "ClueCredited",
+        ClueRevoked = 19 "ClueRevoked",
+        PointsAdjusted = 20 "PointsAdjusted",
+        AttemptsGranted = 21 "AttemptsGranted",
+        PlayerVisibilityChanged = 22 "PlayerVisibilityChanged",
+        ScoreboardFrozen = 23 "ScoreboardFrozen",
+        ScoreboardThawed = 24 "ScoreboardThawed",
+        ClueReleased = 25 "ClueReleased",
+        PlayerReinstated = 26 "PlayerReinstated",
+        ProgressCorrected = 27 "ProgressCorrected",
+        TreasureCorrected = 28 "TreasureCorrected",
+        HuntRescheduled = 29 "HuntRescheduled",
+        DefinitionReplaced = 30 "DefinitionReplaced",
+        DefinitionAmended = 31 "DefinitionAmended",
+        PlayerRenamed = 32 "PlayerRenamed",
+        HuntReopened = 33 "HuntReopened",
+        PlayerErased = 34 "PlayerErased",
+        HuntDeleted = 35 "HuntDeleted",
+    }
 }
 
 impl EventType {
-    /// Every kind, in the order of their numbers.
-    pub const ALL: [Self; 35] = [
-        Self::HuntCreated,
-        Self::HuntOpened,
-        Self::HuntStarted,
-        Self::HuntPaused,
-        Self::HuntResumed,
-        Self::HuntFinished,
-        Self::HuntCancelled,
-        Self::PlayerRegistered,
-        Self::PlayerWithdrawn,
-        Self::PlayerDisqualified,
-        Self::ClueAttempted,
-        Self::TreasureClaimed,
-        Self::HintTaken,
-        Self::Custom,
-        Self::Announced,
-        Self::AnswersChanged,
-        Self::ClueChanged,
-        Self::ClueCredited,
-        Self::ClueRevoked,
-        Self::PointsAdjusted,
-        Self::AttemptsGranted,
-        Self::PlayerVisibilityChanged,
-        Self::ScoreboardFrozen,
-        Self::ScoreboardThawed,
-        Self::ClueReleased,
-        Self::PlayerReinstated,
-        Self::ProgressCorrected,
-        Self::TreasureCorrected,
-        Self::HuntRescheduled,
-        Self::DefinitionReplaced,
-        Self::DefinitionAmended,
-        Self::PlayerRenamed,
-        Self::HuntReopened,
-        Self::PlayerErased,
-        Self::HuntDeleted,
-    ];
-
     /// Returns the lowest feature level at which a log may hold the event.
     #[must_use]
     pub fn level(self) -> u32 {
@@ -264,58 +226,5 @@ impl EventType {
             self,
             Self::ClueAttempted | Self::TreasureClaimed | Self::HintTaken
         )
-    }
-
-    /// Returns the kind's number, from 1.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        self as u8
-    }
-
-    #[must_use]
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
-    }
-
-    /// Returns the kind's name in the wire contract.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::HuntCreated => "HuntCreated",
-            Self::HuntOpened => "HuntOpened",
-            Self::HuntStarted => "HuntStarted",
-            Self::HuntPaused => "HuntPaused",
-            Self::HuntResumed => "HuntResumed",
-            Self::HuntFinished => "HuntFinished",
-            Self::HuntCancelled => "HuntCancelled",
-            Self::PlayerRegistered => "PlayerRegistered",
-            Self::PlayerWithdrawn => "PlayerWithdrawn",
-            Self::PlayerDisqualified => "PlayerDisqualified",
-            Self::ClueAttempted => "ClueAttempted",
-            Self::TreasureClaimed => "TreasureClaimed",
-            Self::HintTaken => "HintTaken",
-            Self::Custom => "Custom",
-            Self::Announced => "Announced",
-            Self::AnswersChanged => "AnswersChanged",
-            Self::ClueChanged => "ClueChanged",
-            Self::ClueCredited => "ClueCredited",
-            Self::ClueRevoked => "ClueRevoked",
-            Self::PointsAdjusted => "PointsAdjusted",
-            Self::AttemptsGranted => "AttemptsGranted",
-            Self::PlayerVisibilityChanged => "PlayerVisibilityChanged",
-            Self::ScoreboardFrozen => "ScoreboardFrozen",
-            Self::ScoreboardThawed => "ScoreboardThawed",
-            Self::ClueReleased => "ClueReleased",
-            Self::PlayerReinstated => "PlayerReinstated",
-            Self::ProgressCorrected => "ProgressCorrected",
-            Self::TreasureCorrected => "TreasureCorrected",
-            Self::HuntRescheduled => "HuntRescheduled",
-            Self::DefinitionReplaced => "DefinitionReplaced",
-            Self::DefinitionAmended => "DefinitionAmended",
-            Self::PlayerRenamed => "PlayerRenamed",
-            Self::HuntReopened => "HuntReopened",
-            Self::PlayerErased => "PlayerErased",
-            Self::HuntDeleted => "HuntDeleted",
-        }
     }
 }

@@ -70,6 +70,7 @@ pub mod limits;
 mod log;
 mod machine;
 mod names;
+mod numbered;
 mod outcome;
 pub mod past;
 mod pools;

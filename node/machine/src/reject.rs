@@ -1,97 +1,65 @@
 //! The reasons for which the rules of a hunt refuse an event.
 
-macro_rules! reject_reasons {
-    ($($(#[$doc:meta])* $name:ident = $number:literal $wire:literal,)*) => {
-        /// A reason for which the rules of a hunt refuse an event. The numbers are those
-        /// of `huntlog.v1.RejectReason` and never change.
-        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        #[repr(u8)]
-        pub enum RejectReason {
-            $($(#[$doc])* $name = $number,)*
-        }
+use crate::numbered::numbered_enum;
 
-        impl RejectReason {
-            /// Every reason, in the order of their numbers.
-            pub const ALL: [Self; 27] = [$(Self::$name,)*];
-
-            /// Returns the name in the wire contract, without the prefix.
-            #[must_use]
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$name => $wire,)*
-                }
-            }
-        }
-    };
-}
-
-reject_reasons! {
-    /// There is no such hunt.
-    HuntUnknown = 1 "HUNT_UNKNOWN",
-    /// The hunt exists already.
-    HuntExists = 2 "HUNT_EXISTS",
-    /// The definition has [faults](crate::HuntDefinition::faults).
-    DefinitionInvalid = 3 "DEFINITION_INVALID",
-    /// The hunt's current state does not allow this transition.
-    IllegalTransition = 4 "ILLEGAL_TRANSITION",
-    /// The hunt has not started, or is paused.
-    HuntNotRunning = 5 "HUNT_NOT_RUNNING",
-    /// Registration has not been opened.
-    RegistrationClosed = 6 "REGISTRATION_CLOSED",
-    /// The hunt has its maximum number of players.
-    HuntFull = 7 "HUNT_FULL",
-    /// The player has not registered.
-    PlayerUnknown = 8 "PLAYER_UNKNOWN",
-    /// The player is registered already.
-    PlayerExists = 9 "PLAYER_EXISTS",
-    /// The player has withdrawn.
-    PlayerWithdrawn = 10 "PLAYER_WITHDRAWN",
-    /// The player was disqualified.
-    PlayerDisqualified = 11 "PLAYER_DISQUALIFIED",
-    /// The hunt has no such clue.
-    ClueUnknown = 12 "CLUE_UNKNOWN",
-    /// The player has not solved what the clue requires.
-    ClueLocked = 13 "CLUE_LOCKED",
-    /// The player has solved the clue already.
-    ClueSolved = 14 "CLUE_SOLVED",
-    /// The player has used up the clue's attempts.
-    AttemptsExhausted = 15 "ATTEMPTS_EXHAUSTED",
-    /// The hunt has no such treasure.
-    TreasureUnknown = 16 "TREASURE_UNKNOWN",
-    /// The player has not solved what the treasure requires.
-    TreasureLocked = 17 "TREASURE_LOCKED",
-    /// The treasure has its maximum number of winners.
-    TreasureExhausted = 18 "TREASURE_EXHAUSTED",
-    /// The player has won the treasure already.
-    TreasureAlreadyWon = 19 "TREASURE_ALREADY_WON",
-    /// The clue has no such hint.
-    HintUnknown = 20 "HINT_UNKNOWN",
-    /// The player has taken the hint already.
-    HintAlreadyTaken = 21 "HINT_ALREADY_TAKEN",
-    /// The hunt is finished or cancelled.
-    HuntOver = 22 "HUNT_OVER",
-    /// The partition has its maximum number of hunts.
-    HuntsFull = 23 "HUNTS_FULL",
-    /// The player has to wait after wrong attempts at the clue.
-    LockedOut = 24 "LOCKED_OUT",
-    /// The player has not solved the clue.
-    ClueNotSolved = 25 "CLUE_NOT_SOLVED",
-    /// The player is erased.
-    PlayerErased = 26 "PLAYER_ERASED",
-    /// The hunt is deleted.
-    HuntDeleted = 27 "HUNT_DELETED",
-}
-
-impl RejectReason {
-    /// Returns the reason's number, from 1.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        self as u8
-    }
-
-    #[must_use]
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
+numbered_enum! {
+    /// A reason for which the rules of a hunt refuse an event. The numbers are those
+    /// of `huntlog.v1.RejectReason` and never change.
+    pub enum RejectReason {
+        /// There is no such hunt.
+        HuntUnknown = 1 "HUNT_UNKNOWN",
+        /// The hunt exists already.
+        HuntExists = 2 "HUNT_EXISTS",
+        /// The definition has [faults](crate::HuntDefinition::faults).
+        DefinitionInvalid = 3 "DEFINITION_INVALID",
+        /// The hunt's current state does not allow this transition.
+        IllegalTransition = 4 "ILLEGAL_TRANSITION",
+        /// The hunt has not started, or is paused.
+        HuntNotRunning = 5 "HUNT_NOT_RUNNING",
+        /// Registration has not been opened.
+        RegistrationClosed = 6 "REGISTRATION_CLOSED",
+        /// The hunt has its maximum number of players.
+        HuntFull = 7 "HUNT_FULL",
+        /// The player has not registered.
+        PlayerUnknown = 8 "PLAYER_UNKNOWN",
+        /// The player is registered already.
+        PlayerExists = 9 "PLAYER_EXISTS",
+        /// The player has withdrawn.
+        PlayerWithdrawn = 10 "PLAYER_WITHDRAWN",
+        /// The player was disqualified.
+        PlayerDisqualified = 11 "PLAYER_DISQUALIFIED",
+        /// The hunt has no such clue.
+        ClueUnknown = 12 "CLUE_UNKNOWN",
+        /// The player has not solved what the clue requires.
+        ClueLocked = 13 "CLUE_LOCKED",
+        /// The player has solved the clue already.
+        ClueSolved = 14 "CLUE_SOLVED",
+        /// The player has used up the clue's attempts.
+        AttemptsExhausted = 15 "ATTEMPTS_EXHAUSTED",
+        /// The hunt has no such treasure.
+        TreasureUnknown = 16 "TREASURE_UNKNOWN",
+        /// The player has not solved what the treasure requires.
+        TreasureLocked = 17 "TREASURE_LOCKED",
+        /// The treasure has its maximum number of winners.
+        TreasureExhausted = 18 "TREASURE_EXHAUSTED",
+        /// The player has won the treasure already.
+        TreasureAlreadyWon = 19 "TREASURE_ALREADY_WON",
+        /// The clue has no such hint.
+        HintUnknown = 20 "HINT_UNKNOWN",
+        /// The player has taken the hint already.
+        HintAlreadyTaken = 21 "HINT_ALREADY_TAKEN",
+        /// The hunt is finished or cancelled.
+        HuntOver = 22 "HUNT_OVER",
+        /// The partition has its maximum number of hunts.
+        HuntsFull = 23 "HUNTS_FULL",
+        /// The player has to wait after wrong attempts at the clue.
+        LockedOut = 24 "LOCKED_OUT",
+        /// The player has not solved the clue.
+        ClueNotSolved = 25 "CLUE_NOT_SOLVED",
+        /// The player is erased.
+        PlayerErased = 26 "PLAYER_ERASED",
+        /// The hunt is deleted.
+        HuntDeleted = 27 "HUNT_DELETED",
     }
 }
 

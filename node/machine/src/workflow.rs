@@ -4,59 +4,26 @@
 use std::fmt::Write as _;
 
 use crate::codec::{DecodeError, Reader};
+use crate::numbered::numbered_enum;
 use crate::{EventType, RejectReason};
 
-/// The state of a hunt. The numbers are those of `huntlog.v1.HuntState` and never change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum HuntState {
-    /// Created, not yet open to players.
-    Draft = 1,
-    /// Players may register.
-    Open = 2,
-    /// Clues can be attempted; players may still register.
-    Running = 3,
-    Paused = 4,
-    Finished = 5,
-    /// Ended for another reason.
-    Cancelled = 6,
+numbered_enum! {
+    /// The state of a hunt. The numbers are those of `huntlog.v1.HuntState` and never change.
+    pub enum HuntState {
+        /// Created, not yet open to players.
+        Draft = 1 "DRAFT",
+        /// Players may register.
+        Open = 2 "OPEN",
+        /// Clues can be attempted; players may still register.
+        Running = 3 "RUNNING",
+        Paused = 4 "PAUSED",
+        Finished = 5 "FINISHED",
+        /// Ended for another reason.
+        Cancelled = 6 "CANCELLED",
+    }
 }
 
 impl HuntState {
-    /// Every state, in the order of their numbers.
-    pub const ALL: [Self; 6] = [
-        Self::Draft,
-        Self::Open,
-        Self::Running,
-        Self::Paused,
-        Self::Finished,
-        Self::Cancelled,
-    ];
-
-    /// Returns the state's number, 1 to 6.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        self as u8
-    }
-
-    #[must_use]
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
-    }
-
-    /// Returns the state's name in the wire contract, without the prefix.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Draft => "DRAFT",
-            Self::Open => "OPEN",
-            Self::Running => "RUNNING",
-            Self::Paused => "PAUSED",
-            Self::Finished => "FINISHED",
-            Self::Cancelled => "CANCELLED",
-        }
-    }
-
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let tag = reader.u8("hunt state")?;
         Self::from_number(tag).ok_or(DecodeError::UnknownTag {

@@ -34,6 +34,7 @@ pub use blank::BlankedSnapshot;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::groups::Stale;
 use crate::level::{FIRST_LEVEL, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_RESULT_LIMITS};
+use crate::numbered::numbered_enum;
 use crate::outcome::StoredOutcome;
 use crate::sessions::StoredResult;
 use crate::{Digest, LevelRange, Limits, limits};
@@ -44,64 +45,45 @@ const VERSION_1: u8 = 1;
 /// The version at feature level [`LEVELS`](crate::level::LEVELS) and above.
 const VERSION_2: u8 = 2;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-enum Frame {
-    /// Limits, position, time, counts.
-    Head = 1,
-    /// One hunt. Hunts are ordered by slot.
-    Hunt = 2,
-    /// One player of the preceding hunt. Players are ordered by id.
-    Player = 3,
-    /// One session. Sessions are ordered by name.
-    Session = 4,
-    /// The stored result of one batch. The oldest result comes first.
-    Result = 5,
-    /// The state's digest after each of the most recent entries.
-    Digests = 6,
-    /// The hash of all bytes before this frame.
-    End = 7,
-    /// A treasure's winners that did not fit into the preceding hunt's frame. Written at
-    /// feature level 3 and above.
-    Winners = 8,
-    /// The entries of one topic. Like the next three, written at feature level 5 and above.
-    Topic = 9,
-    /// One group. Groups are ordered by name.
-    Group = 10,
-    /// One listed key of the preceding group.
-    GroupKey = 11,
-    /// One parked event of the preceding group.
-    GroupParked = 12,
-    /// One idempotency key, the oldest first. Written at feature level 11 and above.
-    Key = 13,
-    /// One erased player of the preceding hunt, or the answers that have been right at one clue.
-    Erasure = 14,
-    /// One deleted hunt. Like the previous kind, written at feature level 11 and above.
-    Deleted = 15,
+numbered_enum! {
+    enum Frame {
+        /// Limits, position, time, counts.
+        Head = 1,
+        /// One hunt. Hunts are ordered by slot.
+        Hunt = 2,
+        /// One player of the preceding hunt. Players are ordered by id.
+        Player = 3,
+        /// One session. Sessions are ordered by name.
+        Session = 4,
+        /// The stored result of one batch. The oldest result comes first.
+        Result = 5,
+        /// The state's digest after each of the most recent entries.
+        Digests = 6,
+        /// The hash of all bytes before this frame.
+        End = 7,
+        /// A treasure's winners that did not fit into the preceding hunt's frame. Written at
+        /// feature level 3 and above.
+        Winners = 8,
+        /// The entries of one topic. Like the next three, written at feature level 5 and above.
+        Topic = 9,
+        /// One group. Groups are ordered by name.
+        Group = 10,
+        /// One listed key of the preceding group.
+        GroupKey = 11,
+        /// One parked event of the preceding group.
+        GroupParked = 12,
+        /// One idempotency key, the oldest first. Written at feature level 11 and above.
+        Key = 13,
+        /// One erased player of the preceding hunt, or the answers that have been right at one clue.
+        Erasure = 14,
+        /// One deleted hunt. Like the previous kind, written at feature level 11 and above.
+        Deleted = 15,
+    }
 }
 
 impl Frame {
     fn from_tag(tag: u8) -> Result<Self, DecodeError> {
-        [
-            Self::Head,
-            Self::Hunt,
-            Self::Player,
-            Self::Session,
-            Self::Result,
-            Self::Digests,
-            Self::End,
-            Self::Winners,
-            Self::Topic,
-            Self::Group,
-            Self::GroupKey,
-            Self::GroupParked,
-            Self::Key,
-            Self::Erasure,
-            Self::Deleted,
-        ]
-        .into_iter()
-        .find(|frame| *frame as u8 == tag)
-        .ok_or(DecodeError::UnknownTag {
+        Self::from_number(tag).ok_or(DecodeError::UnknownTag {
             what: "snapshot frame",
             tag,
         })

@@ -260,7 +260,7 @@ impl<'a> CommittedEvents<'a> {
 }
 
 /// Advances a position, and checks for overflow: a damaged record can hold any number.
-fn advance(position: &mut u64, by: u64) -> Result<(), DecodeError> {
+pub(crate) fn advance(position: &mut u64, by: u64) -> Result<(), DecodeError> {
     *position = position
         .checked_add(by)
         .ok_or(DecodeError::OutOfRange { what: "position" })?;

@@ -10,6 +10,7 @@ use super::{RecordRef, RecordedResult};
 use crate::codec::batch::{BatchRef, Body, CommandRef};
 use crate::codec::entry::EntryRef;
 use crate::codec::runs::{Run, RunReader, RunWriter};
+use crate::committed::advance;
 use crate::outcome::StoredOutcome;
 use crate::{BatchOutcome, DecodeError, EncodedCommand};
 
@@ -35,7 +36,7 @@ pub fn batch_outcome(
     }
     let mut offset = record.header.first_offset;
     while record.clock.next()?.is_some() {
-        add(&mut offset, 1)?;
+        advance(&mut offset, 1)?;
     }
     let mut hunts = Vec::new();
     for command in decoded.commands() {
@@ -65,7 +66,7 @@ pub fn batch_outcome(
             }));
         }
         advance_revisions(body, runs, &hunts, &mut revisions)?;
-        add(&mut offset, accepted)?;
+        advance(&mut offset, accepted)?;
     }
     Ok(None)
 }
@@ -102,16 +103,8 @@ fn advance_revisions(
     for event in body.events {
         let hunt = hunts[event?.hunt_index];
         if !matches!(runs.next()?, Run::Rejected(_)) {
-            add(&mut revisions[hunt], 1)?;
+            advance(&mut revisions[hunt], 1)?;
         }
     }
     runs.finish()
-}
-
-/// Advances a position, and checks for overflow: a damaged record can hold any number.
-fn add(position: &mut u64, by: u64) -> Result<(), DecodeError> {
-    *position = position
-        .checked_add(by)
-        .ok_or(DecodeError::OutOfRange { what: "position" })?;
-    Ok(())
 }

@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use huntlog_backup::name_partitions;
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{CallError, Client};
 use serde_json::{Value, json};
 
 use super::args::{MemberCommand, NewNode};
-use super::partitions;
 use super::placement::{LOOK_INTERVAL, follow_moves, has_running_move};
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -272,7 +272,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         output::line("a change is in progress")?;
     }
     for behind in &list.behind {
-        let (id, partitions) = (behind.node_id, partitions::in_words(&behind.partitions));
+        let (id, partitions) = (behind.node_id, name_partitions(&behind.partitions));
         output::line(&format!(
             "the change of node {id} is not yet applied in {partitions}"
         ))?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::nodes::{NodeReport, choose_partitions};
+use huntlog_backup::name_partitions;
 use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
 use huntlog_ids::Layout;
@@ -14,13 +15,6 @@ use crate::output::{self, Format};
 
 pub(crate) async fn locate_all(client: &Client, hunts: &[String]) -> Result<Vec<u32>, CallError> {
     futures::future::try_join_all(hunts.iter().map(|hunt| client.locate(hunt))).await
-}
-
-/// Names partitions for people, such as `partitions 1, 3`.
-pub(super) fn in_words(partitions: &[u32]) -> String {
-    let numbers = Vec::from_iter(partitions.iter().map(u32::to_string));
-    let plural = if numbers.len() == 1 { "" } else { "s" };
-    format!("partition{plural} {}", numbers.join(", "))
 }
 
 /// Makes a call in each chosen partition, and prints the JSON object or the line that it returns.
@@ -39,7 +33,7 @@ pub(super) async fn call_each(
     let several = partitions.len() > 1;
     let (skipped, partitions): (Vec<_>, Vec<_>) = partitions.partition(|it| absent.contains(it));
     if !skipped.is_empty() {
-        let why = format!("the node has no replica of {}", in_words(&skipped));
+        let why = format!("the node has no replica of {}", name_partitions(&skipped));
         if partitions.is_empty() {
             return Err(Failure::Refused(format!(
                 "{why}; see `huntctl placement show`"
@@ -59,7 +53,8 @@ pub(super) async fn call_each(
                 output::partition_label(partition, count)
             ))?,
             Err(error) if several => {
-                if let Some(earlier) = failure.replace(error.during(&in_words(&[partition]))) {
+                if let Some(earlier) = failure.replace(error.during(&name_partitions(&[partition])))
+                {
                     output::print_message(&earlier.to_string());
                 }
             }
@@ -177,7 +172,7 @@ pub(super) fn merge_faults(
     let lines =
         merged.into_iter().map(
             |(fault, partitions)| match partitions.len() < count as usize {
-                true => format!("{}: {fault}", in_words(&partitions)),
+                true => format!("{}: {fault}", name_partitions(&partitions)),
                 false => fault,
             },
         );

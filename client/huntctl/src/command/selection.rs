@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use huntlog_backup::name_partitions;
 use huntlog_client::{CallError, Client, VectorCursor, proto};
 use huntlog_ids::pool_named_by;
 
@@ -58,7 +59,7 @@ impl Selection {
         let fault = match &from {
             _ if partitions.is_empty() => format!(
                 "the events of --hunt are in {}: leave --partition out",
-                partitions::in_words(&Vec::from_iter(homes))
+                name_partitions(&Vec::from_iter(homes))
             ),
             Some(Position::Offset(1..)) if partitions.len() > 1 => {
                 "each partition has its own offsets: give --partition, one --hunt, or a cursor such as --from 0:123,1:77".to_owned()

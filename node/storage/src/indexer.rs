@@ -228,8 +228,8 @@ impl IndexQueue {
         Some(work)
     }
 
-    /// Removes indexed work from the queue; returns the number of entries not yet indexed.
-    fn finish(&self, work: &Work) -> usize {
+    /// Removes indexed work from the queue.
+    fn finish(&self, work: &Work) {
         let mut state = self.state.lock();
         for (record, _) in &work.records {
             let place = (record.partition, record.index);
@@ -245,7 +245,6 @@ impl IndexQueue {
         state.entries -= work.entries;
         state.bytes -= work.bytes;
         self.room.notify_all();
-        state.entries
     }
 }
 
@@ -310,14 +309,13 @@ impl Indexer {
         let started = Instant::now();
         let mut writer = IndexWriter::new(&index);
         self.write(&mut writer, &work, partitions)?;
-        let entries_behind = self.queue.finish(&work);
+        self.queue.finish(&work);
         if let Some(last) = work.batches.last() {
             partitions.evict(last.stamp);
         }
         Ok(Some(IndexStats {
             keys: writer.written,
             took: started.elapsed(),
-            entries_behind,
         }))
     }
 

@@ -101,8 +101,6 @@ pub struct BatchStats {
 pub struct IndexStats {
     pub keys: usize,
     pub took: Duration,
-    /// Entries durable and not yet indexed.
-    pub entries_behind: usize,
 }
 
 /// A receiver of metrics. Every method must return quickly, since the storage waits for it.

@@ -3,7 +3,6 @@
 use crate::data_version::FIRST_DATA_VERSION;
 use crate::error::FatalError;
 use huntlog_ids::PartitionId;
-use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,17 +70,6 @@ impl Default for Options {
             on_progress: None,
             on_queued: None,
         }
-    }
-}
-
-impl fmt::Debug for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Options")
-            .field("segment_bytes", &self.segment_bytes)
-            .field("tail_bytes", &self.tail_bytes)
-            .field("reserve_bytes", &self.reserve_bytes)
-            .field("index_cache_bytes", &self.index_cache_bytes)
-            .finish_non_exhaustive()
     }
 }
 

@@ -21,14 +21,6 @@ pub struct Scrub {
     segment: Option<Segment>,
 }
 
-impl std::fmt::Debug for Scrub {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Scrub")
-            .field("done", &self.done)
-            .finish_non_exhaustive()
-    }
-}
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScrubStep {
     pub bytes: u64,

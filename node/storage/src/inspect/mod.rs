@@ -55,14 +55,6 @@ impl Default for InspectOptions {
     }
 }
 
-impl std::fmt::Debug for InspectOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("InspectOptions")
-            .field("verify", &self.verify)
-            .finish_non_exhaustive()
-    }
-}
-
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
     #[error(

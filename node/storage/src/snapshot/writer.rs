@@ -22,14 +22,6 @@ pub struct SnapshotWriter {
     block: Vec<u8>,
 }
 
-impl std::fmt::Debug for SnapshotWriter {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SnapshotWriter")
-            .field("log_id", &self.log_id)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A file that is removed unless it is published.
 pub(super) struct TemporaryFile {
     pub(super) catalogue: Arc<Catalogue>,

@@ -9,7 +9,7 @@ use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
 use super::hunt_list::{client, list_hunts};
-use super::past::{self, Queried, Seen};
+use super::past::{self, Queried};
 use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
 use crate::limits;
@@ -57,30 +57,18 @@ impl HuntApi {
         call: &Call,
     ) -> Queried<v1::GetHuntResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
-        let Seen {
-            hunt,
-            present,
-            as_of,
-            ..
-        } = past::see(
-            &self.context,
-            partition,
-            &request.hunt,
-            request.at,
-            request.consistency,
-            request.public_view,
-            call,
-        )
-        .await?;
-        let mut response = match as_of.frozen && as_of.public_view {
-            true => frozen_hunt_to_proto(&present, &hunt),
-            false => hunt_to_proto(&hunt),
+        let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
+        let public = request.public_view;
+        let seen = past::see(&self.context, partition, id, at, consistency, public, call).await?;
+        let mut response = match seen.as_of.frozen && seen.as_of.public_view {
+            true => frozen_hunt_to_proto(&seen.present, &seen.hunt),
+            false => hunt_to_proto(&seen.hunt),
         };
-        let visibility = Visibility::of(&call.caller.identity).or_public(request.public_view);
-        visibility.redact_hunt(&hunt, &mut response);
+        let visibility = Visibility::of(&call.caller.identity).or_public(public);
+        visibility.redact_hunt(&seen.hunt, &mut response);
         Ok(v1::GetHuntResponse {
             hunt: Some(response),
-            as_of: Some(as_of),
+            as_of: Some(seen.as_of),
         })
     }
 
@@ -91,29 +79,16 @@ impl HuntApi {
     ) -> Queried<v1::GetPlayerResponse> {
         player_id(&request.hunt, &request.player)?;
         let partition = self.admit(&request.hunt, request.partition, call)?;
-        let Seen {
-            hunt,
-            present,
-            as_of,
-            time_ms,
-        } = past::see(
-            &self.context,
-            partition,
-            &request.hunt,
-            request.at,
-            request.consistency,
-            false,
-            call,
-        )
-        .await?;
+        let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
+        let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
         let player =
-            find_player(&hunt, &request.player).ok_or_else(|| ApiError::PlayerUnknown {
+            find_player(&seen.hunt, &request.player).ok_or_else(|| ApiError::PlayerUnknown {
                 hunt: request.hunt.clone(),
                 player: request.player.clone(),
             })?;
         Ok(v1::GetPlayerResponse {
-            player: Some(player_to_proto(player, &present, time_ms)),
-            as_of: Some(as_of),
+            player: Some(player_to_proto(player, &seen.present, seen.time_ms)),
+            as_of: Some(seen.as_of),
         })
     }
 
@@ -145,27 +120,15 @@ impl HuntApi {
     ) -> Queried<v1::GetScoreboardResponse> {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
-        let Seen {
-            hunt,
-            present,
-            as_of,
-            ..
-        } = past::see(
-            &self.context,
-            partition,
-            &request.hunt,
-            request.at,
-            request.consistency,
-            request.public_view,
-            call,
-        )
-        .await?;
-        let scoreboard = hunt.scoreboard(request.skip, size);
+        let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
+        let public = request.public_view;
+        let seen = past::see(&self.context, partition, id, at, consistency, public, call).await?;
+        let scoreboard = seen.hunt.scoreboard(request.skip, size);
         Ok(v1::GetScoreboardResponse {
-            rows: rows_to_proto(&scoreboard.rows, &present),
+            rows: rows_to_proto(&scoreboard.rows, &seen.present),
             total: scoreboard.total,
-            clues: hunt.clue_stats().map(clue_stats_to_proto).collect(),
-            as_of: Some(as_of),
+            clues: seen.hunt.clue_stats().map(clue_stats_to_proto).collect(),
+            as_of: Some(seen.as_of),
         })
     }
 

@@ -44,7 +44,6 @@ pub enum Purpose {
     Replication,
     /// Heartbeats, votes, read indexes, hellos.
     Control,
-    /// Snapshots.
     Snapshot,
     /// Clients' requests on their way to the leader.
     Forward,

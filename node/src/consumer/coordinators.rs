@@ -60,7 +60,7 @@ impl Coordinators {
         }
     }
 
-    /// Waits until this node coordinators `group` in `partition`.
+    /// Waits until this node coordinates `group` in `partition`.
     pub(crate) async fn wait_for(&self, partition: PartitionId, group: &str) -> Arc<Coordinator> {
         let id = (partition, Arc::from(group));
         let mut running = self.running.subscribe();

@@ -34,7 +34,6 @@ pub struct Plan {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct PartitionPlan {
-    /// The partition.
     pub partition: u32,
     /// The path of its source; `None` if none has an entry of it.
     pub source: Option<String>,

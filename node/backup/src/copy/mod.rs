@@ -88,7 +88,6 @@ impl fmt::Display for Failed {
 pub struct Unapplied {
     /// The member's address.
     pub node: String,
-    /// The partition.
     pub partition: u32,
     /// Their log indexes.
     pub indexes: RangeInclusive<u64>,

@@ -64,7 +64,6 @@ pub(crate) struct Group {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
 pub(crate) struct Machine {
-    /// The cores.
     pub cores: f64,
     pub memory_bytes: f64,
     pub disk_bytes: f64,

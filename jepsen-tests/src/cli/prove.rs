@@ -18,7 +18,7 @@ pub(super) struct Arguments {
     /// The seeds: one seed, or A..B with B included.
     #[arg(long, default_value = "1..300")]
     seeds: Seeds,
-    /// The bugs, separated by commas; all when not given.
+    /// The bugs, separated by commas; by default, all that the simulation can find.
     #[arg(long, value_delimiter = ',', value_name = "NAME,..")]
     bugs: Vec<Bug>,
     /// Runs every seed, even after one has found the bug.
@@ -34,11 +34,12 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
-    let bugs = if arguments.bugs.is_empty() {
-        &Bug::ALL[..]
-    } else {
-        &arguments.bugs
-    };
+    let mut bugs = arguments.bugs.clone();
+    if bugs.is_empty() {
+        // No simulated world has enough moves for this one. `scripts/test` proves it with a test.
+        let is_simulated = |bug: &Bug| *bug != Bug::DroppedReplicaVotes;
+        bugs.extend(Bug::ALL.into_iter().filter(is_simulated));
+    }
     let interrupts = interrupts()?;
     let controls = Controls::default();
     let mut missed = Vec::new();
@@ -47,7 +48,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
         "bug", "noticed", "first"
     ));
     for bug in bugs {
-        let row = prove(*bug, arguments, &controls, &interrupts);
+        let row = prove(bug, arguments, &controls, &interrupts);
         interrupts.check().map_err(Failure::failed)?;
         say(&row.to_string());
         if row.noticed.is_empty() {
@@ -137,6 +138,12 @@ fn world_of(bug: Bug) -> SeedRun {
         Bug::StallIgnored => of_kind(WorldKind::Moving, Some(Fault::DiskHung)),
         Bug::SubscriptionOutlivesReplica | Bug::HealsAtOnce => of_kind(WorldKind::Calm, None),
         Bug::ReservationIgnored | Bug::PoolWithoutGroups => of_kind(WorldKind::Pooled, None),
+        Bug::MemberDropsReplica => of_kind(WorldKind::Moving, Some(Fault::Compact)),
+        Bug::SolveBlanked
+        | Bug::PayloadNotBlanked
+        | Bug::LookAheadKeepsErased
+        | Bug::SnapshotNotBlanked
+        | Bug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),
         Bug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
         Bug::QuorumlessLeaderBeats | Bug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))

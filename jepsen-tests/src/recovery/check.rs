@@ -25,6 +25,16 @@ pub(super) fn complete(runs: &[BackupRun], partition: u32, log: &[LogId]) -> Res
     })
 }
 
+/// Returns whether `after` is the event `before`. A cut before an erasure brings its texts back.
+fn is_restored(before: &CommittedEvent, after: &CommittedEvent) -> bool {
+    let blanked = || CommittedEvent {
+        event: before.event.clone(),
+        erased: true,
+        ..after.clone()
+    };
+    before == after || before.erased && *before == blanked()
+}
+
 /// I23: through the cut, the restored events are the original ones, and a cut at a time separates
 /// the events up to that time from the later ones. Each side has what its cluster retains.
 pub(super) fn prefix(
@@ -51,7 +61,7 @@ pub(super) fn prefix(
         let position = event.offset.checked_sub(first_offset).filter(|_| is_kept);
         let holds = is_kept == (event.offset < cut.offset)
             && to_time_ms.is_none_or(|to_ms| is_kept == (time_ms <= to_ms))
-            && position.is_none_or(|it| usize::try_from(it).ok().and_then(|it| after.get(it)) == Some(event));
+            && position.is_none_or(|it| usize::try_from(it).ok().and_then(|it| after.get(it)).is_some_and(|it| is_restored(event, it)));
         require(holds, || {
             format!("I23: partition {partition} is restored to {cut:?} for the time {to_time_ms:?}, which does not fit {event:?}")
         })

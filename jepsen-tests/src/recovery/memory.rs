@@ -11,6 +11,13 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 pub struct Memory(Mutex<BTreeMap<String, Bytes>>);
 
+impl Memory {
+    /// Returns the bytes of all files, one after the other.
+    pub(crate) fn contents(&self) -> Vec<u8> {
+        self.0.lock().values().flatten().copied().collect()
+    }
+}
+
 impl Medium for Memory {
     fn path(&self, name: &str) -> String {
         name.to_owned()

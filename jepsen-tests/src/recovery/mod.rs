@@ -154,13 +154,14 @@ impl Recovery {
         Ok(())
     }
 
-    /// Judges all backups against the log of the healed cluster (I22). Blocks.
+    /// Judges all backups against the log of the healed cluster (I22). Returns the new backup with
+    /// which it has read that log. Blocks.
     pub async fn judge_backups(
         &self,
         client: &Client,
         options: &ClientOptions,
         limits: &Limits,
-    ) -> Result<(), StepError> {
+    ) -> Result<Memory, StepError> {
         let log = Memory::default();
         let mut manifest = copy(client, options, &log, false).await?;
         for partition in 0..self.partitions {
@@ -195,7 +196,7 @@ impl Recovery {
             let verified = plan(&[source], Goal::default(), replay).map(drop);
             self.judged(verified.map_err(|it| format!("I22: a backup does not verify: {it}")));
         }
-        Ok(())
+        Ok(log)
     }
 
     /// Reads the events that the cluster retains, by partition.

@@ -155,6 +155,15 @@ pub(super) struct Coverage {
     pub(super) pool_partitions: u64,
     /// Hunts of a pool that an original partition refused.
     pub(super) not_here_by_pool: u64,
+    /// Hunts that were read after an erasure.
+    pub(super) erasures_read: u64,
+    /// Blanked events that a group delivered.
+    pub(super) erasures_delivered: u64,
+    /// Erased texts that were searched for on a compacted disk.
+    pub(super) erasures_compacted: u64,
+    pub(super) replicas_dropped: u64,
+    /// Replicas that had left a node, and that it had to keep.
+    pub(super) drops_refused: u64,
     /// The situations of the durable group; every kind has an entry.
     pub(super) of_group: BTreeMap<&'static str, u64>,
     /// Faults that have taken effect, by kind; every kind has an entry.
@@ -267,6 +276,11 @@ impl Coverage {
             ("segments_freed", self.segments_freed),
             ("pool_partitions", self.pool_partitions),
             ("not_here_by_pool", self.not_here_by_pool),
+            ("erasures_read", self.erasures_read),
+            ("erasures_delivered", self.erasures_delivered),
+            ("erasures_compacted", self.erasures_compacted),
+            ("replicas_dropped", self.replicas_dropped),
+            ("drops_refused", self.drops_refused),
         ]
         .map(|(name, count)| (name.to_owned(), count))
         .into();

@@ -164,6 +164,17 @@ impl Remains {
         Some((last.term, last.node_id.0, last.index))
     }
 
+    /// Returns the index of the partition's last entry, or of a dropped replica's if that is higher.
+    pub(super) fn last_index(&self, partition: u32) -> Option<u64> {
+        let dropped = self.storage.compacted(PartitionId(partition)).dropped;
+        let last = self.last_entry(partition).map(|(.., index)| index);
+        last.max(dropped.map(|id| id.index))
+    }
+
+    pub(super) fn is_compacted(&self) -> bool {
+        self.storage.compacted(PartitionId(0)).clean_through > 0
+    }
+
     /// Returns the payload size of the partition's entries in `range`, up to the first gap.
     pub(super) fn payload_bytes(&self, partition: u32, range: Range<u64>) -> u64 {
         if range.is_empty() {
@@ -217,6 +228,45 @@ impl Disk {
                 memberships: Vec::new(),
             })),
         }
+    }
+
+    /// Returns an empty disk that belongs to no machine.
+    pub(super) fn scratch() -> Self {
+        Self::new(0, Random::new(0, 0))
+    }
+
+    /// Returns a disk with the same contents, and none of this one's faults.
+    pub(super) fn copy(&self) -> Self {
+        Self {
+            files: self.files.fork(0),
+            index: self.index.fork(),
+            ..Self::scratch()
+        }
+    }
+
+    /// Returns the bytes of each file, and of each value in the index.
+    pub(super) fn contents(&self) -> Vec<Vec<u8>> {
+        let names = self.files.names();
+        let mut all = Vec::from_iter(names.iter().filter_map(|name| self.files.bytes(name)));
+        let index = self.index.fork();
+        index.tamper(|map| all.extend(map.values().cloned()));
+        all
+    }
+
+    /// Durably replaces the files and the index with those of `other`. No storage may be open.
+    pub(super) fn replace_contents(&self, other: &Self) {
+        // This settles the removals that were not synced.
+        self.crash(Crash::Power);
+        for name in self.files.names() {
+            self.files.tamper_remove(&name);
+        }
+        for name in other.files.names() {
+            let bytes = other.files.bytes(&name).unwrap_or_default();
+            self.files.tamper(&name, |file| *file = bytes);
+        }
+        let index = other.index.fork();
+        index.tamper(|new| self.index.tamper(|old| std::mem::swap(old, new)));
+        self.state.lock().segments = 0..1;
     }
 
     /// Returns the memberships that were appended since the last call. The first call starts the

@@ -67,6 +67,8 @@ pub enum Fault {
     ClockDrift,
     /// A process shuts down on request, and is started again.
     Restart,
+    /// A process ends, and its disk is compacted before it starts again.
+    Compact,
     /// Leadership is transferred.
     Transfer,
     /// A requested snapshot is taken.

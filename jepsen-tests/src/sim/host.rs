@@ -46,6 +46,11 @@ impl Process {
         }
     }
 
+    /// Runs `task` on the same machine, until the process ends.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
     /// Sets the offset of its wall clock, in milliseconds; positive when it is ahead.
     pub(super) fn set_wall_ahead_ms(&mut self, ahead_ms: i64) {
         self.wall_ahead_ms = ahead_ms;

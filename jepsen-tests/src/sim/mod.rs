@@ -12,6 +12,7 @@
 //! to answer all pending requests, and all nodes have to reach the same state.
 
 mod clients;
+mod compact;
 mod coverage;
 mod disk;
 mod faults;

@@ -196,7 +196,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
 
 /// The simulated machine under a node.
 struct SimPlatform {
-    ip: IpAddr,
+    id: u64,
     way: Route,
     disk: Disk,
     limits: Limits,
@@ -215,10 +215,7 @@ impl Platform for SimPlatform {
     }
 
     fn dialer(&self) -> Arc<dyn Dial> {
-        Arc::new(SimDialer {
-            ip: self.ip,
-            way: self.way.clone(),
-        })
+        self.way.dialer(self.id)
     }
 
     fn look_ahead_bytes(&self) -> usize {
@@ -290,6 +287,14 @@ pub(super) enum Dialed {
 }
 
 impl Route {
+    /// Returns the means by which the node `id` reaches its peers.
+    pub(super) fn dialer(&self, id: u64) -> Arc<dyn Dial> {
+        Arc::new(SimDialer {
+            ip: node_ip(id),
+            way: self.clone(),
+        })
+    }
+
     /// Connects the machine `from` to the address in `uri`.
     pub(super) fn dial(
         &self,
@@ -402,7 +407,7 @@ pub(super) fn node_process(
     let (limits, look_ahead_bytes) = (setup.limits.clone(), setup.look_ahead_bytes);
     let main = async move {
         let host = Arc::new(SimPlatform {
-            ip: node_ip(id),
+            id,
             way,
             disk,
             limits,

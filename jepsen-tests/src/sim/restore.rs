@@ -135,9 +135,11 @@ impl Clients {
             let copied = recovery.back_up(&client, &options, is_stale).await;
             copied.map_err(|error| format!("the last backup has failed: {error}"))?;
         }
-        recovery
+        let newest = recovery
             .judge_backups(&client, &options, &self.limits)
             .await?;
+        let judged = (shared.erased.lock()).hidden("a new backup", &newest.contents());
+        shared.judged(judged);
         // No backup has these batches.
         for (partition, producer) in (0..).zip(&old.producers) {
             recovery.append(producer, partition).await?;

@@ -4,6 +4,7 @@
 mod archiver;
 mod claimer;
 mod collector;
+mod eraser;
 mod filler;
 mod grouped;
 mod historian;
@@ -42,6 +43,7 @@ use tonic::transport::{Channel, Endpoint};
 pub(super) use archiver::Archiver;
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
+pub(super) use eraser::Eraser;
 pub(super) use filler::Filler;
 pub(super) use grouped::{GroupRole, Grouped};
 pub(super) use historian::Historian;
@@ -60,6 +62,7 @@ pub(super) use watcher::{Seen, Watcher};
 
 use super::coverage::Coverage;
 use super::faults::Fault;
+use super::invariants::Erased;
 use super::kind::WorldKind;
 use super::node::{Dialed, Route, client_address};
 use super::random::Random;
@@ -111,6 +114,7 @@ pub(super) struct Shared {
     pub(super) forgotten: Option<Arc<Mutex<BTreeMap<String, u64>>>>,
     /// Values that must not be in the log (I9).
     pub(super) never: Arc<Mutex<BTreeSet<u64>>>,
+    pub(super) erased: Arc<Mutex<Erased>>,
     /// The sessions opened so far, by their names in the history.
     pub(super) opened: Arc<Mutex<BTreeSet<String>>>,
 }

@@ -1,10 +1,13 @@
 //! I26: a node's vote and committed log in a partition never go back, even while the partition is
 //! elsewhere. A replica that returns relies on them like one that restarts (Raft, figure 2:
-//! persistent state).
+//! persistent state). A dropped replica leaves its vote and its last log id, and only a node that is
+//! no member may drop one.
 //!
 //! A dormant replica reports nothing, so the check looks at what a power cut would leave.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use huntlog_ids::LogId;
 
 /// The progress of one partition's replicas, by node.
 #[derive(Debug, Default)]
@@ -13,6 +16,10 @@ pub(in crate::sim) struct NeverBack {
     votes: BTreeMap<u64, Option<(u64, u64)>>,
     /// The highest log index that was reported as both committed and synced.
     committed: BTreeMap<u64, u64>,
+    /// The newest membership entry.
+    membership: Option<LogId>,
+    /// Its members, each with the entry since which it has been one.
+    joined: BTreeMap<u64, LogId>,
 }
 
 impl NeverBack {
@@ -22,7 +29,38 @@ impl NeverBack {
         *highest = index.max(*highest);
     }
 
-    /// Checks the vote and the last log index on the disk of `node`.
+    pub(in crate::sim) fn note_membership(&mut self, id: LogId, members: &BTreeSet<u64>) {
+        self.membership = Some(id);
+        self.joined.retain(|node, _| members.contains(node));
+        for node in members {
+            self.joined.entry(*node).or_insert(id);
+        }
+    }
+
+    pub(in crate::sim) fn membership(&self) -> Option<LogId> {
+        self.membership
+    }
+
+    /// Checks that the `leader`, a term and a node, has rightly let `node` drop its replica. `asked`
+    /// was the newest membership entry at the question. Another leader's entry may be truncated, so
+    /// it proves nothing.
+    pub(in crate::sim) fn may_drop(
+        &self,
+        node: u64,
+        asked: Option<LogId>,
+        leader: (u64, u64),
+    ) -> Result<(), String> {
+        let asked = asked.filter(|id| (id.term, id.node_id.0) == leader);
+        match self.joined.get(&node) {
+            Some(since) if Some(*since) <= asked => Err(format!(
+                "I26: node {node} may drop its replica, and has been a member since {since}"
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the vote and the last log index on the disk of `node`, which may be that of a dropped
+    /// replica.
     pub(in crate::sim) fn see(
         &mut self,
         node: u64,
@@ -60,5 +98,22 @@ mod tests {
         assert!(!sound(Some((3, 1)), 9));
         assert!(!sound(None, 9));
         assert!(!sound(Some((3, 2)), 6));
+    }
+
+    #[test]
+    fn a_drop_by_a_member_is_detected() {
+        let id = |index| LogId {
+            term: 3,
+            node_id: huntlog_ids::NodeId(2),
+            index,
+        };
+        let mut replicas = NeverBack::default();
+        replicas.note_membership(id(5), &[1, 2].into());
+        let asked = replicas.membership();
+        assert!(replicas.may_drop(1, asked, (3, 2)).is_err());
+        assert_eq!(replicas.may_drop(1, asked, (4, 2)), Ok(()));
+        replicas.note_membership(id(6), &[2].into());
+        replicas.note_membership(id(7), &[1, 2].into());
+        assert_eq!(replicas.may_drop(1, asked, (3, 2)), Ok(()));
     }
 }

@@ -44,6 +44,20 @@ impl Nemesis {
         Hit::Now(hit)
     }
 
+    /// Stops or crashes a node, and has its disk compacted before it starts again.
+    pub(super) fn compact(&mut self, world: &mut World, id: u64) -> Option<Hit> {
+        let drops = world.setup.kind.is_placed() && !self.random.one_in(3);
+        let node = world.nodes.get_mut(&id)?;
+        node.next_compaction = Some(drops);
+        if self.random.one_in(2) {
+            node.handle.as_ref()?.stop();
+        } else {
+            let crash = self.any_crash();
+            self.crash(world, &[id], crash);
+        }
+        Some(Hit::Later(vec![id]))
+    }
+
     pub(super) fn torn_write(&mut self, world: &mut World, fault: Fault, ids: &[u64]) -> Hit {
         for id in ids {
             let after = 1 + self.random.below(12);

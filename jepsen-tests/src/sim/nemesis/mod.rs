@@ -144,6 +144,10 @@ impl Nemesis {
         while kinds.len() < 3 {
             kinds.push(*random.pick(&possible));
         }
+        // A compaction has most to do after erasures and moves, so one is not enough.
+        if kinds.contains(&Fault::Compact) {
+            kinds.resize(kinds.len() + kinds.len() / 4, Fault::Compact);
+        }
         if mixed {
             kinds.extend(all.filter(|fault| fault.upgrades()));
         }
@@ -176,6 +180,10 @@ impl Nemesis {
         }
     }
 
+    pub(super) fn compacts(&self) -> bool {
+        self.kinds.contains(&Fault::Compact)
+    }
+
     /// Ends the faults that are due, and injects new ones. Must be called at each tick of the
     /// chaos phase.
     pub(super) fn act(&mut self, world: &mut World) {
@@ -188,6 +196,7 @@ impl Nemesis {
         for fault in due {
             self.end(world, fault);
         }
+        self.ask_for_sources(world);
         self.spring_traps(world);
         if world.setup.kind == WorldKind::Calm {
             self.interrupt_briefly(world);
@@ -393,6 +402,7 @@ impl Nemesis {
                 world.nodes.get(&someone)?.handle.as_ref()?.stop();
                 Hit::Later(vec![someone])
             }
+            Fault::Compact => self.compact(world, someone)?,
             Fault::Transfer => {
                 world.groups[scene.group]
                     .operator

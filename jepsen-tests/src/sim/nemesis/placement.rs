@@ -12,6 +12,7 @@ use huntlog_storage::Crash;
 use super::{Hit, NEW, Nemesis, Scene};
 use crate::history::Phase as FaultPhase;
 use crate::sim::clients::Order;
+use crate::sim::compact::Compactor;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
 use crate::sim::kind::WorldKind;
@@ -166,6 +167,19 @@ impl Nemesis {
             self.resize(world);
         }
         Hit::Later(Vec::new())
+    }
+
+    /// Lets the source of each move that has just begun ask to drop its replica, which is too early.
+    pub(super) fn ask_for_sources(&self, world: &World) {
+        for step in &world.moves.steps {
+            if self.compacts()
+                && step.kind == StepKind::Added
+                && let Some(id) = step.source
+                && let Some(process) = world.nodes.get(&id).and_then(|it| it.process.as_ref())
+            {
+                process.spawn(Compactor::new(world, id).only_ask());
+            }
+        }
     }
 
     /// Lets each step of the last tick spring a trap that waits for it.

@@ -209,6 +209,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         if has_keys {
             stages.add_keyed(of_keys);
         }
+        stages.add_eraser(Random::new(plan.seed, 11));
         stages.world.add_operators(original..partitions);
         if kind.is_placed() {
             stages.run_placed(plan.chaos);
@@ -523,6 +524,17 @@ impl Stages {
         let group = usize::try_from(random.below(self.world.groups.len() as u64)).expect("a few");
         let keyed = Keyed::new(&self.world.setup.limits, random);
         self.world.add_client(group, Arc::new(keyed));
+    }
+
+    /// Adds the client that erases, to an original partition of a world with compactions, unless its
+    /// session could evict those of other clients.
+    fn add_eraser(&mut self, mut random: Random) {
+        let setup = &self.world.setup;
+        if self.nemesis.compacts() && !setup.expires_sessions() {
+            let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
+            let eraser = clients::Eraser::new(random);
+            self.world.add_client(group, Arc::new(eraser));
+        }
     }
 
     /// Adds the clients of a partition.

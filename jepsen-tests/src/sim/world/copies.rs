@@ -109,8 +109,9 @@ impl World {
     /// Returns a lower bound of the size that the planner had to expect of the copy to `target`.
     fn lacking_bytes(&self, entry: &Logged, target: u64) -> Option<u64> {
         let known = self.copies.known_index(entry.partition, target)?;
-        let last = self.remains_of(target)?.last_entry(entry.partition);
-        let first = last.map_or(1, |(.., index)| index + 1);
+        // The planner may not know yet that the target has dropped its replica.
+        let last = self.remains_of(target)?.last_index(entry.partition);
+        let first = last.map_or(1, |index| index + 1);
         let leader = self.remains_of(entry.id.node_id.0)?;
         Some(leader.payload_bytes(entry.partition, first..known + 1))
     }

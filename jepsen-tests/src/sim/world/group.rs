@@ -52,9 +52,7 @@ impl Group {
             let (held, kept) = remains.holds(self.shared.partition, acknowledged);
             disks.insert(*id, held);
             if setup.kind.is_placed() {
-                let last = remains
-                    .last_entry(self.shared.partition)
-                    .map(|(.., index)| index);
+                let last = remains.last_index(self.shared.partition);
                 let vote = remains.vote(self.shared.partition);
                 let judged = self
                     .shared
@@ -63,8 +61,8 @@ impl Group {
                     .replicas
                     .see(*id, vote, last.unwrap_or(0));
                 self.shared.judged(judged);
-                // A node that never had the partition would seem to retain all of it.
-                if last.is_none() {
+                // A node without the partition would seem to retain all of it.
+                if remains.last_entry(self.shared.partition).is_none() {
                     continue;
                 }
             }
@@ -81,7 +79,12 @@ impl Group {
         most.map_or(Ok(()), |(id, kept)| {
             coverage.retention_judged += u64::from(kept.from > 1);
             // A node with a longer retention may have got its copy from one with the shortest.
-            retained(id, kept, SEGMENT_BYTES, setup.retention_bytes)
+            let retention = match remains[&id].is_compacted() {
+                // A compaction leaves the same entries in fewer bytes.
+                true => setup.retention_bytes.map(|_| 0),
+                false => setup.retention_bytes,
+            };
+            retained(id, kept, SEGMENT_BYTES, retention)
         })
     }
 

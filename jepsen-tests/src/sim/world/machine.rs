@@ -32,6 +32,8 @@ pub(in crate::sim) struct NodeMachine {
     /// The feature levels that the node will read after its next restart, if it changes
     /// release.
     pub(in crate::sim) next_levels: Option<LevelRange>,
+    /// Set if the disk is compacted before the next start: whether dormant replicas are dropped.
+    pub(in crate::sim) next_compaction: Option<bool>,
     /// The number of processes that the machine has run so far.
     pub(in crate::sim) life: u64,
     /// The fault that has planned a torn write on its disk.
@@ -56,6 +58,7 @@ impl NodeMachine {
             clock_faults: BTreeMap::new(),
             levels,
             next_levels: None,
+            next_compaction: None,
             life: 0,
             to_tear: None,
             syncs_failed_before: 0,

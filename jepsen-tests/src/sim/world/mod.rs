@@ -13,12 +13,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use huntlog_machine::LevelRange;
 use huntlog_storage::Crash;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::clients::{Operator, Phase, Program, Seen, Shared};
+use super::compact::Compactor;
 use super::coverage::Coverage;
 use super::disk::Disk;
 use super::faults::Fault;
@@ -108,6 +110,7 @@ impl World {
             held: watch::Sender::default(),
             large: Arc::default(),
             never: Arc::default(),
+            erased: Arc::default(),
             opened: Arc::default(),
             gives_up: setup.retention_bytes.is_some(),
             forgotten: setup.expires_sessions().then(Arc::default),
@@ -204,7 +207,14 @@ impl World {
             self.groups[0].shared.way.clone(),
             machine.disk.clone(),
         );
-        let process = Process::start(main);
+        let drops = machine.next_compaction.take();
+        let drops = drops.filter(|_| !machine.disk.is_hung());
+        let compaction = drops.map(|drops| Compactor::new(self, id).run(drops));
+        let process = Process::start(async move {
+            OptionFuture::from(compaction).await;
+            main.await;
+        });
+        let machine = self.nodes.get_mut(&id).expect("looked up");
         machine.process = Some(process);
         machine.handle = Some(handle);
         machine.life += 1;

@@ -146,6 +146,7 @@ impl World {
         shared.judged(replicated(id.index, &membership));
         let sets = sets.into_iter().map(|set| set.iter().copied().collect());
         shared.seen.lock().voters.extend(sets);
+        shared.seen.lock().replicas.note_membership(id, &nodes);
         let mut coverage = shared.coverage.lock();
         coverage.memberships_judged += 1;
         moves.entries.insert(partition, id);

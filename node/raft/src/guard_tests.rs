@@ -10,7 +10,7 @@ use futures::{StreamExt as _, stream};
 use huntlog_machine::{ApplyError, LevelRange, Limits, Machine};
 use huntlog_proto::peer;
 use huntlog_proto::peer::install_snapshot_request::Part;
-use huntlog_storage::{BatchStats, Options, Storage};
+use huntlog_storage::{BatchStats, Compacted, Options, Storage};
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 use parking_lot::{Mutex, RwLock};
@@ -128,7 +128,25 @@ fn entries(indexes: RangeInclusive<u64>, commit: Option<u64>) -> peer::AppendEnt
 
 impl Node {
     async fn start() -> Self {
+        Self::start_in(TempDir::new().expect("a directory")).await
+    }
+
+    /// Starts a node that has dropped a replica whose log ended at `last`.
+    async fn start_dropped(last: u64) -> Self {
         let dir = TempDir::new().expect("a directory");
+        let (storage, _) =
+            Storage::open(dir.path(), Options::default()).expect("a fresh directory");
+        let marker = Compacted {
+            clean_through: 0,
+            dropped: Some(plain_log_id(&log_id(last))),
+        };
+        let saved = storage.save_compacted(&[(PARTITION, marker)].into());
+        saved.expect("saved");
+        storage.close().expect("closed");
+        Self::start_in(dir).await
+    }
+
+    async fn start_in(dir: TempDir) -> Self {
         let (sync, restore) = (Arc::<Checkpoint>::default(), Arc::<Checkpoint>::default());
         let options = Options {
             metrics: sync.clone(),
@@ -263,6 +281,37 @@ impl Node {
         };
         timeout(PATIENCE, applied).await.expect("it is applied");
     }
+}
+
+/// The voters 1, 2 and 3 have moved to other nodes while node 3 was cut off, and nodes 1 and 2 have
+/// dropped their replicas. Node 3 still has the old membership, so one vote would elect it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_replica_neither_votes_nor_stands_below_its_last_entry() {
+    #[cfg(feature = "planted-bugs")]
+    if let Ok(name) = std::env::var("JEPSEN_BUG") {
+        huntlog_planted::plant(name.parse().expect("a bug")).expect("the first");
+    }
+    let node = Node::start_dropped(9).await;
+    let outdated = peer::VoteRequest {
+        vote: Some(vote_to_proto(&Vote::new(2, NodeId(3)))),
+        last_log_id: Some(log_id_to_proto(&log_id(8))),
+        ..Default::default()
+    };
+    let raft = node.raft.peer_raft();
+    for response in [
+        raft.pre_vote(outdated.clone()).await,
+        raft.vote(outdated).await,
+    ] {
+        let is_granted = response.is_ok_and(|it| it.granted);
+        assert!(!is_granted, "I26: a dropped replica elects an outdated log");
+    }
+    assert!(node.votes(9, false).await);
+
+    let node = Node::start_dropped(9).await;
+    node.append(entries(0..=8, None)).await;
+    assert!(!node.raft.peer_raft().may_stand());
+    node.append(entries(9..=9, None)).await;
+    assert!(node.raft.peer_raft().may_stand());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,6 +7,8 @@ mod damage;
 mod digests;
 mod disk_faults;
 mod documents;
+mod erasure;
+mod erasure_cli;
 mod expansive;
 mod export;
 mod failover;

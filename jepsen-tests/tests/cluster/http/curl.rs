@@ -53,7 +53,7 @@ impl Curl {
         self.with(&["--header", header])
     }
 
-    pub(super) fn command(&self, path: &str) -> Command {
+    pub(crate) fn command(&self, path: &str) -> Command {
         let mut command = Command::new("curl");
         // `--disable` ignores the user's settings, and works only as the first argument.
         command

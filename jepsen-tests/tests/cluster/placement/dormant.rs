@@ -2,11 +2,20 @@
 
 use super::observe::voters;
 use super::{
-    SETTLES_WITHIN, check_load, forget_removed, place, settled, settled_so, start_removal,
-    start_unplaced,
+    SETTLES_WITHIN, add_node, check_load, forget_removed, place, settled, settled_so, start_placed,
+    start_removal, start_unplaced,
 };
-use crate::support::{Load, metric_of, run, until, until_within};
+use crate::erasure::{
+    PENDING, TEAM, compact, doctor_names, named_by_doctor, restart_compacted, stores_name,
+};
+use crate::recovery::{play, play_in_each};
+use crate::support::{
+    CALM, Load, assert_contains, hunt_in, metric_of, patient_client, prepare, run, start_nodes,
+    until, until_within,
+};
 
+const DORMANT: &str = "dormant_replicas";
+const DROP: &[&str] = &["--drop-dormant"];
 const UNLOADED: &str = "a dormant replica is unloaded";
 const LOADED: &str = "a replica is loaded again";
 
@@ -33,14 +42,7 @@ async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
     cluster.node(former).start().expect("started again");
     settled(&cluster).await;
     load.progress(&cluster, 20).await;
-    let reported = async || {
-        let answer = run(&cluster, "doctor --fast").await;
-        let mut findings = answer.json()["findings"].as_array()?.iter();
-        findings
-            .any(|it| it["id"] == "dormant_replicas")
-            .then_some(())
-    };
-    until(&cluster, "dormant_replicas", reported).await;
+    doctor_names(&cluster, DORMANT, &[former]).await;
     assert!(metric_of(&spec, "huntlog_dormant_bytes").await > 0.0);
     assert!(!cluster.node(former).log().contains(LOADED));
 
@@ -49,4 +51,93 @@ async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
     settled_so(&cluster, |it| voters(it)[1].contains(&former)).await;
     assert!(cluster.node(former).log().contains(LOADED));
     check_load(&cluster, load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn replicas_that_are_dropped_after_growth_catch_up_when_they_move_back() {
+    let mut cluster = start_placed(3, 6, &[]).await;
+    play_in_each(&cluster, "cove").await;
+    let load = Load::start(&cluster, 1).await;
+    for id in 4..=6 {
+        add_node(&mut cluster, id, &[]).await;
+    }
+    settled(&cluster).await;
+    let client = patient_client(&cluster);
+    for partition in 0..6 {
+        let hunt = hunt_in("cove", partition, 6);
+        client.erase_player(&hunt, TEAM).await.expect("erased");
+    }
+    doctor_names(&cluster, PENDING, &[1, 2, 3, 4, 5, 6]).await;
+
+    for id in 1..=6 {
+        let said = restart_compacted(&mut cluster, id, DROP).await;
+        assert!(id > 3 || said.contains("can be dropped"), "{said}");
+        assert!(!stores_name(&cluster, id).await, "node {id}: {said}");
+        settled(&cluster).await;
+        load.progress(&cluster, 5).await;
+    }
+    doctor_names(&cluster, DORMANT, &[]).await;
+    doctor_names(&cluster, PENDING, &[]).await;
+
+    // The mark of a dropped replica outlasts a further compaction.
+    restart_compacted(&mut cluster, 1, &[]).await;
+    for id in 4..=6 {
+        start_removal(&cluster, id).await.expect("removed");
+        forget_removed(&mut cluster, id).await;
+    }
+    settled_so(&cluster, |it| voters(it) == [[1, 2, 3]; 6]).await;
+    for id in 1..=3 {
+        assert!(!stores_name(&cluster, id).await, "node {id}");
+    }
+    check_load(&cluster, load).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_dormant_replica_keeps_an_erasure_pending_until_it_is_dropped_over_tls() {
+    let mut cluster = prepare(4, 2, CALM);
+    cluster.secure("");
+    start_nodes(&mut cluster).await;
+    // Partition 0 stays on every node, and gets the other team's name that the search expects.
+    let hunts = [0, 1].map(|partition| hunt_in("cove", partition, 2));
+    for hunt in &hunts {
+        play(&cluster, hunt).await;
+    }
+    place(&cluster, None).await;
+    run(&cluster, "placement show --wait --timeout 3m")
+        .await
+        .done();
+    let named = async || named_by_doctor(&cluster, DORMANT).await?.pop();
+    let former = until(&cluster, DORMANT, named).await;
+    for hunt in &hunts {
+        let line = format!("player erase {hunt} {TEAM} --yes");
+        run(&cluster, &line).await.done();
+    }
+    doctor_names(&cluster, PENDING, &[1, 2, 3, 4]).await;
+    for id in 1..=4 {
+        restart_compacted(&mut cluster, id, &[]).await;
+        assert_eq!(stores_name(&cluster, id).await, id == former, "node {id}");
+    }
+    doctor_names(&cluster, PENDING, &[former]).await;
+
+    // Only a running cluster can confirm the drop.
+    for node in cluster.nodes_mut() {
+        node.stop().await.expect("stopped");
+    }
+    let refused = compact(&cluster, former, DROP).await;
+    refused.failed(3, "the other nodes have to be running");
+    start_nodes(&mut cluster).await;
+    cluster.node(former).stop().await.expect("stopped");
+    let dry_run = compact(&cluster, former, &["--drop-dormant", "--dry-run"]).await;
+    assert_contains!(dry_run.text(), "can be dropped", "Nothing was changed");
+    start_nodes(&mut cluster).await;
+    assert!(stores_name(&cluster, former).await);
+    doctor_names(&cluster, DORMANT, &[former]).await;
+
+    let said = restart_compacted(&mut cluster, former, DROP).await;
+    assert_contains!(said, "Partition 1 is dormant here", "can be dropped");
+    assert!(!stores_name(&cluster, former).await);
+    doctor_names(&cluster, DORMANT, &[]).await;
+    doctor_names(&cluster, PENDING, &[]).await;
 }

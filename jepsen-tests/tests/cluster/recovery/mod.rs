@@ -7,7 +7,7 @@ mod erasures;
 mod generations;
 mod placed;
 mod sources;
-mod stored;
+pub(crate) mod stored;
 mod survivors;
 mod writers;
 
@@ -74,7 +74,7 @@ pub(crate) async fn restore(
 }
 
 /// Restores into a new cluster of one node, and starts it. Returns the plan too.
-async fn restored(
+pub(crate) async fn restored(
     partitions: u32,
     sources: &[impl AsRef<Path>],
     flags: &[&str],

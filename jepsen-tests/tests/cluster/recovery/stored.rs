@@ -20,7 +20,7 @@ use crate::support::{
     run, start_nodes, tar, waits,
 };
 
-pub(super) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
+pub(crate) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
 
 /// The hunts in the fixture of each format, from 1 on.
 const HUNTS: [&[&str]; 2] = [
@@ -72,7 +72,7 @@ pub(super) fn files(dir: &Path) -> BTreeMap<PathBuf, (std::time::SystemTime, Vec
 }
 
 /// Fills a segment, and waits until retention has deleted it. The cluster has the hunt `first`.
-pub(super) async fn delete_history(cluster: &Cluster) {
+pub(crate) async fn delete_history(cluster: &Cluster) {
     delete_history_with(cluster, async || ()).await;
 }
 

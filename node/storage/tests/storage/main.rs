@@ -15,6 +15,7 @@ mod inspect;
 mod io_errors;
 mod log;
 mod model;
+mod replacement;
 mod samples;
 mod scrub;
 mod shortage;

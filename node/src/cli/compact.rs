@@ -52,6 +52,10 @@ pub enum CompactFailure {
     Unconfirmed(PartitionId, String),
     #[error("{0}; the data directory is whole, and the node can be started")]
     Compact(#[from] CompactError),
+    #[error(
+        "the new directory is written, but does not open now: {0}; the next start finishes the compaction"
+    )]
+    Unfinished(#[source] NodeError),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -60,7 +64,7 @@ impl CompactFailure {
     pub fn exit_status(&self) -> ExitStatus {
         match self {
             Self::NoDirectory(_) => ExitStatus::Configuration,
-            Self::Node(error) => ExitStatus::of(error),
+            Self::Node(error) | Self::Unfinished(error) => ExitStatus::of(error),
             Self::Unconfirmed(..) | Self::Io(_) | Self::Compact(CompactError::Io(_)) => {
                 ExitStatus::Environment
             }
@@ -114,6 +118,7 @@ impl CompactArgs {
             ignore_digests_through: config.raft.ignored_digests(id.0),
             levels: LevelRange::SUPPORTED,
         };
+        storage.check_replaceable()?;
         check_level(&storage, &rules(PartitionId(0)))?;
         let mut dropped = BTreeMap::new();
         if self.drop_dormant {
@@ -178,7 +183,8 @@ impl CompactArgs {
         replaced?;
         drop(storage);
         // The opening moves the new storage into place.
-        open(config)?.close().map_err(io::Error::other)?;
+        let reopened = open(config).map_err(CompactFailure::Unfinished)?;
+        reopened.close().map_err(io::Error::other)?;
         let [before, after] = [before, used_bytes(dir)?].map(BinaryBytes);
         Ok(writeln!(
             report,

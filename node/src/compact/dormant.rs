@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use futures::future;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use huntlog_machine::RecordHeader;
 use huntlog_proto::peer;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers, Purpose};
@@ -49,7 +50,7 @@ pub async fn ask_to_drop(
             header: Some(peers.header(*id, node)),
             partition: log.id().0,
             first_offset,
-            last_log_index: log.last().map_or(0, |it| it.index),
+            committed_log_index: log.committed().map_or(0, |it| it.index),
         };
         let failed = |cause: &dyn std::fmt::Display| format!("node {id}: {cause}");
         let client = peers.client(*id, &node.peer_address, Purpose::Control);
@@ -73,7 +74,8 @@ pub async fn ask_to_drop(
     let own = peers.identity().node_id;
     let others = members.iter().filter(|(id, _)| **id != own);
     let mut faults = Vec::new();
-    for response in future::join_all(others.map(ask)).await {
+    let mut responses = FuturesUnordered::from_iter(others.map(ask));
+    while let Some(response) = responses.next().await {
         match response {
             Ok(verdict) => return Ok(verdict),
             Err(fault) => faults.push(fault),
@@ -122,7 +124,7 @@ pub(crate) async fn respond_to_drop(
         let history = report.histories.iter().find(|it| it.partition == id.0);
         let replica = report.replicas.iter().find(|it| it.partition == id.0);
         history.is_some_and(|it| it.earliest_offset <= request.first_offset)
-            && replica.is_some_and(|it| it.applied_log_index >= request.last_log_index)
+            && replica.is_some_and(|it| it.applied_log_index >= request.committed_log_index)
     };
     reports.retain(|(voter, _)| members.voters.contains(voter));
     match reports

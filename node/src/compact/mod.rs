@@ -17,6 +17,7 @@ pub(crate) use dormant::respond_to_drop;
 pub use dormant::{Verdict, ask_to_drop};
 
 use crate::partition::RebuildRecordsError;
+use replica::Rewrite;
 
 #[derive(Debug, thiserror::Error)]
 pub enum CompactError {
@@ -52,7 +53,7 @@ pub fn check_level(storage: &Storage, rules: &MachineRules) -> Result<(), Compac
     match replica::committed_state(storage, &log, rules)?.level() {
         level if level >= LEVEL_ERASURE => Ok(()),
         level => Err(CompactError::Refused(format!(
-            "compaction needs feature level {LEVEL_ERASURE}, and this node has applied level {level}; start it, and run `huntctl upgrade finalize`"
+            "compaction needs feature level {LEVEL_ERASURE}, and this node has applied level {level}; start it, and run `huntctl cluster finalize`"
         ))),
     }
 }
@@ -66,6 +67,25 @@ impl Compaction<'_> {
         let version = source.data_version().max(LEVEL_ERASURE);
         let release = release_of(version).expect("the source was opened");
         (target.raise_data_version(version, release)).map_err(io::Error::other)?;
+        let (mut rewrites, mut steps) = (BTreeMap::new(), Vec::new());
+        for id in source.partitions() {
+            if !self.dropped.contains_key(&id) {
+                let rewrite = Rewrite::begin(self, source, target, id)?;
+                steps.extend(
+                    (0_usize..)
+                        .zip(rewrite.segment_ends())
+                        .map(|(at, end)| (at, id, end)),
+                );
+                rewrites.insert(id, rewrite);
+            }
+        }
+        // Retention deletes the oldest segments first, so the partitions' entries keep their order.
+        steps.sort_unstable();
+        for (_, id, end) in steps {
+            let rewrite = rewrites.get_mut(&id).expect("it has begun");
+            rewrite.copy(end, self.progress)?;
+        }
+
         let mut markers = BTreeMap::new();
         for id in source.partitions() {
             let (old, new) = (source.partition(id), target.partition(id));
@@ -79,8 +99,8 @@ impl Compaction<'_> {
                     clean_through: 0,
                     dropped: ends.max_by_key(|it| (it.term, it.node_id, it.index)),
                 };
-            } else {
-                marker.clean_through = self.rewrite_replica(source, target, id)?;
+            } else if let Some(rewrite) = rewrites.remove(&id) {
+                marker.clean_through = rewrite.finish(target, self.progress)?;
             }
             if let Some(vote) = vote.filter(|_| !planted!(CompactionForgetsVote)) {
                 let (done, saved) = std::sync::mpsc::channel();

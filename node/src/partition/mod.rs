@@ -38,8 +38,8 @@ use tokio::task::JoinSet;
 
 pub(crate) use budgets::Budgets;
 pub(crate) use compaction::{
-    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, replay_stored,
-    verify_snapshot,
+    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, fill_records,
+    replay_stored, verify_snapshot,
 };
 pub(crate) use error::AdminError;
 pub(crate) use hosting::{Elsewhere, PartitionTotal};

@@ -96,7 +96,7 @@ impl Storage {
         prepare: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<(), E> {
         let dir = self.owner.pipeline.files.path("");
-        check_movable(&dir)?;
+        self.check_replaceable()?;
         let new = dir.join(UNCOMMITTED);
         let commit = || {
             let (storage, _) = Storage::open(&new, options).map_err(io::Error::other)?;
@@ -110,19 +110,20 @@ impl Storage {
         // The next opening tries again, but a full disk needs the space now.
         commit().inspect_err(|_| drop(remove(&new)))
     }
-}
 
-/// Refuses parts that are elsewhere: a link's target would keep the old data.
-fn check_movable(dir: &Path) -> io::Result<()> {
-    let device = dir.metadata()?.dev();
-    let is_elsewhere = |it: fs::Metadata| it.is_symlink() || it.is_dir() && it.dev() != device;
-    let mut parts = PARTS.iter().map(|name| dir.join(name));
-    match parts.find(|path| path.symlink_metadata().is_ok_and(is_elsewhere)) {
-        None => Ok(()),
-        Some(path) => Err(io::Error::other(format!(
-            "{} is a symbolic link or a mount point; move its content into the data directory",
-            path.display()
-        ))),
+    /// Refuses parts that are elsewhere: a link's target would keep the old data.
+    pub fn check_replaceable(&self) -> io::Result<()> {
+        let dir = self.owner.pipeline.files.path("");
+        let device = dir.metadata()?.dev();
+        let is_elsewhere = |it: fs::Metadata| it.is_symlink() || it.is_dir() && it.dev() != device;
+        let mut parts = PARTS.iter().map(|name| dir.join(name));
+        match parts.find(|path| path.symlink_metadata().is_ok_and(is_elsewhere)) {
+            None => Ok(()),
+            Some(path) => Err(io::Error::other(format!(
+                "{} is a symbolic link or a mount point; move its content into the data directory",
+                path.display()
+            ))),
+        }
     }
 }
 

@@ -115,7 +115,10 @@ fn write_the_fixture() {
         if deletes {
             erasure::delete_all(&mut replica);
         }
-        put_log(&mut out, &erasure::blanked(&replica, |index| index % 2 == 0));
+        put_log(
+            &mut out,
+            &erasure::blanked(&replica, |index| index % 2 == 0),
+        );
     }
     fs::write(fixture(LATEST_LEVEL), out).expect("written");
 }
@@ -161,7 +164,9 @@ fn logs_of_every_level_decide_alike_once_their_hunts_are_deleted_and_blanked() {
             erasure::delete_all(&mut replica);
             let copy = erasure::blanked(&replica, |_| true);
             let both = copy.log.iter().zip(&replica.log);
-            blanked += both.filter(|(ours, theirs)| ours.entry != theirs.entry).count();
+            blanked += both
+                .filter(|(ours, theirs)| ours.entry != theirs.entry)
+                .count();
         }
         assert!(blanked > 8, "level {level}");
     }
@@ -214,7 +219,10 @@ fn logs_of_every_level_replay_with_their_original_results() {
             logs += 1;
         }
         // Level 6 adds four logs with rulings, and level 11 two with erasures.
-        assert_eq!(logs, 8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11));
+        assert_eq!(
+            logs,
+            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11)
+        );
     }
 }
 

@@ -9,7 +9,8 @@ mod snapshots;
 
 pub(crate) use rebuild_records::RebuildRecordsError;
 pub(crate) use rebuild_records::{
-    apply as apply_stored, replay as replay_stored, verify as verify_snapshot,
+    apply as apply_stored, fill_gap as fill_records, replay as replay_stored,
+    verify as verify_snapshot,
 };
 pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_aside};
 pub(super) use rebuild_snapshot::rebuild_snapshot;

@@ -84,7 +84,7 @@ pub(in crate::partition) async fn fill_missing_records(
 }
 
 /// Replays the log up to the end of `gap`, keeping the records within it.
-fn fill_gap(
+pub(crate) fn fill_gap(
     log: &PartitionLog,
     snapshots: &SnapshotStore,
     gap: Range<u64>,

@@ -107,8 +107,8 @@ pub(crate) fn delete_all(replica: &mut Replica) {
     let view = replica.machine.view().clone();
     for (number, hunt) in view.hunts(None, usize::MAX).enumerate() {
         let events = vec![cancel(hunt.id(), ""), delete(hunt.id())];
-        let session = huntlog_machine::key_session("cleaner", &number.to_string());
-        let command = encode_batch(&batch(&session, 0, 0, events)).with_key("cleaner");
+        let session = huntlog_machine::key_session(crate::keys::OWNER, &format!("delete-{number}"));
+        let command = encode_batch(&batch(&session, 0, 0, events)).with_key(crate::keys::OWNER);
         replica.apply(0, &[command]);
     }
     assert_eq!(replica.machine.view().hunt_count(), 0);
@@ -143,7 +143,10 @@ fn read(replica: &Replica) -> Vec<String> {
             blanker.blank(&mut committed);
             let (event, effects) = (committed.event, Vec::from_iter(committed.effects));
             let (offset, is_erased) = (committed.offset, event.is_erased);
-            all.push(format!("{offset} {is_erased} {:?} {effects:?}", event.to_owned()));
+            all.push(format!(
+                "{offset} {is_erased} {:?} {effects:?}",
+                event.to_owned()
+            ));
         }
     }
     all
@@ -197,7 +200,7 @@ proptest! {
         let definition = changed(&game, &changes).filter(|it| hashing(it) == hashing(&own)).unwrap_or(own);
         let results = |game: &Game| {
             let what_if = what_if(&game.replica, HUNT, &definition, &[]);
-            (board(game.hunt()), what_if.ranks, what_if.amendment.events)
+            (board(game.hunt()), what_if.ranks, what_if.amendment.event_count)
         };
         game.append(0, Vec::new());
         let before = results(&game);
@@ -270,7 +273,13 @@ fn a_rewritten_log_and_its_snapshots_have_no_erased_text_and_all_others() {
     game.append(1, vec![erase("ada"), report("ada", b"late-of-ada")]);
     let refused = batch("nobody", 0, 1, vec![report("ada", b"refused-of-ada")]);
     game.replica.append(0, &refused);
-    game.append(1, vec![announce(HUNT, "", "news-of-all"), cancel(HUNT, "end-of-all")]);
+    game.append(
+        1,
+        vec![
+            announce(HUNT, "", "news-of-all"),
+            cancel(HUNT, "end-of-all"),
+        ],
+    );
 
     let found = |game: &Game, owner: &str| {
         let (view, mut bytes) = (game.replica.machine.view(), Vec::new());
@@ -283,13 +292,29 @@ fn a_rewritten_log_and_its_snapshots_have_no_erased_text_and_all_others() {
             bytes.extend(logged.entry.unwrap_or(Bytes::new()));
             bytes.extend(logged.record);
         }
-        let text = String::from_utf8_lossy(&bytes).to_lowercase().replace('-', "");
-        let fields = ["name", "wrong", "locked", "position", "rename", "reason", "ban", "late", "refused", "news", "end"];
-        fields.iter().filter(|it| text.contains(&format!("{it}of{owner}"))).count()
+        let text = String::from_utf8_lossy(&bytes)
+            .to_lowercase()
+            .replace('-', "");
+        let fields = [
+            "name", "wrong", "locked", "position", "rename", "reason", "ban", "late", "refused",
+            "news", "end",
+        ];
+        fields
+            .iter()
+            .filter(|it| text.contains(&format!("{it}of{owner}")))
+            .count()
     };
-    assert_eq!(["ada", "bob", "all"].map(|it| found(&game, it)), [0, 7, 2], "I39");
+    assert_eq!(
+        ["ada", "bob", "all"].map(|it| found(&game, it)),
+        [0, 7, 2],
+        "I39"
+    );
     game.append(1, vec![delete(HUNT)]);
-    assert_eq!(["ada", "bob", "all"].map(|it| found(&game, it)), [0, 0, 0], "I39");
+    assert_eq!(
+        ["ada", "bob", "all"].map(|it| found(&game, it)),
+        [0, 0, 0],
+        "I39"
+    );
 }
 
 #[test]
@@ -321,7 +346,12 @@ fn an_amendment_after_an_erasure_leaves_a_treasure_that_an_earlier_one_gave() {
     let mut definition = plain_definition();
     definition.treasures[0].limit = 1;
     let mut game = Game::new(LATEST_LEVEL, definition.clone());
-    let play = |player, answer| [attempt(HUNT, player, "a", answer), claim(HUNT, player, "gold")];
+    let play = |player, answer| {
+        [
+            attempt(HUNT, player, "a", answer),
+            claim(HUNT, player, "gold"),
+        ]
+    };
     game.append(5_000, [play("p", "variant"), play("q", "a")].concat());
     let variant = answer_hash(b"salt", "variant");
     definition.clues[0].answer_hashes.push(variant);
@@ -334,7 +364,10 @@ fn an_amendment_after_an_erasure_leaves_a_treasure_that_an_earlier_one_gave() {
     definition.clues[0].points = 20;
     amend(&mut game, &definition, &[]);
     let gold = game.hunt().treasure_stats(9).next().unwrap();
-    assert_eq!((gold.winners, game.hunt().player("p").unwrap().points()), (vec!["p"], 25));
+    assert_eq!(
+        (gold.winners, game.hunt().player("p").unwrap().points()),
+        (vec!["p"], 25)
+    );
 }
 
 #[test]
@@ -346,18 +379,43 @@ fn a_deleted_hunt_frees_its_place_but_not_its_id_and_can_still_be_read() {
     };
     let mut game = Game::with_limits(limits, LATEST_LEVEL, plain_definition());
     let new = |id: &str| create(id, small_definition());
-    let events = vec![new("third"), new("fourth"), delete(HUNT), delete("other"), custom("other", b"")];
-    let expected = [None, Some(HuntsFull), Some(IllegalTransition), None, Some(HuntDeleted)];
+    let events = vec![
+        new("third"),
+        new("fourth"),
+        delete(HUNT),
+        delete("other"),
+        custom("other", b""),
+    ];
+    let expected = [
+        None,
+        Some(HuntsFull),
+        Some(IllegalTransition),
+        None,
+        Some(HuntDeleted),
+    ];
     assert_eq!(rejections(&mut game, events), expected);
     let deleted_at = game.replica.log.len() as u64 - 1;
 
     // `other` was due to start, and `third` has moved to its slot.
     game.append(9_000, Vec::new());
-    let events = vec![new("other"), delete("other"), custom("other", b""), delete("third")];
-    let expected = [Some(HuntDeleted), Some(HuntDeleted), Some(HuntDeleted), None];
+    let events = vec![
+        new("other"),
+        delete("other"),
+        custom("other", b""),
+        delete("third"),
+    ];
+    let expected = [
+        Some(HuntDeleted),
+        Some(HuntDeleted),
+        Some(HuntDeleted),
+        None,
+    ];
     assert_eq!(rejections(&mut game, events), expected);
     let view = game.replica.machine.view();
-    assert_eq!(Vec::from_iter(view.hunts(None, 9).map(|it| it.id())), [HUNT]);
+    assert_eq!(
+        Vec::from_iter(view.hunts(None, 9).map(|it| it.id())),
+        [HUNT]
+    );
     let filter = Filter {
         hunts: vec!["other".into()],
         ..Filter::default()
@@ -413,11 +471,21 @@ fn a_group_forgets_erased_reasons_and_settles_a_deleted_hunt() {
         ..Settle::default()
     };
     let key = Key::new(HUNT, "");
-    let fence = change(&mut game, GroupChange::Settle(joined)).shards.grant_of(&key).1;
-    let keys = [(HUNT, "p"), (HUNT, "q"), (HUNT, ""), ("other", "p")].map(|it| Key::new(it.0, it.1));
+    let fence = change(&mut game, GroupChange::Settle(joined))
+        .shards
+        .grant_of(&key)
+        .1;
+    let keys =
+        [(HUNT, "p"), (HUNT, "q"), (HUNT, ""), ("other", "p")].map(|it| Key::new(it.0, it.1));
     for key in &keys {
         let control = Control::Hold(key.clone(), "quote".into());
-        change(&mut game, GroupChange::Control { request: 0, control });
+        change(
+            &mut game,
+            GroupChange::Control {
+                request: 0,
+                control,
+            },
+        );
     }
     game.append(0, vec![erase("p")]);
     let group = game.replica.machine.view().group("g").unwrap();
@@ -444,7 +512,9 @@ fn a_group_forgets_erased_reasons_and_settles_a_deleted_hunt() {
     // The reason of this refusal depends on an answer that the deletion blanks.
     let refused = acknowledge(&mut game, 1, vec![attempt(HUNT, "q", "a", "a"); 2]);
     let why = Stale::Rejected(RejectReason::ClueSolved);
-    assert!(matches!(refused, BatchResult::Refused(Refusal::AckStale { why: it, .. }) if it == why));
+    assert!(
+        matches!(refused, BatchResult::Refused(Refusal::AckStale { why: it, .. }) if it == why)
+    );
     game.append(0, vec![cancel(HUNT, ""), delete(HUNT)]);
     let applied = acknowledge(&mut game, 2, vec![custom("other", b"")]);
     assert!(matches!(applied, BatchResult::Applied(_)), "{applied:?}");

@@ -50,6 +50,7 @@ def test_every_field_of_the_wrapped_requests_is_reachable(client, new_hunt, monk
     client.hunts(partition=1, page_token=client.hunts(limit=1).next_page_token, stale=True)
     for frames in (2, timedelta(hours=1), "changes"):
         client.history(hunt, first=at, last=at, frames=frames, players="ada", stale=True)
+    assert all(it.as_of.public_view for it in client.history(hunt, public_view=True))
     filters = {"hunts": hunt, "players": "ada", "kinds": "custom", "effects": "clue_solved"}
     client.read(**filters, start="1:1", max_events=1, stale=True).close()
     for start in ("1:1", "end"):

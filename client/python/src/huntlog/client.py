@@ -232,12 +232,14 @@ class AsyncClient:
         frames: int | timedelta | Literal["changes"] = 100,
         top: int = 10,
         players: Names = (),
+        public_view: bool = False,
         stale: bool | Stale = False,
         timeout: float | None = None,
     ) -> list[pb.ScoreboardFrame]:
         """Returns the `top` rows and those of `players` over time. Each frame is a difference.
 
         `frames` is their number, the time between them, or "changes" for one at each change.
+        The `public_view` takes only a number of `frames` and `top`, and ends at a freeze.
         """
         spacing: dict[str, Any] = {"changes": {}}
         if frames != "changes":
@@ -249,6 +251,7 @@ class AsyncClient:
             first=_moment(first),
             last=_moment(last),
             players=[players] if isinstance(players, str) else players,
+            public_view=public_view,
             **spacing,
         )
         cluster, method = self._cluster, "HuntService/GetScoreboardHistory"
@@ -261,6 +264,8 @@ class AsyncClient:
                     found += page.frames
             finally:
                 stream.cancel()
+            if public_view and not all(it.as_of.public_view for it in found):
+                raise Error("the node is too old for public_view", "FEATURE_LEVEL")
             return found
 
         return await cluster.retry(0, attempt, cluster.timeout_or(timeout))

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
@@ -13,7 +14,6 @@ use huntlog_raft::{MachineRules, NodeId, PartitionId, Peers};
 use huntlog_storage::{Identity, Options, Storage, Vote};
 use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 
-use super::restore::target::inherit_owners;
 use super::{ExitStatus, RunArgs};
 use crate::auth::{Audit, Policy, Security};
 use crate::cluster::{NodeIdentity, load_or_mint};
@@ -44,6 +44,10 @@ pub struct CompactArgs {
 pub enum CompactFailure {
     #[error("{0} is not the data directory of a node that has run; check node.data_dir")]
     NoDirectory(String),
+    #[error(
+        "the node could not read files that root writes; run this as the data directory's owner, with `sudo -u '#{0}'`"
+    )]
+    Root(u32),
     #[error(transparent)]
     Node(#[from] NodeError),
     #[error(
@@ -63,7 +67,7 @@ pub enum CompactFailure {
 impl CompactFailure {
     pub fn exit_status(&self) -> ExitStatus {
         match self {
-            Self::NoDirectory(_) => ExitStatus::Configuration,
+            Self::NoDirectory(_) | Self::Root(_) => ExitStatus::Configuration,
             Self::Node(error) | Self::Unfinished(error) => ExitStatus::of(error),
             Self::Unconfirmed(..) | Self::Io(_) | Self::Compact(CompactError::Io(_)) => {
                 ExitStatus::Environment
@@ -92,18 +96,12 @@ impl CompactArgs {
         if Identity::read(dir).map_err(NodeError::from)?.is_none() {
             return Err(CompactFailure::NoDirectory(dir.display().to_string()));
         }
-        let result = self.rewrite(open(config)?, config, report);
         // Even an opening writes files, which the node has to be able to read.
-        result.and(inherit_owners(dir).map_err(Into::into))
-    }
-
-    fn rewrite(
-        &self,
-        storage: Storage,
-        config: &Config,
-        report: &mut impl Write,
-    ) -> Result<(), CompactFailure> {
-        let (dir, id) = (&config.node.data_dir, NodeId(config.node.id));
+        let owner = dir.metadata()?.uid();
+        if owner != 0 && rustix::process::geteuid().is_root() {
+            return Err(CompactFailure::Root(owner));
+        }
+        let (storage, id) = (open(config)?, NodeId(config.node.id));
         let partitions = u32::try_from(config.cluster.partitions).expect("it is validated");
         let identity = load_or_mint(
             &storage,
@@ -177,11 +175,10 @@ impl CompactArgs {
             reserve_bytes: 0,
             ..options()
         };
-        let write = |target: &Storage| compaction.rewrite(&storage, target);
-        let replaced = storage.replace_with(target, write, |_| inherit_owners(dir));
+        let replaced = storage.replace_with(target, |it| compaction.rewrite(&storage, it));
         bar.finish_and_clear();
         replaced?;
-        drop(storage);
+        storage.close().map_err(io::Error::other)?;
         // The opening moves the new storage into place.
         let reopened = open(config).map_err(CompactFailure::Unfinished)?;
         reopened.close().map_err(io::Error::other)?;
@@ -286,8 +283,6 @@ fn used_bytes(path: &Path) -> io::Result<u64> {
             .read_dir()?
             .map(|entry| used_bytes(&entry?.path()))
             .sum(),
-        false => Ok(metadata
-            .len()
-            .min(512 * std::os::unix::fs::MetadataExt::blocks(&metadata))),
+        false => Ok(metadata.len().min(512 * metadata.blocks())),
     }
 }

@@ -157,7 +157,7 @@ fn check_definitions(batch: &Batch) -> Result<(), InvalidRequest> {
 }
 
 fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
-    let is_hunt = |id: &str| view.hunt(id).is_some();
+    let is_hunt = |id: &str| view.hunt(id).is_some() || view.is_deleted(id);
     for one in &mut batch.expected_revisions {
         settle_id(&mut one.hunt, is_hunt);
     }

@@ -364,8 +364,19 @@ impl<'a> Visibility<'a> {
         else {
             return false;
         };
-        let is_public = || {
-            is_public(kind, &committed.effects) && self.is_disclosed(hunt, player, committed.offset)
+        let is_public = || match kind {
+            // Subscribers need these to remove their copies, also of a frozen or deleted hunt.
+            Kind::HuntDeleted(_) => self.view.is_some_and(|it| it.is_deleted(hunt)),
+            Kind::PlayerErased(_) => {
+                let present = self.view.and_then(|it| it.hunt(hunt));
+                let shown = present.map(|it| it.frozen().map_or(it, |frozen| &frozen.hunt));
+                shown.is_some_and(|it| it.player(player).is_some())
+                    && self.is_disclosed(hunt, player, 0)
+            }
+            _ => {
+                is_public(kind, &committed.effects)
+                    && self.is_disclosed(hunt, player, committed.offset)
+            }
         };
         if !self.identity.reaches_hunt(hunt) || self.public && !is_public() {
             return false;

@@ -85,7 +85,7 @@ impl Storage {
     }
 
     /// Has `write` fill an empty storage, which then replaces this one from the next opening on. It
-    /// must call [`Self::save_compacted`]. `prepare` gets the finished subdirectory. Blocks.
+    /// must call [`Self::save_compacted`]. Blocks.
     ///
     /// # Errors
     /// When any step fails. This storage then stays, unless only the last sync has failed.
@@ -93,7 +93,6 @@ impl Storage {
         &self,
         options: Options,
         write: impl FnOnce(&Storage) -> Result<(), E>,
-        prepare: impl FnOnce(&Path) -> io::Result<()>,
     ) -> Result<(), E> {
         let dir = self.owner.pipeline.files.path("");
         self.check_replaceable()?;
@@ -102,7 +101,6 @@ impl Storage {
             let (storage, _) = Storage::open(&new, options).map_err(io::Error::other)?;
             write(&storage)?;
             storage.close().map_err(io::Error::other)?;
-            prepare(&new)?;
             sync_dir(&new)?;
             fs::rename(&new, dir.join(COMMITTED))?;
             Ok(sync_dir(&dir)?)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{ApplyContext, VALIDATED};
+use crate::EventRef;
 use crate::codec::batch::BatchRef;
 use crate::codec::entry::EncodedCommandRef;
 use crate::erasure::DeletedHunt;
@@ -15,19 +16,19 @@ impl<'e> ApplyContext<'_, 'e> {
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,
     ) {
-        let mut indexes = command.hunts;
+        let (mut indexes, mut hunts) = (command.hunts, Vec::new());
         while let Some(index) = indexes.next().expect(VALIDATED) {
-            let (touched, id) = (&self.hunts[index], self.entry.hunts()[index]);
-            let has_erased_player = |slot| {
-                let erased = &self.view.hunts.at(slot).erased;
-                let mut events = batch.events().expect(VALIDATED).flatten();
-                events.any(|it| it.hunt == id && erased.contains(it.player))
-            };
-            if touched.is_deleted
-                || touched.has_erased && touched.slot.is_some_and(has_erased_player)
-            {
-                return (self.view.erasures).mark(self.log_id.index, self.view.time_ms);
-            }
+            hunts.push(&self.hunts[index]);
+        }
+        let is_erased = |event: EventRef<'_>| {
+            let slot = hunts[event.hunt_index].slot;
+            slot.is_some_and(|it| self.view.hunts.at(it).erased.contains(event.player))
+        };
+        if hunts.iter().any(|it| it.is_deleted)
+            || hunts.iter().any(|it| it.has_erased)
+                && batch.events().expect(VALIDATED).flatten().any(is_erased)
+        {
+            (self.view.erasures).mark(self.log_id.index, self.view.time_ms);
         }
     }
 

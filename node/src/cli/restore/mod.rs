@@ -2,7 +2,7 @@
 
 mod inputs;
 mod report;
-pub(super) mod target;
+mod target;
 
 use std::fs;
 use std::io::{self, Write};

@@ -107,7 +107,7 @@ fn done_file(file: &Path, config: &Config) -> PathBuf {
 }
 
 /// Gives all that root has written in `dir` to the owner of `dir`.
-pub(in crate::cli) fn inherit_owners(dir: &Path) -> io::Result<()> {
+fn inherit_owners(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name() != "lost+found" {

@@ -53,21 +53,18 @@ fn write_new(storage: &Storage) -> io::Result<()> {
 }
 
 /// Returns a directory with the old storage, and the result of replacing that.
-fn replace(
-    write: impl FnOnce(&Storage) -> io::Result<()>,
-    prepare: impl FnOnce(&Path) -> io::Result<()>,
-) -> (TempDir, io::Result<()>) {
+fn replace(write: impl FnOnce(&Storage) -> io::Result<()>) -> (TempDir, io::Result<()>) {
     let dir = tempfile::tempdir().unwrap();
     let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     fill(&storage, OLD);
-    let result = storage.replace_with(small_segments(), write, prepare);
+    let result = storage.replace_with(small_segments(), write);
     storage.close().unwrap();
     (dir, result)
 }
 
 /// Returns a directory whose replacement is committed, and not yet moved into place.
 fn committed() -> TempDir {
-    let (dir, result) = replace(write_new, |_| Ok(()));
+    let (dir, result) = replace(write_new);
     result.unwrap();
     dir
 }
@@ -152,14 +149,10 @@ fn an_uncommitted_replacement_opens_as_the_old_storage() {
 
 #[test]
 fn a_failed_replacement_frees_its_space_and_leaves_the_old_storage() {
-    let failure = || Err(io::Error::other("planned"));
-    let in_write = replace(|new| write_new(new).and(failure()), |_| Ok(()));
-    let in_prepare = replace(write_new, |_| failure());
-    for (dir, result) in [in_write, in_prepare] {
-        assert_eq!(result.unwrap_err().to_string(), "planned");
-        assert!(!dir.path().join("compacting").exists());
-        assert_opens_as(dir.path(), OLD, "failed");
-    }
+    let (dir, result) = replace(|new| write_new(new).and(Err(io::Error::other("planned"))));
+    assert_eq!(result.unwrap_err().to_string(), "planned");
+    assert!(!dir.path().join("compacting").exists());
+    assert_opens_as(dir.path(), OLD, "failed");
 }
 
 #[test]

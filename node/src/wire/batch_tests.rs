@@ -192,6 +192,8 @@ fn every_ruling() -> Vec<v1::Event> {
                 reason: "r".into(),
             }),
         ),
+        event("p", Kind::PlayerErased(v1::PlayerErased {})),
+        event("", Kind::HuntDeleted(v1::HuntDeleted {})),
     ]
 }
 

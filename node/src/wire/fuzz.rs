@@ -122,7 +122,7 @@ fn kind() -> impl Strategy<Value = Option<Kind>> {
             id(),
             time(),
             any::<(Option<u64>, i64, u32, bool)>(),
-            0..14_usize
+            0..16_usize
         )
             .prop_map(any_ruling),
     ]
@@ -204,6 +204,8 @@ fn any_ruling(
             ends_at: solved_at,
             reason,
         }),
+        13 => Kind::PlayerErased(v1::PlayerErased {}),
+        14 => Kind::HuntDeleted(v1::HuntDeleted {}),
         _ => Kind::ClueReleased(v1::ClueReleased { clue }),
     })
 }

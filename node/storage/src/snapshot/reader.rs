@@ -16,6 +16,14 @@ pub struct RawSnapshot {
     info: SnapshotInfo,
 }
 
+impl std::fmt::Debug for RawSnapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RawSnapshot")
+            .field("info", &self.info)
+            .finish_non_exhaustive()
+    }
+}
+
 impl RawSnapshot {
     pub(super) fn new(file: Arc<dyn File>, info: SnapshotInfo) -> Self {
         Self { file, info }
@@ -47,6 +55,14 @@ pub struct SnapshotReader {
     meta: Bytes,
     block: Bytes,
     buffer: Vec<u8>,
+}
+
+impl std::fmt::Debug for SnapshotReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SnapshotReader")
+            .field("info", &self.raw.info)
+            .finish_non_exhaustive()
+    }
 }
 
 impl SnapshotReader {

@@ -335,3 +335,25 @@ async fn a_freeze_hides_the_standings_and_their_history_but_not_the_state_or_a_n
     let narrowed = v1::GetScoreboardHistoryRequest { first, ..request };
     assert!(public.scoreboard_history(narrowed).await.is_err());
 }
+
+#[tokio::test]
+async fn the_public_learns_of_the_erasure_of_what_it_has_seen_also_during_a_freeze() {
+    let callers = Callers::start(1, &[("public", "roles = ['public']")]).await;
+    let erased = |player| event::of_kind("h", player, Kind::PlayerErased(v1::PlayerErased {}));
+    let mut events = running_hunt("h");
+    events.extend([
+        event::of_kind("h", "", Kind::ScoreboardFrozen(v1::ScoreboardFrozen {})),
+        event::player_registered("h", "late", "Late"),
+        erased("late"),
+        erased("stranger"),
+        erased("ann"),
+    ]);
+    events.extend(running_hunt("gone"));
+    let deleted = event::of_kind("gone", "", Kind::HuntDeleted(v1::HuntDeleted {}));
+    events.extend([event::hunt_finished("gone"), deleted.clone()]);
+    callers.append_events(events).await;
+
+    let seen = subscribed_events(&callers.client(1, "public"), 7).await;
+    let last = seen.into_iter().skip(5).filter_map(|it| it.event);
+    assert_eq!(Vec::from_iter(last), [erased("ann"), deleted]);
+}

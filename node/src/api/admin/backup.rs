@@ -10,7 +10,7 @@ use huntlog_raft::{LogId, PartitionId};
 use tonic::{Response, Status};
 
 use super::AdminApi;
-use super::members::{RpcResult, refused};
+use super::members::{RpcResult, forward, refused};
 use crate::api::append::committed;
 use crate::api::reading::read_mark;
 use crate::partition::{LogCopy, LogPart, Partition};
@@ -94,14 +94,7 @@ impl AdminApi {
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             let leader_level = partition.check_leaders_level(leader.id, LEVEL_FORKS);
             leader_level.map_err(refused)?;
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel)
-                    .record_backup(request)
-                    .await
-            };
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.record_backup(request), partition, leader, call);
         }
         let receiver = partition.submit(encode_backup_time(request.forget));
         committed(receiver.map_err(refused)?, &call)

@@ -37,6 +37,16 @@ fn in_words(members: &BTreeMap<NodeId, MemberNode>) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
+/// Forwards an admin request to the leader of a partition, as a call of `$method`.
+macro_rules! forward {
+    ($api:ident.$method:ident($request:ident), $partition:ident, $leader:ident, $call:ident) => {{
+        let send = async |channel, request| AdminServiceClient::new(channel).$method(request).await;
+        $api.forward(&$partition, &$leader, &$call, $request, send)
+            .await
+    }};
+}
+pub(super) use forward;
+
 impl AdminApi {
     /// Returns partition 0, whose members and feature level are the cluster's. The other partitions
     /// follow it, so the change is refused if `named` is any other partition.
@@ -118,12 +128,7 @@ impl AdminApi {
             .running(PartitionId(request.partition))
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel).list_members(request).await
-            };
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.list_members(request), partition, leader, call);
         }
         let effective = partition.raft().state().members();
         let committed = partition.raft().state().committed_members();
@@ -157,11 +162,7 @@ impl AdminApi {
             .map_err(refused)?;
         let (id, node) = node_from_proto(request.node.clone()).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            let send =
-                async |channel, request| AdminServiceClient::new(channel).add_member(request).await;
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.add_member(request), partition, leader, call);
         }
         let replaces = Some(NodeId(request.replaces_node_id)).filter(|id| id.0 != 0);
         let added = self
@@ -184,14 +185,7 @@ impl AdminApi {
             .partition_of_members(request.partition)
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel)
-                    .promote_member(request)
-                    .await
-            };
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.promote_member(request), partition, leader, call);
         }
         let id = request.node_id;
         let promoted = self.changer.promote(&partition, NodeId(id), request.force);

@@ -7,7 +7,7 @@ use huntlog_raft::{NodeId, PartitionId};
 use tonic::Response;
 
 use super::AdminApi;
-use super::members::{RpcResult, refused, within};
+use super::members::{RpcResult, forward, refused, within};
 use crate::cluster::Change;
 use crate::limits;
 use crate::routing::{Call, Route};
@@ -26,12 +26,7 @@ impl AdminApi {
             first
                 .check_leaders_level(leader.id, LEVEL_PLACEMENT)
                 .map_err(refused)?;
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel)
-                    .set_placement(request)
-                    .await
-            };
-            return self.forward(&first, &leader, &call, request, send).await;
+            return forward!(self.set_placement(request), first, leader, call);
         }
         let placed = within(
             &call,
@@ -53,12 +48,7 @@ impl AdminApi {
     ) -> RpcResult<v1::CancelRemovalResponse> {
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel)
-                    .cancel_removal(request)
-                    .await
-            };
-            return self.forward(&first, &leader, &call, request, send).await;
+            return forward!(self.cancel_removal(request), first, leader, call);
         }
         let cancelled = self.changer.cancel_removal(&first, NodeId(request.node_id));
         Ok(Response::new(v1::CancelRemovalResponse {
@@ -92,9 +82,7 @@ impl AdminApi {
             first
                 .check_leaders_level(leader.id, LEVEL_POOLS)
                 .map_err(refused)?;
-            let send =
-                async |channel, request| AdminServiceClient::new(channel).add_pool(request).await;
-            return self.forward(&first, &leader, &call, request, send).await;
+            return forward!(self.add_pool(request), first, leader, call);
         }
         // On a task of its own, so that a cancelled call cannot end it between two steps.
         let adding =

@@ -7,7 +7,7 @@ use huntlog_raft::PartitionId;
 use tonic::Response;
 
 use super::AdminApi;
-use super::members::{RpcResult, refused, within};
+use super::members::{RpcResult, forward, refused, within};
 use crate::cluster::{Change, MemberError};
 use crate::partition::WriteError;
 use crate::routing::{Call, Route};
@@ -34,14 +34,7 @@ impl AdminApi {
                 }),
                 error => refused(error),
             })?;
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel)
-                    .finalize_upgrade(request)
-                    .await
-            };
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.finalize_upgrade(request), partition, leader, call);
         }
         let raised = within(&call, self.changer.finalize(&partition)).await?;
         Ok(Response::new(v1::FinalizeUpgradeResponse {
@@ -66,12 +59,7 @@ impl AdminApi {
             // leader's release first.
             let leader_level = partition.check_leaders_level(leader.id, LEVEL_RESULT_LIMITS);
             leader_level.map_err(refused)?;
-            let send = async |channel, request| {
-                AdminServiceClient::new(channel).accept_time(request).await
-            };
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.accept_time(request), partition, leader, call);
         }
         let accepted = partition.accept_time(until_ms);
         let accepted = tokio::time::timeout_at(call.deadline, accepted).await;

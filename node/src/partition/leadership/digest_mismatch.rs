@@ -33,17 +33,9 @@ pub struct QuorumDisagrees {
 }
 
 /// The replicas that have contradicted this node since it started.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(in crate::partition) struct DigestMismatches {
     seen: watch::Sender<BTreeMap<NodeId, DigestMismatch>>,
-}
-
-impl Default for DigestMismatches {
-    fn default() -> Self {
-        Self {
-            seen: watch::Sender::new(BTreeMap::new()),
-        }
-    }
 }
 
 impl DigestMismatches {

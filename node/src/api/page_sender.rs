@@ -19,24 +19,12 @@ use crate::status::ApiError;
 use crate::wire::Visibility;
 
 /// The reason why a page queue was interrupted.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(super) enum Interruption {
     /// The client went away, or it stalled and has been told so.
     Stopped(Stopped),
     /// The log could not be read, or the stream may not go on.
     Failed(ApiError),
-}
-
-impl From<Stopped> for Interruption {
-    fn from(stopped: Stopped) -> Self {
-        Self::Stopped(stopped)
-    }
-}
-
-impl From<ApiError> for Interruption {
-    fn from(error: ApiError) -> Self {
-        Self::Failed(error)
-    }
 }
 
 impl From<ReadEventsError> for Interruption {

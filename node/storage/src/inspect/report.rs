@@ -4,7 +4,6 @@ use crate::entry::Vote;
 use crate::segment::Position;
 use huntlog_ids::{LogId, NodeId, PartitionId};
 use serde::Serialize;
-use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
@@ -44,25 +43,18 @@ impl Inspection {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
     /// A state that a crash may leave; nothing is lost.
+    #[display("note")]
     Note,
     /// Damage that a node repairs by itself, from undamaged data.
+    #[display("repaired")]
     Repaired,
     /// Damage that keeps a node from starting, or makes reads of the affected data fail.
+    #[display("refused")]
     Refused,
-}
-
-impl fmt::Display for Severity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Severity::Note => "note",
-            Severity::Repaired => "repaired",
-            Severity::Refused => "refused",
-        })
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -76,7 +68,8 @@ pub struct Finding {
     pub what_to_do: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
+#[display("segment {segment} byte {offset}")]
 pub struct FilePosition {
     pub segment: u64,
     /// Byte offset in the segment's file.
@@ -89,12 +82,6 @@ impl From<Position> for FilePosition {
             segment: position.segment,
             offset: position.offset,
         }
-    }
-}
-
-impl fmt::Display for FilePosition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "segment {} byte {}", self.segment, self.offset)
     }
 }
 

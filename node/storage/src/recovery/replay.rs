@@ -56,22 +56,11 @@ pub(super) fn link_at(
 }
 
 /// The reason the index was not brought up to date.
+#[derive(derive_more::From)]
 pub(crate) enum ReplayError {
     Log(OpenError),
     /// The index is at fault and has to be rebuilt, unless the disk is full.
     Index(IndexFault),
-}
-
-impl From<IndexFault> for ReplayError {
-    fn from(fault: IndexFault) -> Self {
-        ReplayError::Index(fault)
-    }
-}
-
-impl From<OpenError> for ReplayError {
-    fn from(error: OpenError) -> Self {
-        ReplayError::Log(error)
-    }
 }
 
 /// Adds the frames that the index lacks: those after its cursor, then those of `first_batch`.

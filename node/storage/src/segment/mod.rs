@@ -22,14 +22,13 @@ pub(crate) use footer::Footer;
 pub(crate) use frame::{FRAME_HEADER_BYTES, Frame, FrameKind, decode_frame};
 pub(crate) use reader::{LastHeader, Next, SegmentReader, find_headers};
 
-use std::fmt;
-
 pub(crate) const ALIGNMENT: u64 = 8;
 
 pub(crate) const DIR: &str = "segments";
 
 /// A place in the log's files. A higher position was written later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, derive_more::Display)]
+#[display("segment {segment} byte {offset}")]
 pub(crate) struct Position {
     pub segment: u64,
     pub offset: u64,
@@ -38,12 +37,6 @@ pub(crate) struct Position {
 impl Position {
     pub(crate) const fn new(segment: u64, offset: u64) -> Self {
         Self { segment, offset }
-    }
-}
-
-impl fmt::Display for Position {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "segment {} byte {}", self.segment, self.offset)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The types that openraft runs with, and their plain forms for the rest of the node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -89,14 +88,9 @@ pub fn retired_ids<'a>(nodes: impl IntoIterator<Item = &'a MemberNode>) -> BTree
 }
 
 /// A normal entry's payload, in the machine's encoding.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{} bytes", _0.len())]
 pub(crate) struct EntryData(pub Bytes);
-
-impl fmt::Display for EntryData {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
 
 /// The machine's response to an applied entry; `None` for Raft's own entries.
 #[derive(Debug, Clone)]

@@ -7,18 +7,13 @@ use std::fmt;
 use super::{Clue, HuntDefinition};
 use crate::limits::{CLUES_MAX, HINTS_PER_CLUE_MAX, ID_BYTES_MAX, TREASURES_MAX};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{path}: {message}")]
 pub struct DefinitionFault {
     /// The path of the faulty part, such as `clues[3].requires[0]`.
     pub path: String,
     /// The fault, and how to put it right.
     pub message: String,
-}
-
-impl fmt::Display for DefinitionFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.path, self.message)
-    }
 }
 
 impl HuntDefinition {

@@ -1,7 +1,5 @@
 //! The search for the point in the log that an offset, a revision or a time names.
 
-use std::fmt;
-
 use super::{Archive, Past, PastError, damaged};
 use crate::committed::{self, Filter};
 use crate::{Hunt, RecordHeader, View};
@@ -18,7 +16,8 @@ pub enum Moment {
 }
 
 /// A moment, in all its measures.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
+#[display("offset {end_offset} and revision {revision}")]
 pub struct Point {
     /// Every event below this offset has happened.
     pub end_offset: u64,
@@ -52,16 +51,6 @@ impl Point {
     /// Returns the index of the last entry that has happened, wholly or in part.
     pub(super) fn last_index(self) -> u64 {
         self.next_index - u64::from(!self.is_within_entry)
-    }
-}
-
-impl fmt::Display for Point {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "offset {} and revision {}",
-            self.end_offset, self.revision
-        )
     }
 }
 

@@ -37,35 +37,28 @@ pub(crate) struct Deployment {
 }
 
 /// Something that a load can exhaust.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, derive_more::Display)]
 #[serde(rename_all = "snake_case", tag = "resource", content = "group")]
 pub(crate) enum Resource {
     /// The cores of the busiest machine.
+    #[display("CPU")]
     Cpu,
     /// The cores that the leader of one partition can use.
+    #[display("CPU of one partition")]
     PartitionCpu,
     /// The rate at which a disk writes.
+    #[display("disk writes")]
     DiskWrites,
     /// The network of the busiest machine, both directions added.
+    #[display("network")]
     Network,
+    #[display("memory")]
     Memory,
+    #[display("disk space")]
     DiskSpace,
     /// The handlers of this group.
+    #[display("handlers of {_0}")]
     Handlers(String),
-}
-
-impl std::fmt::Display for Resource {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Cpu => "CPU",
-            Self::PartitionCpu => "CPU of one partition",
-            Self::DiskWrites => "disk writes",
-            Self::Network => "network",
-            Self::Memory => "memory",
-            Self::DiskSpace => "disk space",
-            Self::Handlers(group) => return write!(f, "handlers of {group}"),
-        })
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]

@@ -262,6 +262,11 @@ impl<'a> EncodedRuling<'a> {
         self.clue
     }
 
+    /// Returns whether it has a name or a reason, whose length is the first byte of the content.
+    pub(crate) fn has_text(&self) -> bool {
+        self.event_type == EventType::PlayerRenamed || !self.content.starts_with(&[0])
+    }
+
     pub fn decode(&self) -> Result<Ruling, DecodeError> {
         let what = "ruling";
         let mut reader = Reader::new(self.content);

@@ -50,6 +50,11 @@ pub struct Compaction<'a> {
 /// Checks that no member of the cluster can have a release that cannot read blanked entries.
 pub fn check_level(storage: &Storage, rules: &MachineRules) -> Result<(), CompactError> {
     let log = storage.partition(PartitionId(0));
+    // The index stores the committed id. Without it, no erasure would count as applied.
+    if log.committed().is_none() {
+        let advice = "the node does not know which entries are committed, as after a rebuild of its index; start it, wait until it is ready, and try again";
+        return Err(CompactError::Refused(advice.to_owned()));
+    }
     match replica::committed_state(storage, &log, rules)?.level() {
         level if level >= LEVEL_ERASURE => Ok(()),
         level => Err(CompactError::Refused(format!(

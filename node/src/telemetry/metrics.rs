@@ -365,10 +365,12 @@ impl Metrics {
         if labels.is_empty() {
             return text;
         }
-        // A dormant replica's figures stand still, and would look like a fault. It only forwards.
+        // A dormant replica's figures stand still, and would look like a fault. It only forwards,
+        // and it may still store erased texts.
         let is_dormant = |line: &str| {
             let labelled = line.find('{').map_or("", |at| &line[at..]);
-            labels.iter().any(|it| labelled.starts_with(it)) && !line.starts_with("huntlog_forward")
+            let stays = line.starts_with("huntlog_forward") || line.starts_with("huntlog_erasure");
+            labels.iter().any(|it| labelled.starts_with(it)) && !stays
         };
         text.split_inclusive('\n')
             .filter(|line| !is_dormant(line))

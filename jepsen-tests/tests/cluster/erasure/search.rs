@@ -238,7 +238,10 @@ async fn call(channel: &Channel, method: &str, request: Vec<u8>) -> Result<Strin
     let mut grpc = tonic::client::Grpc::new(channel.clone()).max_decoding_message_size(16 << 20);
     grpc.ready().await.expect("a channel");
     let path = format!("/{method}").parse().expect("a path");
-    let responses = grpc.server_streaming(Request::new(request), path, Verbatim);
+    let mut request = Request::new(request);
+    let knows = "1".parse().expect("a header value");
+    (request.metadata_mut()).insert(huntlog_proto::POOLS_HEADER, knows);
+    let responses = grpc.server_streaming(request, path, Verbatim);
     let (mut responses, mut text) = (responses.await?.into_inner(), String::new());
     while let Some(response) = responses.message().await? {
         text.push_str(&String::from_utf8_lossy(&response));

@@ -9,10 +9,7 @@ use crate::codec::runs::Run;
 use crate::committed::CommittedEvent;
 use crate::effect::{Effects, EventNames};
 use crate::record::{RecordRef, RecordedResult};
-use crate::{
-    DecodeError, Effect, EncodedRuling, EntryBuilder, EntryRef, EventRef, KindRef, LEVEL_ERASURE,
-    View,
-};
+use crate::{DecodeError, Effect, EntryBuilder, EntryRef, EventRef, KindRef, LEVEL_ERASURE, View};
 
 /// The events of one hunt that are blanked.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +55,7 @@ impl<'v> Scope<'v> {
             } => *text = "",
             KindRef::Custom { .. } if planted!(PayloadNotBlanked) => return None,
             KindRef::Custom { payload, .. } => *payload = &[],
-            KindRef::Ruling(EncodedRuling { is_erased, .. }) => *is_erased = true,
+            KindRef::Ruling(ruling) if ruling.has_text() => ruling.is_erased = true,
             _ => return None,
         }
         Some(EventRef {

@@ -679,7 +679,7 @@ groups:
           severity: info
         annotations:
           summary: "Replicas that have left a node still take up space on its disk"
-          description: "The space is not available to the node's other replicas, or to new ones. Only the node's retention frees this space. If the disk gets short, enlarge it, or replace the node with `huntctl member replace`. Delete nothing in the data directory."
+          description: "The space is not available to the node's other replicas, or to new ones. Stop the node, run `huntlog-node compact --drop-dormant` with its configuration, and start it again. Delete nothing in the data directory."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#dormant_replicas
       - alert: HuntlogSyncSlow
@@ -732,6 +732,16 @@ groups:
           description: "A restore would lose everything since then, and retention may overtake the backup. Run `systemctl start huntlog-backup` on the machine that makes the backups, and act on its error. If you no longer make backups, run `huntctl backup --forget`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#backup_old
+      - alert: HuntlogErasurePending
+        expr: 'max without (partition) (huntlog_erasure_pending_seconds) > 1209600'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node has not been compacted since a player was erased or a hunt deleted"
+          description: "No request returns the erased texts, but the node's files may still have them. Stop the node, run `huntlog-node compact --drop-dormant` with its configuration, and start it again. Do so for one node at a time."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#erasure_pending
       - alert: HuntlogMemoryNearLimit
         expr: 'huntlog:limit_used:ratio{what="memory_bytes"} > 0.8'
         for: 5m

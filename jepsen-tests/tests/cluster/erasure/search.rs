@@ -155,7 +155,7 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
         "GetScoreboard" => both_views(&|public_view| {
             of_hunts(|hunt, at| v1::GetScoreboardRequest {
                 hunt,
-                at,
+                at: at.filter(|_| !public_view),
                 public_view,
                 ..Default::default()
             })
@@ -163,8 +163,11 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
         "GetScoreboardHistory" => both_views(&|public_view| {
             of_hunts(|hunt, last| v1::GetScoreboardHistoryRequest {
                 hunt,
-                last,
-                frames: Some(v1::get_scoreboard_history_request::Frames::Changes(())),
+                last: last.filter(|_| !public_view),
+                frames: Some(match public_view {
+                    true => v1::get_scoreboard_history_request::Frames::Count(5),
+                    false => v1::get_scoreboard_history_request::Frames::Changes(()),
+                }),
                 top: 10,
                 public_view,
                 ..Default::default()

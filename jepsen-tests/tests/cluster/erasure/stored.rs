@@ -45,8 +45,8 @@ pub(super) async fn events_of(cluster: &Cluster) -> Value {
 async fn erase_and_compact(version: u32) {
     let mut cluster = on_fixture(version);
     start_nodes(&mut cluster).await;
-    let (scores, end) = (fixture_scores(&cluster).await, end_offset(&cluster).await);
     run(&cluster, "cluster finalize").await.done();
+    let (scores, end) = (fixture_scores(&cluster).await, end_offset(&cluster).await);
     for hunt in ["before", "after"] {
         let erased = patient_client(&cluster).erase_player(hunt, TEAM).await;
         erased.expect("erased");

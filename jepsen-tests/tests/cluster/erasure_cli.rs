@@ -110,6 +110,8 @@ async fn a_deletion_spares_the_tracks_of_a_running_hunt_and_finishes_when_repeat
     assert_eq!(deleted.done_saying("compact")["shards"], json!(SHARDS[1..]));
     assert_eq!(hunts(&cluster).await, [namesake]);
     assert_eq!(client.delete_hunt("pier").await, Ok(Vec::new()));
+    let again = append(&client, vec![created("pier")]).await;
+    assert_contains!(format!("{again:?}"), "HuntDeleted");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -627,7 +627,7 @@ conditions! {
         impact: "No request returns the erased texts, but the node's files may still have them.",
         next_step: "Stop the node, run `huntlog-node compact --drop-dormant` with its \
             configuration, and start it again. Do so for one node at a time.",
-        command: "huntctl node drain --node {address}",
+        command: "df -h {data_dir}",
     }
     MemoryNearLimit = "memory_near_limit", Warning {
         meaning: "A node uses most of the memory that its machine or cgroup has",

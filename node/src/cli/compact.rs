@@ -45,7 +45,7 @@ pub enum CompactFailure {
     #[error("{0} is not the data directory of a node that has run; check node.data_dir")]
     NoDirectory(String),
     #[error(
-        "the node could not read files that root writes; run this as the data directory's owner, with `sudo -u '#{0}'`"
+        "the node could not read files that root writes; run this as the node's user, with `sudo -u '#{0}'`"
     )]
     Root(u32),
     #[error(transparent)]
@@ -97,7 +97,7 @@ impl CompactArgs {
             return Err(CompactFailure::NoDirectory(dir.display().to_string()));
         }
         // Even an opening writes files, which the node has to be able to read.
-        let owner = dir.metadata()?.uid();
+        let owner = dir.join("identity").metadata()?.uid();
         if owner != 0 && rustix::process::geteuid().is_root() {
             return Err(CompactFailure::Root(owner));
         }
@@ -146,7 +146,7 @@ impl CompactArgs {
             )?;
         }
         if self.dry_run {
-            return Ok(writeln!(report, "Nothing was changed.")?);
+            return Ok(writeln!(report, "Nothing was rewritten.")?);
         }
         report.flush()?;
 

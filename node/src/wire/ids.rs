@@ -179,9 +179,9 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
             .and_then(ruling_field)
             .unwrap_or_default();
         match &mut event.kind {
-            // Only a new hunt is checked. If the hunt exists, the machine refuses to create
+            // Only a new hunt is checked. If the id is used, the machine refuses to create
             // it again, or the request is a retry.
-            Some(Kind::HuntCreated(created)) if hunt.is_none() => {
+            Some(Kind::HuntCreated(created)) if !is_hunt(&event.hunt) => {
                 check_new_id(&event.hunt, is_hunt, format_args!("{path}.hunt"), faults);
                 if let Some(definition) = &mut created.definition {
                     let path = format!("{path}.hunt_created.definition");

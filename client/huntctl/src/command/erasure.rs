@@ -66,6 +66,7 @@ async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<S
         ..Default::default()
     };
     let name = match found(client.player(request).await)?.and_then(|it| it.player) {
+        Some(it) if it.display_name.is_empty() => "has no name, or is erased already".to_owned(),
         Some(it) => format!("named {:?}", it.display_name),
         None => "NOT REGISTERED; check the id".to_owned(),
     };

@@ -133,7 +133,7 @@ async fn a_compaction_below_its_level_is_refused() {
 async fn a_dry_run_and_a_refused_compaction_change_nothing() {
     let mut cluster = on_fixture(LATEST_LEVEL);
     let dry_run = compact(&cluster, 1, &["--dry-run"]).await;
-    assert_contains!(dry_run.text(), "needs up to", "Nothing was changed");
+    assert_contains!(dry_run.text(), "needs up to", "Nothing was rewritten");
     dry_run.done_quietly();
 
     let [empty, missing, moved] = ["empty", "missing", "moved"].map(|it| cluster.dir().join(it));
@@ -146,6 +146,14 @@ async fn a_dry_run_and_a_refused_compaction_change_nothing() {
     assert!(!missing.exists());
     let foreign = compact(&cluster, 1, &["--cluster-name", "other"]).await;
     foreign.failed(4, "belongs to cluster test");
+
+    // Only root can give a file away.
+    let identity = spec_of(&cluster, 1).data_dir().join("identity");
+    if std::os::unix::fs::chown(&identity, Some(4_242), None).is_ok() {
+        let as_root = compact(&cluster, 1, &[]).await;
+        as_root.failed(2, "sudo -u '#4242'");
+        std::os::unix::fs::chown(&identity, Some(0), None).expect("given back");
+    }
 
     let segments = spec_of(&cluster, 1).data_dir().join("segments");
     fs::rename(&segments, &moved).expect("moved");

@@ -130,7 +130,7 @@ async fn a_dormant_replica_keeps_an_erasure_pending_until_it_is_dropped_over_tls
     start_nodes(&mut cluster).await;
     cluster.node(former).stop().await.expect("stopped");
     let dry_run = compact(&cluster, former, &["--drop-dormant", "--dry-run"]).await;
-    assert_contains!(dry_run.text(), "can be dropped", "Nothing was changed");
+    assert_contains!(dry_run.text(), "can be dropped", "Nothing was rewritten");
     start_nodes(&mut cluster).await;
     assert!(stores_name(&cluster, former).await);
     doctor_names(&cluster, DORMANT, &[former]).await;

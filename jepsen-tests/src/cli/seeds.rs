@@ -18,8 +18,9 @@ use crate::names::name_of;
 use crate::sim::{Fault, Outcome, WorldKind};
 
 /// The real time allowed for a seed's process, on top of the simulated duration. A process that
-/// takes longer counts as hung.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// takes longer counts as hung. A debug build needs a minute for a seed, and several next to a
+/// compiler.
+const PATIENCE: Duration = Duration::from_secs(600);
 /// The interval between polls for a process's exit and for signals.
 const POLL: Duration = Duration::from_millis(5);
 /// The prefix of a message that is listed among the violations, but only means that too little

@@ -176,6 +176,8 @@ bugs! {
     SlowStreamDropped "slow-stream-dropped" => "I32",
     /// A leader without a quorum keeps renewing its lease, so its followers refuse to vote.
     QuorumlessLeaderBeats "quorumless-leader-beats" => "I31",
+    /// A follower disregards the lease as soon as the leader's port refuses this follower alone.
+    MinorityEndsLease "minority-ends-lease" => "I40",
     /// A node takes any heartbeat as proof that it receives what its partition commits.
     HeartbeatProvesCurrent "heartbeat-proves-current" => "I33",
     /// A replica moves to a node that keeps less history.

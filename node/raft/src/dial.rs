@@ -1,5 +1,6 @@
 //! Connections to other nodes.
 
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -66,6 +67,21 @@ async fn connect_twice(
             connected = tcp.call(uri) => connected,
         },
     }
+}
+
+/// Returns whether the peer's host says that nothing listens on `address`. Silence, a reset and a
+/// failed handshake do not show that.
+pub(crate) async fn is_refused(dialer: Arc<dyn Dial>, peer: NodeId, address: String) -> bool {
+    let Ok(uri) = format!("http://{address}").parse() else {
+        return false;
+    };
+    let dialed = tokio::time::timeout(limits::PEER_CONNECT_TIMEOUT, dialer.dial(uri, Some(peer)));
+    let Ok(Err(error)) = dialed.await else {
+        return false;
+    };
+    std::iter::successors(Some(&error as &dyn Error), |it| (*it).source())
+        .filter_map(|it| it.downcast_ref::<io::Error>())
+        .any(|it| it.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// Returns a channel to `endpoint` that connects, and reconnects, on use.

@@ -33,11 +33,11 @@ use crate::{Peers, limits};
 pub struct PeerRaft {
     raft: Raft,
     snapshots: huntlog_storage::SnapshotStore,
-    log: huntlog_storage::PartitionLog,
+    pub(crate) log: huntlog_storage::PartitionLog,
     /// The last entry of a replica that this node has dropped.
     dropped: Option<LogId>,
-    partition: PartitionId,
-    peers: Arc<Peers>,
+    pub(crate) partition: PartitionId,
+    pub(crate) peers: Arc<Peers>,
     pub(crate) following: Arc<Following>,
     /// A single permit, which limits this Raft group to one incoming snapshot: queued, in transfer,
     /// or being installed.
@@ -282,11 +282,25 @@ impl PeerRaft {
     /// # Errors
     /// As [`Self::take_beat`].
     pub async fn pre_vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Status> {
+        let probes = request.probe_leader;
         let request = vote_request_from_proto(request).map_err(invalid)?;
         self.check_term(&request.vote)?;
         self.check_candidate(request.last_log_id)?;
         let response = self.raft.pre_vote(request).await.map_err(|e| stopped(&e))?;
-        Ok(vote_response_to_proto(&response))
+        Ok(peer::VoteResponse {
+            leader_refuses: probes && self.leader_refuses(&response.vote).await,
+            ..vote_response_to_proto(&response)
+        })
+    }
+
+    /// Returns whether `vote` is a leader's, and its peer port refuses a new connection.
+    pub(crate) async fn leader_refuses(&self, vote: &Vote) -> bool {
+        let leader = vote.leader_id.node_id;
+        let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
+        match stored.get_node(&leader).filter(|_| vote.committed) {
+            Some(node) => self.peers.refuses(leader, &node.0.peer_address).await,
+            None => false,
+        }
     }
 
     /// Receives a snapshot into a temporary file, verifies it, and installs it. Only a few

@@ -261,6 +261,7 @@ pub(super) fn vote_request_to_proto(
         last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
         leadership_transfer: request.leadership_transfer_from.is_some(),
         transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_proto),
+        probe_leader: false,
     }
 }
 
@@ -283,6 +284,7 @@ pub(super) fn vote_response_to_proto(response: &VoteResponse<TypeConfig>) -> pee
         vote: Some(vote_to_proto(&response.vote)),
         granted: response.vote_granted,
         last_log_id: response.last_log_id.as_ref().map(log_id_to_proto),
+        leader_refuses: false,
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, WeakShared};
 use huntlog_ids::NodeId;
 use huntlog_machine::{LEVEL_PARTITIONS, LevelRange};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
@@ -12,7 +14,7 @@ use parking_lot::{Mutex, RwLock};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::dial::{Dial, connect_lazy};
+use crate::dial::{Dial, connect_lazy, is_refused};
 use crate::heartbeats::BeatStream;
 use crate::in_flight::InboundBudget;
 use crate::limits;
@@ -60,6 +62,8 @@ pub struct Peers {
     dialer: Arc<dyn Dial>,
     channels: Mutex<BTreeMap<Destination, Channel>>,
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
+    /// The calls of [`Self::refuses`] that are in flight.
+    probes: Mutex<BTreeMap<NodeId, WeakShared<BoxFuture<'static, bool>>>>,
     /// Whether every peer's release is known to have the shared stream of heartbeats.
     all_take_beats: AtomicBool,
     has_several: AtomicBool,
@@ -92,6 +96,7 @@ impl Peers {
             identity: RwLock::new(identity),
             dialer,
             beats: Mutex::default(),
+            probes: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
             lost: Mutex::default(),
             inbound: InboundBudget::default(),
@@ -204,6 +209,22 @@ impl Peers {
         Ok(stream)
     }
 
+    /// Returns whether the port of `peer` refuses a new connection. Partitions that ask at the same
+    /// time share one attempt, since a peer that is alive pays for a handshake.
+    pub(crate) async fn refuses(&self, peer: NodeId, address: &str) -> bool {
+        let probe = {
+            let mut probes = self.probes.lock();
+            let running = probes.get(&peer).and_then(WeakShared::upgrade);
+            let probe = running.unwrap_or_else(|| {
+                let probe = is_refused(self.dialer.clone(), peer, address.to_owned());
+                probe.boxed().shared()
+            });
+            probes.extend(probe.downgrade().map(|probe| (peer, probe)));
+            probe
+        };
+        probe.await
+    }
+
     /// Logs a change in a peer's state: it becomes unreachable, refuses this node, or responds
     /// again. Repeated failures of the same kind are not logged.
     pub(crate) fn note_response(&self, peer: NodeId, node: &MemberNode, failed: Option<&Status>) {
@@ -240,6 +261,7 @@ impl Peers {
     pub fn forget(&self, peer: NodeId) {
         self.lost.lock().remove(&peer);
         self.beats.lock().remove(&peer);
+        self.probes.lock().remove(&peer);
         self.channels
             .lock()
             .retain(|(_, known, _), _| *known != Some(peer));

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use huntlog_ids::PARTITIONS_MAX;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::event::{EventRef, put_event};
+use super::event::{EventRef, put_event, size_hint};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
@@ -188,15 +188,16 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         .iter()
         .map(|(hunt, revision)| (hunts.index(hunt), *revision))
         .collect();
-    let mut events = Vec::new();
-    let mut level = level_of(&expected);
+    let (mut level, mut bytes) = (level_of(&expected), batch.session.len() + 64);
+    let mut indexes = Vec::with_capacity(batch.events.len());
     for event in &batch.events {
         level = level.max(event.kind.level());
-        let hunt = hunts.index(&event.hunt);
-        put_event(&mut events, hunt, event, false);
+        indexes.push(hunts.index(&event.hunt));
+        bytes += size_hint(event);
     }
+    bytes += hunts.names.iter().map(|it| it.len() + 2).sum::<usize>();
 
-    let mut out = Vec::with_capacity(events.len() + batch.session.len() + 64);
+    let mut out = Vec::with_capacity(bytes);
     out.put_u8(known_as.map_or(BATCH, |_| BATCH_KNOWN_AS));
     out.put_str(&batch.session);
     out.put_varint(batch.epoch);
@@ -225,7 +226,9 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         }
     }
     out.put_len(batch.events.len());
-    out.put_raw(&events);
+    for (event, hunt) in batch.events.iter().zip(indexes) {
+        put_event(&mut out, hunt, event, false);
+    }
     EncodedCommand {
         bytes: out.into(),
         events: u32::try_from(batch.events.len()).expect("a batch has at most 4,096 events"),

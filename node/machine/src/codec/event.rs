@@ -213,6 +213,15 @@ impl KindRef<'_> {
     }
 }
 
+/// Returns about the size of an event's encoding, so that a large batch is not copied as it grows.
+pub(crate) fn size_hint(event: &Event) -> usize {
+    let content = match &event.kind {
+        EventKind::Custom { type_name, payload } => type_name.len() + payload.len(),
+        _ => 32,
+    };
+    24 + event.player.len() + content
+}
+
 impl<'a> EventRef<'a> {
     /// Returns an event that the clock brings.
     pub(crate) fn of_clock(hunt: &'a str, kind: EventType) -> Result<Self, DecodeError> {

@@ -140,6 +140,7 @@ impl<'a> Reader<'a> {
         &start.rest[..start.rest.len() - self.rest.len()]
     }
 
+    #[inline]
     pub(crate) fn raw(&mut self, len: usize, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let (taken, rest) = self
             .rest
@@ -161,6 +162,7 @@ impl<'a> Reader<'a> {
         Ok(*taken)
     }
 
+    #[inline]
     pub(crate) fn u8(&mut self, what: &'static str) -> Result<u8, DecodeError> {
         let (first, rest) = self
             .rest
@@ -170,6 +172,7 @@ impl<'a> Reader<'a> {
         Ok(*first)
     }
 
+    #[inline]
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
@@ -197,6 +200,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the number of items that follow. Each item takes at least one byte, so a count
     /// larger than the remaining input is refused as damage before any memory is reserved.
+    #[inline]
     pub(crate) fn count(&mut self, what: &'static str) -> Result<usize, DecodeError> {
         let count = self.varint(what)?;
         match usize::try_from(count) {
@@ -205,13 +209,22 @@ impl<'a> Reader<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn bytes(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let len = self.count(what)?;
         self.raw(len, what)
     }
 
+    #[inline]
     pub(crate) fn str(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
-        std::str::from_utf8(self.bytes(what)?).map_err(|_| DecodeError::NotUtf8 { what })
+        let bytes = self.bytes(what)?;
+        // Most texts are short ids, for which the general check is several times slower.
+        if bytes.is_ascii() {
+            #[expect(unsafe_code, reason = "the safe conversion of ASCII is not stable")]
+            // SAFETY: ASCII is valid UTF-8.
+            return Ok(unsafe { std::str::from_utf8_unchecked(bytes) });
+        }
+        std::str::from_utf8(bytes).map_err(|_| DecodeError::NotUtf8 { what })
     }
 
     pub(crate) fn string(&mut self, what: &'static str) -> Result<String, DecodeError> {

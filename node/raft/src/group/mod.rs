@@ -3,6 +3,7 @@
 
 mod membership;
 mod status;
+mod succession;
 mod timers;
 
 use std::collections::BTreeMap;

@@ -1,15 +1,15 @@
-//! Fast failover: a follower whose connection to the leader breaks asks for votes as soon as
-//! the leader's lease expires, without also waiting for the election timer.
+//! Fast failover: a follower whose connection to the leader breaks does not wait for the election
+//! timer.
 //!
-//! When a leader's process ends, its connections break at once, well before the election timer
-//! runs out. A broken connection is only a hint. No node grants a vote while it considers the
-//! lease valid, so a leader that still reaches a quorum keeps leading. When no connection
-//! breaks, as in a network partition, the election timer works as usual.
+//! When a leader's process ends, its connections break at once, and its port refuses new ones. If a
+//! quorum finds it so, the election begins at once. Otherwise a broken connection is only a hint:
+//! the follower asks for votes when the lease expires, and a leader that still reaches a quorum
+//! keeps leading. When no connection breaks, as in a network partition, the timer works as usual.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
-use huntlog_raft::{Ballot, NodeId, RaftTimings};
+use huntlog_raft::{Ballot, RaftTimings};
 use tokio::time::Instant;
 
 use super::priority::election_priority;
@@ -36,11 +36,16 @@ impl From<RaftTimings> for SuccessionTimings {
 }
 
 impl SuccessionTimings {
-    /// Returns how long after its last contact with the leader a candidate asks for votes, if
-    /// `others` candidates go first. The extra quarter of `turn` lets the lease also expire on
+    /// Returns how long a candidate waits for its turn, if `others` candidates go first. The extra
+    /// quarter of `turn` lets a dying process close its port, and lets the lease also expire on
     /// nodes that received the last heartbeat a little later.
+    fn stagger(self, others: usize) -> Duration {
+        self.turn / 4 + self.turns(others)
+    }
+
+    /// Returns how long after its last contact with the leader that candidate asks for votes.
     fn due(self, others: usize) -> Duration {
-        self.lease + self.turn / 4 + self.turns(others)
+        self.lease + self.stagger(others)
     }
 
     /// Returns the interval between one candidate's requests for votes: one turn for each of
@@ -75,7 +80,13 @@ impl LeaderState {
             if let Some(mut connection) = heard_on {
                 tokio::select! {
                     // Nothing is sent on `end`. The channel closes when the connection breaks.
-                    _ = connection.end.changed() => self.succeed(connection.vote).await,
+                    _ = connection.end.changed() => {
+                        let lost = connection.vote;
+                        tokio::select! {
+                            () = self.succeed_dead(lost) => {}
+                            () = self.succeed(lost) => {}
+                        }
+                    }
                     changed = leader.changed() => {
                         changed.expect(OWN_SENDER);
                         continue;
@@ -87,6 +98,27 @@ impl LeaderState {
         }
     }
 
+    /// Checks once in each round of the lease whether a quorum finds the port of `lost` closed.
+    /// Returns only once this node has begun an election for that reason.
+    async fn succeed_dead(&self, lost: Ballot) {
+        let timings = SuccessionTimings::from(self.timings);
+        let (broke, (others, candidates)) = (Instant::now(), self.rank(&lost));
+        tokio::time::sleep(timings.stagger(others)).await;
+        while broke.elapsed() < timings.lease && self.may_succeed(&lost) {
+            let next = Instant::now() + timings.round(candidates);
+            if let Ok(true) = self.raft.succeed_dead_leader(&lost).await {
+                self.metrics.replica.successions_begun.inc();
+                return tracing::info!(
+                    partition = self.partition.0,
+                    leader = lost.node_id.0,
+                    "a quorum finds the leader's port closed: asking for votes"
+                );
+            }
+            tokio::time::sleep_until(next).await;
+        }
+        std::future::pending().await
+    }
+
     /// Asks for votes repeatedly, until this node's vote changes or the old leader is heard
     /// again. `lost` is the ballot that elected the old leader. Without a quorum the rounds go
     /// on for ever, as ordinary elections would. Each round postpones the election timer.
@@ -94,14 +126,9 @@ impl LeaderState {
         let timings = SuccessionTimings::from(self.timings);
         let broke = Instant::now();
         let mut begun = false;
-        while self.follows(&lost) && !self.is_drained() && !self.replica.is_dormant() {
-            let candidates = self.candidates(&lost);
-            let due = timings.due(
-                candidates
-                    .iter()
-                    .take_while(|id| **id != self.node_id)
-                    .count(),
-            );
+        while self.may_succeed(&lost) {
+            let (others, candidates) = self.rank(&lost);
+            let due = timings.due(others);
             let Some(silence) = self.raft.lease_age() else {
                 return;
             };
@@ -124,25 +151,27 @@ impl LeaderState {
             if self.raft.ask_for_votes().await.is_err() {
                 return;
             }
-            tokio::time::sleep(timings.round(candidates.len())).await;
+            tokio::time::sleep(timings.round(candidates)).await;
         }
     }
 
-    /// Returns whether this node is a voter whose newest vote is still `leader`.
-    fn follows(&self, leader: &Ballot) -> bool {
+    /// Returns whether this node is a voter that may lead, and its newest vote is still `leader`.
+    fn may_succeed(&self, leader: &Ballot) -> bool {
         let state = self.raft.state();
-        state.vote == *leader && state.voters().contains(&self.node_id)
+        let follows = state.vote == *leader && state.voters().contains(&self.node_id);
+        follows && !self.is_drained() && !self.replica.is_dormant()
     }
 
-    /// Returns the candidates in the order in which they ask for votes. `lost` is the ballot
-    /// that elected the old leader.
-    fn candidates(&self, lost: &Ballot) -> Vec<NodeId> {
+    /// Returns how many candidates ask for votes before this node, and how many there are. `lost`
+    /// is the ballot that elected the old leader.
+    fn rank(&self, lost: &Ballot) -> (usize, usize) {
         let drained = self.drained.others();
         let voters = self.raft.state().voters();
         let mut candidates: Vec<_> = voters.iter().copied().collect();
         candidates.sort_by_key(|id| election_priority(self.partition, &voters, *id));
         candidates.retain(|id| *id != lost.node_id && !drained.contains(id));
-        candidates
+        let before = candidates.iter().take_while(|id| **id != self.node_id);
+        (before.count(), candidates.len())
     }
 }
 

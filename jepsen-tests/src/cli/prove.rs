@@ -144,6 +144,7 @@ fn world_of(bug: Bug) -> SeedRun {
         | Bug::LookAheadKeepsErased
         | Bug::SnapshotNotBlanked
         | Bug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),
+        Bug::MinorityEndsLease => of_kind(WorldKind::Plain, Some(Fault::RefusingPort)),
         Bug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
         Bug::QuorumlessLeaderBeats | Bug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))

@@ -73,6 +73,8 @@ pub(super) struct Coverage {
     pub(super) leaders_apart: u64,
     /// Elections called by followers because the leader's connection had broken.
     pub(super) successions: u64,
+    /// Elections within the lease of a leader whose port had refused a quorum.
+    pub(super) early_elections: u64,
     pub(super) members_added: u64,
     pub(super) members_promoted: u64,
     pub(super) members_removed: u64,
@@ -227,6 +229,7 @@ impl Coverage {
             ("leader_changes", self.leader_changes),
             ("leaders_apart", self.leaders_apart),
             ("successions", self.successions),
+            ("early_elections", self.early_elections),
             ("members_added", self.members_added),
             ("members_promoted", self.members_promoted),
             ("members_removed", self.members_removed),

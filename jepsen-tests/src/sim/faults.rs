@@ -34,6 +34,8 @@ pub enum Fault {
     HeldLinks,
     /// Connections are reset.
     ResetConnections,
+    /// The leader's connections to some nodes are reset, and it refuses theirs, as a firewall can.
+    RefusingPort,
     /// The connecting side sees its connections drop, but its last bytes still reach the
     /// peer afterwards.
     LateBytes,

@@ -40,6 +40,8 @@ struct State {
     shown: bool,
     /// Lines logged at ERROR since the last [`Trace::take_errors`], with their hosts.
     errors: Vec<(u64, String)>,
+    /// Lines that begin with [`PORT_IS_CLOSED`], since the last [`Trace::take_early_elections`].
+    early_elections: Vec<String>,
     panics: Vec<Panic>,
     /// The number of lines at INFO and above, by message and host.
     kinds: BTreeMap<(String, u64), u64>,
@@ -54,6 +56,8 @@ pub(super) struct Panic {
 
 /// The beginning of the message that a node logs when it truncates its log.
 pub(super) const LOG_IS_CUT: &str = "cutting off entries of a leader";
+/// The beginning of the message that a node logs when it does not wait for its leader's lease.
+pub(super) const PORT_IS_CLOSED: &str = "a quorum finds the leader's port closed";
 
 impl Trace {
     /// Takes over this process's logging; prints each line if `shown`.
@@ -63,6 +67,7 @@ impl Trace {
             lines: 0,
             shown,
             errors: Vec::new(),
+            early_elections: Vec::new(),
             panics: Vec::new(),
             kinds: BTreeMap::new(),
         })));
@@ -123,6 +128,10 @@ impl Trace {
         std::mem::take(&mut self.state().errors)
     }
 
+    pub(super) fn take_early_elections(&self) -> Vec<String> {
+        std::mem::take(&mut self.state().early_elections)
+    }
+
     /// Counts the lines at INFO and above whose message begins with `message`.
     pub(super) fn seen(&self, message: &str) -> u64 {
         let state = self.state();
@@ -157,6 +166,9 @@ impl<S: Subscriber> Layer<S> for Lines {
         event.record(&mut words);
         if *metadata.level() <= Level::INFO {
             let message = std::mem::take(&mut words.message);
+            if message.starts_with(PORT_IS_CLOSED) {
+                self.0.state().early_elections.push(text.clone());
+            }
             *self
                 .0
                 .state()

@@ -293,11 +293,14 @@ impl PeerRaft {
         })
     }
 
-    /// Returns whether `vote` is a leader's, and its peer port refuses a new connection.
+    /// Returns whether `vote` is that of a leader whose connection to this node has ended, and whose
+    /// peer port refuses a new one.
     pub(crate) async fn leader_refuses(&self, vote: &Vote) -> bool {
         let leader = vote.leader_id.node_id;
+        let is_lost = |it: &LeaderConnection| it.vote == ballot(vote) && it.end.has_changed().is_err();
+        let is_lost = self.leader.borrow().as_ref().is_some_and(is_lost);
         let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
-        match stored.get_node(&leader).filter(|_| vote.committed) {
+        match stored.get_node(&leader).filter(|_| is_lost) {
             Some(node) => self.peers.refuses(leader, &node.0.peer_address).await,
             None => false,
         }

@@ -236,9 +236,10 @@ keys! {
         /// `raft.election_max_ms`.
         election_min_ms: u64 = Ok(100), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// The upper bound of the election timeout, and the length of the leader's lease, during
-        /// which followers grant no votes. A failover takes slightly longer than this if the
-        /// leader's process dies, and up to twice as long if the leader is cut off. Use at least
-        /// twice the longest round trip between nodes, measured while the link is busy.
+        /// which followers grant no votes. A failover takes up to twice this time if the
+        /// leader is cut off or its machine fails. If only its process dies, followers do not wait
+        /// for the lease. Use at least twice the longest round trip between nodes, measured while
+        /// the link is busy.
         election_max_ms: u64 = Ok(200), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// For recovery from a digest mismatch. Log entries carry the leader's digest of its state,
         /// and a replica whose state differs stops. If the leader was wrong, this skips the check

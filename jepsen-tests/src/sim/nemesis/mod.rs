@@ -376,6 +376,7 @@ impl Nemesis {
             Fault::Delay => self.delay(world, fault, scene),
             Fault::LimitedBandwidth => self.limit_bandwidth(world, fault, scene),
             Fault::HeldLinks => self.hold_links(world, fault, scene)?,
+            Fault::RefusingPort => self.refuse(world, fault, scene)?,
             Fault::ResetConnections => self.reset_connections(world, scene)?,
             Fault::LateBytes => self.late_bytes(world, fault, scene)?,
             Fault::Kill => self.crash_one(world, scene, Crash::Process),

@@ -178,6 +178,20 @@ impl Nemesis {
         (reset > 0).then(|| Hit::Now(scene.ids.clone()))
     }
 
+    /// Resets the leader's connections to all nodes, and has it refuse new ones from one or more.
+    pub(super) fn refuse(&mut self, world: &World, fault: Fault, scene: &Scene) -> Option<Hit> {
+        let leader = scene.leader?;
+        let mut others = scene.others(leader);
+        for other in ips(&others) {
+            world.net.reset_some(node_ip(leader), other, 1_000);
+        }
+        self.shuffle(&mut others);
+        others.truncate(if self.random.one_in(3) { 2 } else { 1 });
+        let refused = pairs(&ips(&others), &[node_ip(leader)]);
+        self.impair(world, fault, vec![leader], &refused, &Effect::Refuse);
+        Some(Hit::Now(vec![leader]))
+    }
+
     /// Drops connections on the connecting side, whose last bytes still reach the peer later.
     /// By then the sender may have resent the same data over a new connection.
     pub(super) fn late_bytes(&mut self, world: &World, fault: Fault, scene: &Scene) -> Option<Hit> {

@@ -22,6 +22,8 @@ pub(in crate::sim) fn pairs(from: &[IpAddr], to: &[IpAddr]) -> Vec<Pair> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::sim) struct LinkQuality {
     pub(in crate::sim) cut: bool,
+    /// Whether new connections in this direction are refused.
+    pub(in crate::sim) refuses: bool,
     pub(in crate::sim) latency: Range<Duration>,
     pub(in crate::sim) loss_per_mille: u64,
     /// The bandwidth; `None` if it has no limit.
@@ -32,6 +34,7 @@ impl Default for LinkQuality {
     fn default() -> Self {
         Self {
             cut: false,
+            refuses: false,
             latency: Duration::from_micros(200)..Duration::from_millis(1),
             loss_per_mille: 0,
             bits_per_second: None,
@@ -43,6 +46,7 @@ impl Default for LinkQuality {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::sim) enum Effect {
     Cut,
+    Refuse,
     LossPerMille(u64),
     Latency(Range<Duration>),
     BitsPerSecond(u64),
@@ -97,6 +101,7 @@ impl Links {
         for effect in self.impaired.get(&(from, to)).into_iter().flatten() {
             match effect.1 {
                 Effect::Cut => link.cut = true,
+                Effect::Refuse => link.refuses = true,
                 Effect::LossPerMille(loss) => link.loss_per_mille = link.loss_per_mille.max(*loss),
                 Effect::Latency(latency) if latency.end > link.latency.end => {
                     link.latency = latency.clone();
@@ -128,6 +133,7 @@ mod tests {
         assert_eq!(links.of(b, a), LinkQuality::default());
         let all = LinkQuality {
             cut: true,
+            refuses: false,
             latency,
             loss_per_mille: 30,
             bits_per_second: None,

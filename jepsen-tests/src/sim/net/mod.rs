@@ -61,6 +61,7 @@ impl Net {
             holds: Vec::new(),
             busy: BTreeMap::new(),
             listeners: BTreeMap::new(),
+            refusals: BTreeMap::new(),
             pipes: BTreeMap::new(),
             dials: BTreeMap::new(),
             events: BinaryHeap::new(),
@@ -202,6 +203,15 @@ impl Net {
         }
         wakers.into_iter().for_each(Waker::wake);
         count
+    }
+
+    /// Returns the number of hosts that `address` has refused within `age`.
+    pub(super) fn refused_at(&self, address: SocketAddr, age: Duration) -> usize {
+        let state = self.0.lock();
+        let refusals = state.refusals.iter();
+        refusals
+            .filter(|((to, _), at)| *to == address && **at + age >= state.now)
+            .count()
     }
 
     pub(super) fn counts(&self) -> Counts {

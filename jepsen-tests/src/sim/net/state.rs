@@ -45,6 +45,8 @@ pub(super) struct State {
     pub(super) holds: Vec<Hold>,
     pub(super) busy: BTreeMap<Pair, Busy>,
     pub(super) listeners: BTreeMap<SocketAddr, Listener>,
+    /// The last time that each address refused a connection from each host.
+    pub(super) refusals: BTreeMap<(SocketAddr, IpAddr), Duration>,
     pub(super) pipes: BTreeMap<PipeId, Pipe>,
     pub(super) dials: BTreeMap<DialId, Dialing>,
     pub(super) events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
@@ -300,7 +302,8 @@ impl State {
             self.at(self.now + RETRANSMIT_OPENING, Event::Open(id));
             return;
         }
-        let outcome = if self.listeners.contains_key(&to) {
+        let refuses = self.links.of(from.ip(), to.ip()).refuses;
+        let outcome = if self.listeners.contains_key(&to) && !refuses {
             self.counts.connections += 1;
             let (near, far) = self.connect(net, from, to);
             let listener = self.listeners.get_mut(&to).expect("looked up");
@@ -308,6 +311,7 @@ impl State {
             wakers.extend(listener.waker.take());
             Ok(near)
         } else {
+            self.refusals.insert((to, from.ip()), self.now);
             Err(io::ErrorKind::ConnectionRefused.into())
         };
         self.dials.get_mut(&id).expect("looked up").outcome = Some(outcome);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::{Group, World};
 use crate::sim::disk::Remains;
-use crate::sim::invariants::{Explained, Known, bounded, loud, not_needed};
+use crate::sim::invariants::{Explained, Known, REFUSAL_COUNTS, bounded, lease_kept, loud, not_needed};
 use crate::sim::meddler::Meddler;
 use crate::sim::node::Counted;
-use crate::sim::trace::LOG_IS_CUT;
+use crate::sim::trace::{LOG_IS_CUT, PORT_IS_CLOSED};
 
 /// The interval between checks of the disks, and of the nodes' metrics against their limits.
 pub(super) const JUDGE: Duration = Duration::from_millis(2_500);
@@ -101,8 +101,13 @@ impl World {
         }
     }
 
-    /// Checks that every error in the hosts' logs follows from a fault.
+    /// Checks that every error in the hosts' logs, and every election within a lease, follows from a
+    /// fault.
     pub(super) fn judge_errors(&mut self) {
+        for line in self.trace.take_early_elections() {
+            let kept = lease_kept(&line, |port| self.net.refused_at(port, REFUSAL_COUNTS));
+            self.violations.extend(kept.err());
+        }
         for (host, text) in self.trace.take_errors() {
             match loud(&text, &self.known(host)) {
                 Ok(Explained::Disk) => {}
@@ -183,6 +188,7 @@ impl World {
             coverage.states_compared += seen.states.compared();
         }
         coverage.successions = self.trace.seen("the leader's connection broke");
+        coverage.early_elections = self.trace.seen(PORT_IS_CLOSED);
         coverage.worlds_partitioned = u64::from(self.groups.len() > 1);
         coverage.messages_cut = middle.map_or(0, |meddler| meddler.middlebox.dropped());
         coverage.requests_repeated = done.repeated;

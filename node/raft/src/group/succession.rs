@@ -49,6 +49,12 @@ impl RaftGroup {
                 None => return Ok(false),
             }
         }
+        tracing::info!(
+            partition = own.partition.0,
+            leader = leader.node_id.0,
+            voters = configs.last().map(BTreeSet::len),
+            "a quorum finds the leader's port closed: asking for votes"
+        );
         // openraft ignores the transfer if this node's vote has changed meanwhile.
         let transfer = TransferLeaderRequest::new(vote, self.node_id, None);
         let begun = self.raft.handle_transfer_leader(transfer).await;

@@ -108,11 +108,7 @@ impl LeaderState {
             let next = Instant::now() + timings.round(candidates);
             if let Ok(true) = self.raft.succeed_dead_leader(&lost).await {
                 self.metrics.replica.successions_begun.inc();
-                return tracing::info!(
-                    partition = self.partition.0,
-                    leader = lost.node_id.0,
-                    "a quorum finds the leader's port closed: asking for votes"
-                );
+                return;
             }
             tokio::time::sleep_until(next).await;
         }

@@ -1,5 +1,6 @@
 //! Elections after a leader's connection breaks.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
@@ -8,7 +9,7 @@ use huntlog_raft::{NodeId, PartitionId};
 
 use super::*;
 use crate::config::ListenConfig;
-use crate::platform::{BindError, ByteStream, Listen, OsPlatform, Port};
+use crate::platform::{BindError, ByteStream, Dial, Listen, OsPlatform, Port};
 
 /// The size of each accepted connection's pipe buffer, in bytes.
 const PIPE_BYTES: usize = 64 * 1024;
@@ -69,6 +70,59 @@ impl Listen for CuttablePort {
     }
 }
 
+/// A platform that ends its connections to the nodes in `refused`, and is refused new ones.
+#[derive(Clone, Default)]
+struct Firewall {
+    refused: watch::Sender<BTreeSet<NodeId>>,
+    attempts: watch::Sender<u64>,
+}
+
+impl Firewall {
+    fn refuse(&self, id: NodeId) {
+        self.refused.send_modify(|all| all.extend([id]));
+    }
+
+    /// Waits for three more attempts to connect to a peer, so that earlier ones have had their effect.
+    async fn attempted(&self) {
+        let mut attempts = self.attempts.subscribe();
+        let enough = *attempts.borrow() + 3;
+        let waited = tokio::time::timeout(PATIENCE, attempts.wait_for(|it| *it >= enough)).await;
+        waited.expect("attempts").expect("a sender");
+    }
+}
+
+impl Platform for Firewall {
+    fn dialer(&self) -> Arc<dyn Dial> {
+        Arc::new(self.clone())
+    }
+}
+
+impl Dial for Firewall {
+    fn dial(
+        &self,
+        uri: http::Uri,
+        peer: Option<NodeId>,
+    ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        self.attempts.send_modify(|count| *count += 1);
+        let mut refused = self.refused.subscribe();
+        let refuses = move |all: &BTreeSet<NodeId>| peer.is_some_and(|id| all.contains(&id));
+        Box::pin(async move {
+            if refuses(&refused.borrow()) {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            let mut outside = huntlog_raft::Tcp.dial(uri, peer).await?;
+            let (taken, mut inside) = tokio::io::duplex(PIPE_BYTES);
+            tokio::spawn(async move {
+                tokio::select! {
+                    _ = tokio::io::copy_bidirectional(&mut outside, &mut inside) => {}
+                    _ = refused.wait_for(refuses) => {}
+                }
+            });
+            Ok(Box::new(taken) as Box<dyn ByteStream>)
+        })
+    }
+}
+
 impl Nodes {
     fn successions_begun(&self, id: NodeId) -> u64 {
         let metrics = self.running[&id]
@@ -122,5 +176,36 @@ async fn one_follower_losing_its_leader_connection_causes_no_leader_change() {
         assert_eq!((nodes.leader(), nodes.term(leader)), (leader, term));
         assert_eq!(nodes.term(follower), term);
     }
+    nodes.stop_all().await;
+}
+
+/// The lease outlasts the test, so only the refusals can explain an election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lease_is_disregarded_only_once_the_leaders_port_refuses_a_quorum() {
+    let walls = BTreeMap::from([1, 2, 3].map(|id| (NodeId(id), Firewall::default())));
+    let on = |(id, wall): (&NodeId, &Firewall)| (*id, Arc::new(wall.clone()) as Arc<dyn Platform>);
+    let long_lease = |config: &mut Config| config.raft.election_max_ms = 60_000;
+    let nodes = Nodes::start_all(3, long_lease, walls.iter().map(on).collect()).await;
+    let (leader, followers) = (nodes.leader(), nodes.followers());
+    let (first, second, term) = (followers[0], followers[1], nodes.term(leader));
+    let terms = || [first, second].map(|id| nodes.term(id));
+
+    walls[&first].refuse(leader);
+    walls[&leader].refuse(first);
+    walls[&first].attempted().await;
+    assert_eq!(terms(), [term; 2], "one follower is refused");
+
+    walls[&leader].refuse(second);
+    walls[&second].attempted().await;
+    assert_eq!(terms(), [term; 2], "the other has only lost its connection");
+
+    walls[&second].refuse(leader);
+    let mut raft = nodes.partition(first).raft().watch();
+    let elected = async {
+        while raft.state().leader.is_none_or(|id| id == leader) {
+            raft.changed().await.expect("it runs");
+        }
+    };
+    tokio::time::timeout(PATIENCE, elected).await.expect("a new leader");
     nodes.stop_all().await;
 }

@@ -316,6 +316,11 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
+/// The longest time that a command waits for a second one on a busy leader, and the longest gap
+/// between commands at which it does.
+pub const SHARING_WAIT_MAX: Duration = Duration::from_micros(2_500);
+/// The gap below which commands count as one burst.
+pub const BURST_GAP: Duration = Duration::from_micros(300);
 /// The time below which a commit counts as fast. With slow disks or long links, waiting for an
 /// entry in flight would add too much latency.
 pub const FAST_COMMIT: Duration = Duration::from_millis(2);
@@ -374,7 +379,7 @@ const _: () = assert!(SESSION_IN_FLIGHT_BATCHES_MAX <= APPEND_STREAM_IN_FLIGHT_B
 /// Size of each of the two caches for the newest log entries. The storage's cache serves
 /// replication and the state machine. The other cache holds applied entries for live
 /// subscribers and readers. A node's partitions share both.
-pub const TAIL_CACHE_BYTES: usize = 32 * MIB;
+pub const TAIL_CACHE_BYTES: usize = 24 * MIB;
 
 /// Maximum size of the records that a reader or a replay loads at once. A larger record is
 /// loaded alone. Limiting the entries is not enough, because a record can be a thousand times

@@ -27,14 +27,14 @@ use tokio::signal::unix::Signal;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options: unused memory goes back to the system after half a second instead of ten,
-/// which saves about 20 MB. They are in the source because `cargo install` ignores
+/// jemalloc's options: unused memory goes back to the system after three seconds instead of ten.
+/// A shorter time costs page faults under load. They are in the source because `cargo install` ignores
 /// `.cargo/config.toml`. `_RJEM_MALLOC_CONF` overrides them at run time.
 #[cfg(feature = "jemalloc")]
 #[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
 // SAFETY: jemalloc declares the symbol as a weak pointer to a C string, for programs to define.
 #[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 19] = b"dirty_decay_ms:500\0";
+static ALLOCATOR_OPTIONS: &[u8; 20] = b"dirty_decay_ms:3000\0";
 
 /// Longest time that background work may keep the process from ending.
 const EXIT_PATIENCE: Duration = Duration::from_secs(2);

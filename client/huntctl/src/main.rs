@@ -51,7 +51,7 @@ use security::{access, audit, cert, contexts, token};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// jemalloc's options, the same as a node's.
+/// jemalloc's options: unused memory goes back to the system after half a second instead of ten.
 #[cfg(feature = "jemalloc")]
 #[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
 // SAFETY: jemalloc declares the symbol as a weak pointer to a C string, for programs to define.

@@ -147,9 +147,9 @@ async fn a_full_queue_at_systemd_only_delays_the_notification() {
 
 #[test]
 fn the_programs_carry_their_allocator_options() {
-    for program in ["huntlog-node", "huntctl"] {
+    for (program, ms) in [("huntlog-node", 3000), ("huntctl", 500)] {
         let variables = [("_RJEM_MALLOC_CONF", "stats_print:true")];
         let (_, _, report) = run(program, &["--version"], &variables);
-        assert_contains!(report, "opt.dirty_decay_ms: 500 ");
+        assert_contains!(report, &format!("opt.dirty_decay_ms: {ms} "));
     }
 }

@@ -297,7 +297,8 @@ impl PeerRaft {
     /// peer port refuses a new one.
     pub(crate) async fn leader_refuses(&self, vote: &Vote) -> bool {
         let leader = vote.leader_id.node_id;
-        let is_lost = |it: &LeaderConnection| it.vote == ballot(vote) && it.end.has_changed().is_err();
+        let is_lost =
+            |it: &LeaderConnection| it.vote == ballot(vote) && it.end.has_changed().is_err();
         let is_lost = self.leader.borrow().as_ref().is_some_and(is_lost);
         let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         match stored.get_node(&leader).filter(|_| is_lost) {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::{Group, World};
 use crate::sim::disk::Remains;
-use crate::sim::invariants::{Explained, Known, REFUSAL_COUNTS, bounded, lease_kept, loud, not_needed};
+use crate::sim::invariants::{
+    Explained, Known, REFUSAL_COUNTS, bounded, lease_kept, loud, not_needed,
+};
 use crate::sim::meddler::Meddler;
 use crate::sim::node::Counted;
 use crate::sim::trace::{LOG_IS_CUT, PORT_IS_CLOSED};

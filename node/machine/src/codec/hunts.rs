@@ -59,6 +59,7 @@ impl<'a> HuntTable<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn read_index(&self, reader: &mut Reader<'_>) -> Result<usize, DecodeError> {
         let index = reader.varint("hunt index")?;
         usize::try_from(index)

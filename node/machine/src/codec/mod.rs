@@ -172,8 +172,18 @@ impl<'a> Reader<'a> {
         Ok(*first)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+        match *self.rest {
+            [low @ ..0x80, ref rest @ ..] => {
+                self.rest = rest;
+                Ok(low.into())
+            }
+            _ => self.long_varint(what),
+        }
+    }
+
+    fn long_varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let mut value = 0_u64;
         for shift in (0..64).step_by(7) {
             let byte = self.u8(what)?;
@@ -200,7 +210,7 @@ impl<'a> Reader<'a> {
 
     /// Reads the number of items that follow. Each item takes at least one byte, so a count
     /// larger than the remaining input is refused as damage before any memory is reserved.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count(&mut self, what: &'static str) -> Result<usize, DecodeError> {
         let count = self.varint(what)?;
         match usize::try_from(count) {
@@ -209,13 +219,13 @@ impl<'a> Reader<'a> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn bytes(&mut self, what: &'static str) -> Result<&'a [u8], DecodeError> {
         let len = self.count(what)?;
         self.raw(len, what)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn str(&mut self, what: &'static str) -> Result<&'a str, DecodeError> {
         let bytes = self.bytes(what)?;
         // Most texts are short ids, for which the general check is several times slower.

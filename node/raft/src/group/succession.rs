@@ -74,7 +74,9 @@ impl RaftGroup {
             probe_leader: true,
             ..vote_request_to_proto(&request, header, own.partition)
         };
-        let client = own.peers.client(voter, &node.peer_address, Purpose::Control);
+        let client = own
+            .peers
+            .client(voter, &node.peer_address, Purpose::Control);
         let response = client.ok()?.pre_vote(request).await.ok()?.into_inner();
         let confirms = response.leader_refuses;
         let response = vote_response_from_proto(response).ok()?;

@@ -206,6 +206,8 @@ async fn a_lease_is_disregarded_only_once_the_leaders_port_refuses_a_quorum() {
             raft.changed().await.expect("it runs");
         }
     };
-    tokio::time::timeout(PATIENCE, elected).await.expect("a new leader");
+    tokio::time::timeout(PATIENCE, elected)
+        .await
+        .expect("a new leader");
     nodes.stop_all().await;
 }

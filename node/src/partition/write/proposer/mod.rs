@@ -1,9 +1,10 @@
 //! From submitted commands to log entries: group commit.
 //!
-//! The proposer puts all waiting commands into one entry, and never waits for more when it
-//! is idle. Only a few entries are in flight at a time, so more commands share an entry as
+//! The proposer puts all waiting commands into one entry, and waits for more only while it is
+//! busy. Only a few entries are in flight at a time, so more commands share an entry as
 //! the load grows.
 
+mod arrivals;
 mod completion;
 mod sizing;
 
@@ -15,7 +16,7 @@ use huntlog_machine::{CommandResult, EncodedCommand, EntryBuilder};
 use huntlog_raft::RaftGroup;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::append_budget::{AppendBudget, AppendRoom, PartitionAppends};
 use super::error::WriteError;
@@ -24,6 +25,7 @@ use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
+use arrivals::Arrivals;
 use completion::{ProposedEntry, refuse};
 use sizing::CommitTimes;
 
@@ -105,6 +107,7 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Submission>,
+    arrivals: Arrivals,
     closed: bool,
 }
 
@@ -210,10 +213,13 @@ impl Proposer {
             trace,
         };
         submission.enter_stage(Stage::Queue, submitted);
+        let has_proposed = !self.shared.proposed.lock().is_empty();
         let mut queue = self.shared.queue.lock();
         if queue.closed {
             return Err(WriteError::Stopping);
         }
+        let overlaps = has_proposed || !queue.waiting.is_empty();
+        queue.arrivals.note(overlaps);
         queue.waiting.push_back(submission);
         Ok(receiver)
     }
@@ -262,6 +268,7 @@ impl Proposer {
             if !self.something_waits().await {
                 break;
             }
+            self.await_second_command().await;
             // Take an in-flight permit only once there is work: `hold_appends` needs all
             // permits, so an idle proposer must not hold one.
             let (places, target_bytes) = self.entry_limits(&parts.replica);
@@ -347,6 +354,22 @@ impl Proposer {
                 }
             }
             wake.await;
+        }
+    }
+
+    /// Lets a single command wait for the next one, if [`Arrivals`] expects that soon.
+    async fn await_second_command(&self) {
+        loop {
+            let wake = self.shared.wake.notified();
+            let until = {
+                let queue = self.shared.queue.lock();
+                let is_single = queue.waiting.len() == 1 && !queue.closed;
+                queue.arrivals.wait_until().filter(|_| is_single)
+            };
+            let Some(until) = until else { return };
+            if timeout_at(until, wake).await.is_err() {
+                return self.shared.queue.lock().arrivals.note_wait_in_vain();
+            }
         }
     }
 

@@ -587,8 +587,8 @@ const _: () = assert!(TIME_STEP_TOLD.as_millis() < TIME_STEP_MAX.as_millis());
 // --- Refusals ---------------------------------------------------------------
 
 pub const RETRY_DELAY_OVERLOADED: Duration = Duration::from_millis(100);
-/// Retry delay while no leader is known: a fraction of an election.
-pub const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(50);
+/// Retry delay while no leader is known: about the time of an election after a crash.
+pub const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(20);
 /// Retry delay when the session limit is reached. No new session can be opened until an
 /// existing one becomes idle.
 pub const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);

@@ -316,8 +316,8 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
-/// The longest time that a command waits for a second one on a busy leader, and the longest gap
-/// between commands at which it does.
+/// The time that a command waits for a second one on a busy leader, before the timer's rounding. It
+/// waits only if the gap before it was shorter.
 pub const SHARING_WAIT_MAX: Duration = Duration::from_micros(2_500);
 /// The gap below which commands count as one burst.
 pub const BURST_GAP: Duration = Duration::from_micros(300);

@@ -104,3 +104,32 @@ pub(crate) fn connect_lazy(
         }
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Resetting;
+
+    impl Dial for Resetting {
+        fn dial(
+            &self,
+            _: Uri,
+            _: Option<NodeId>,
+        ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+            Box::pin(async { Err(io::ErrorKind::ConnectionReset.into()) })
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_closed_port_counts_as_a_refusal() {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = socket.local_addr().expect("bound").to_string();
+        let refused = |dialer: Arc<dyn Dial>| is_refused(dialer, NodeId(1), address.clone());
+        assert!(refused(Arc::new(Tcp)).await);
+        assert!(!refused(Arc::new(Resetting)).await);
+        let _listener = socket.listen(1).expect("it listens");
+        assert!(!refused(Arc::new(Tcp)).await);
+    }
+}

@@ -286,9 +286,12 @@ impl PeerRaft {
         let request = vote_request_from_proto(request).map_err(invalid)?;
         self.check_term(&request.vote)?;
         self.check_candidate(request.last_log_id)?;
+        // The probe comes first, so that the response has the vote and the log as they are after it.
+        let leader = self.own_vote();
+        let refuses = probes && self.leader_refuses(&leader).await;
         let response = self.raft.pre_vote(request).await.map_err(|e| stopped(&e))?;
         Ok(peer::VoteResponse {
-            leader_refuses: probes && self.leader_refuses(&response.vote).await,
+            leader_refuses: refuses && response.vote == leader,
             ..vote_response_to_proto(&response)
         })
     }

@@ -9,14 +9,18 @@ use tokio::time::Instant;
 
 use crate::limits::{BURST_GAP, SHARING_WAIT_MAX};
 
+/// How many of the last 16 commands must have found an entry in flight. Once a steady stream shares
+/// entries, only every other command does.
+const OVERLAPS_MIN: u32 = 6;
+
 /// The record of the last commands' arrivals.
 #[derive(Default)]
 pub(super) struct Arrivals {
     last: Option<Instant>,
     /// The time between the last two.
     gap: Duration,
-    /// One bit for each: whether an earlier command had no response yet. That is never so for a
-    /// lone caller.
+    /// One bit for each: whether an entry was in flight. That is never so for a lone caller, or
+    /// for the callers of a closed loop once they share an entry.
     overlaps: u16,
 }
 
@@ -30,12 +34,12 @@ impl Arrivals {
     /// Returns the time until which the last command should wait for another. The last of a burst
     /// does not wait: in a closed loop, the next burst comes only after a commit.
     pub(super) fn wait_until(&self) -> Option<Instant> {
-        let is_busy = self.overlaps.count_ones() >= u16::BITS / 2;
+        let is_busy = self.overlaps.count_ones() >= OVERLAPS_MIN;
         let is_steady = (BURST_GAP..SHARING_WAIT_MAX).contains(&self.gap);
         Some(self.last.filter(|_| is_busy && is_steady)? + SHARING_WAIT_MAX)
     }
 
-    /// Notes that no command came in time, so the caller may be alone now.
+    /// Notes that no command came in time, so the caller may be alone now, and must not wait again.
     pub(super) fn note_wait_in_vain(&mut self) {
         self.overlaps = 0;
     }

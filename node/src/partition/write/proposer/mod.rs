@@ -27,7 +27,7 @@ use crate::partition::replica::Replica;
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
 use arrivals::Arrivals;
 use completion::{ProposedEntry, refuse};
-use sizing::CommitTimes;
+use sizing::{CommitTimes, has_room_for_second};
 
 /// The number of entries that can be in flight at a time.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
@@ -213,12 +213,11 @@ impl Proposer {
             trace,
         };
         submission.enter_stage(Stage::Queue, submitted);
-        let has_proposed = !self.shared.proposed.lock().is_empty();
+        let overlaps = !self.shared.proposed.lock().is_empty();
         let mut queue = self.shared.queue.lock();
         if queue.closed {
             return Err(WriteError::Stopping);
         }
-        let overlaps = has_proposed || !queue.waiting.is_empty();
         queue.arrivals.note(overlaps);
         queue.waiting.push_back(submission);
         Ok(receiver)
@@ -363,8 +362,8 @@ impl Proposer {
             let wake = self.shared.wake.notified();
             let until = {
                 let queue = self.shared.queue.lock();
-                let is_single = queue.waiting.len() == 1 && !queue.closed;
-                queue.arrivals.wait_until().filter(|_| is_single)
+                let waits = !queue.closed && has_room_for_second(&queue.waiting);
+                queue.arrivals.wait_until().filter(|_| waits)
             };
             let Some(until) = until else { return };
             if timeout_at(until, wake).await.is_err() {

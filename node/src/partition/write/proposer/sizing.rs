@@ -31,6 +31,12 @@ pub(super) fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) ->
     count
 }
 
+/// Whether one command is waiting, and any entry can hold another of its size.
+pub(super) fn has_room_for_second(waiting: &VecDeque<Submission>) -> bool {
+    waiting.len() == 1
+        && 2 * waiting[0].command.bytes().len() <= limits::ENTRY_BYTES_TARGET_BESIDE_COLD
+}
+
 /// The record of the times from a proposal to its commit.
 #[derive(Clone, Copy, Default)]
 pub(super) struct CommitTimes {

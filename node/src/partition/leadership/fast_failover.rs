@@ -81,10 +81,12 @@ impl LeaderState {
                 tokio::select! {
                     // Nothing is sent on `end`. The channel closes when the connection breaks.
                     _ = connection.end.changed() => {
-                        let lost = connection.vote;
+                        let (lost, mut raft) = (connection.vote, self.raft.watch());
                         tokio::select! {
                             () = self.succeed_dead(lost) => {}
                             () = self.succeed(lost) => {}
+                            // The next leader can die too, within the old one's lease.
+                            _ = raft.wait_for(|it| (it.vote > lost).then_some(())) => {}
                         }
                     }
                     changed = leader.changed() => {

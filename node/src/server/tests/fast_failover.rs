@@ -124,6 +124,24 @@ impl Dial for Firewall {
 }
 
 impl Nodes {
+    /// Starts nodes whose lease outlasts the test, so that only refusals can explain an election.
+    async fn behind_firewalls(count: u64) -> (Self, BTreeMap<NodeId, Firewall>) {
+        let walls = BTreeMap::from_iter((1..=count).map(|id| (NodeId(id), Firewall::default())));
+        let on =
+            |(id, wall): (&NodeId, &Firewall)| (*id, Arc::new(wall.clone()) as Arc<dyn Platform>);
+        let long_lease = |config: &mut Config| config.raft.election_max_ms = 60_000;
+        let platforms = walls.iter().map(on).collect();
+        (Self::start_all(count, long_lease, platforms).await, walls)
+    }
+
+    /// Waits until `witness` knows another leader than `old`, and returns it.
+    async fn leader_after(&self, old: NodeId, witness: NodeId) -> NodeId {
+        let mut raft = self.partition(witness).raft().watch();
+        let elected = raft.wait_for(|it| it.leader.filter(|id| *id != old));
+        let elected = tokio::time::timeout(PATIENCE, elected).await;
+        elected.expect("a new leader").expect("it runs")
+    }
+
     fn successions_begun(&self, id: NodeId) -> u64 {
         let metrics = self.running[&id]
             .context
@@ -179,13 +197,9 @@ async fn one_follower_losing_its_leader_connection_causes_no_leader_change() {
     nodes.stop_all().await;
 }
 
-/// The lease outlasts the test, so only the refusals can explain an election.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_is_disregarded_only_once_the_leaders_port_refuses_a_quorum() {
-    let walls = BTreeMap::from([1, 2, 3].map(|id| (NodeId(id), Firewall::default())));
-    let on = |(id, wall): (&NodeId, &Firewall)| (*id, Arc::new(wall.clone()) as Arc<dyn Platform>);
-    let long_lease = |config: &mut Config| config.raft.election_max_ms = 60_000;
-    let nodes = Nodes::start_all(3, long_lease, walls.iter().map(on).collect()).await;
+    let (nodes, walls) = Nodes::behind_firewalls(3).await;
     let (leader, followers) = (nodes.leader(), nodes.followers());
     let (first, second, term) = (followers[0], followers[1], nodes.term(leader));
     let terms = || [first, second].map(|id| nodes.term(id));
@@ -200,14 +214,25 @@ async fn a_lease_is_disregarded_only_once_the_leaders_port_refuses_a_quorum() {
     assert_eq!(terms(), [term; 2], "the other has only lost its connection");
 
     walls[&second].refuse(leader);
-    let mut raft = nodes.partition(first).raft().watch();
-    let elected = async {
-        while raft.state().leader.is_none_or(|id| id == leader) {
-            raft.changed().await.expect("it runs");
+    nodes.leader_after(leader, first).await;
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_leader_is_replaced_within_the_lease_of_the_first() {
+    let (nodes, mut walls) = Nodes::behind_firewalls(5).await;
+    let mut leader = nodes.leader();
+    for _ in 0..2 {
+        let dead = walls.remove(&leader).expect("a node");
+        for (id, wall) in &walls {
+            wall.refuse(leader);
+            dead.refuse(*id);
         }
-    };
-    tokio::time::timeout(PATIENCE, elected)
-        .await
-        .expect("a new leader");
+        let mut next = leader;
+        for id in walls.keys() {
+            next = nodes.leader_after(leader, *id).await;
+        }
+        leader = next;
+    }
     nodes.stop_all().await;
 }

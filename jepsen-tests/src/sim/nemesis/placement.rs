@@ -121,9 +121,11 @@ impl Nemesis {
     }
 
     /// Hangs a disk for good. With retention, it could have the only copy of some history, and its
-    /// replicas would rightly stay.
+    /// replicas would rightly stay. A simulated snapshot cannot wait for the disk, and completes the
+    /// queued writes itself, so frequent snapshots would hide the hang from the node.
     pub(super) fn hang_disk(&mut self, world: &World, scene: &Scene) -> Option<Hit> {
-        if world.setup.retention_bytes.is_some() {
+        let is_hidden = world.setup.snapshot_every <= huntlog_raft::limits::STALL_TIMEOUT_MIN;
+        if world.setup.retention_bytes.is_some() || is_hidden {
             return None;
         }
         let id = self.leader_or_someone(scene);

@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 use crate::support::{
     Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
     fixture, huntctl_on, old_release, on_fixture, prepare, read_json, run, run_text, start_nodes,
-    take_snapshot, tar,
+    previous_release, take_snapshot, tar, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -34,6 +34,25 @@ async fn announce(cluster: &Cluster) -> Answer {
     Answer::of(huntctl_on(cluster, "event append").arg(event)).await
 }
 
+/// Stores an idempotency key, an amendment, a new name and both kinds of erasure, in hunts whose ids
+/// begin with `prefix`.
+async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
+    for line in [
+        r#"event append {"hunt":"HUNT","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
+        r#"event append {"hunt":"HUNT-x","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
+        r#"event append --key HUNT {"hunt":"HUNT","hunt_opened":{}}"#,
+        "player register HUNT ada --name Ada",
+        "player register HUNT bo --name Bo",
+        "hunt start HUNT",
+        "hunt amend HUNT --accept well=rain --yes",
+        "player rename HUNT ada Lovelace",
+        "player erase HUNT bo --yes",
+        "hunt delete HUNT-x --yes",
+    ] {
+        run_text(cluster, &line.replace("HUNT", &format!("{prefix}-2"))).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes the fixture"]
 async fn write_the_fixture() {
@@ -45,6 +64,7 @@ async fn write_the_fixture() {
             &format!("play --hunt {hunt} --seed {seed} {size}"),
         )
         .await;
+        amend_and_erase(&cluster, hunt).await;
         if hunt == "before" {
             take_snapshot(&cluster, 1).await;
         }
@@ -144,7 +164,7 @@ async fn finalize_raises_the_data_version_of_a_directory() {
 /// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4)] {
+    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4), ("v0.10.0", 10)] {
         match old_release(name) {
             Some(old) => give_directory_back(&old, level).await,
             None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),
@@ -183,11 +203,7 @@ async fn give_directory_back(old: &Path, level: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finalize_raises_every_partition_of_the_release_before() {
-    let previous = LATEST_LEVEL - 1;
-    let name = format!(
-        "v{}",
-        huntlog_machine::release_of(previous).expect("a release")
-    );
+    let (previous, name) = (LATEST_LEVEL - 1, previous_release());
     let Some(old) = old_release(&name) else {
         return eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds");
     };
@@ -199,10 +215,7 @@ async fn finalize_raises_every_partition_of_the_release_before() {
     assert_eq!(start(&mut cluster).await, previous);
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");
-        cluster
-            .node(id)
-            .set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
-        bring_up(&mut cluster, id).await;
+        upgrade_node(&mut cluster, id).await;
     }
     let all_at = async |level| {
         let partitions = cluster.status(1).await?.partitions;

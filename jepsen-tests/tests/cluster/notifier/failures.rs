@@ -6,6 +6,7 @@ use std::time::Duration;
 use huntlog_client::event;
 use huntlog_client::proto::{Event, GetGroupRequest, ListParkedRequest};
 use rustix::process::Signal;
+use serde_json::Value;
 use tokio::time::sleep;
 
 use super::sink::Sink;
@@ -15,9 +16,23 @@ fn custom(player: &str, word: &str) -> Event {
     event::custom("pier", player, word, "")
 }
 
+const PLAYERS: usize = 20;
+pub(super) const ROUND_EVENTS: usize = 2 * PLAYERS * 3;
+
 impl Stage {
+    /// Gives each player of both hunts its next three events, whose types are their numbers.
+    pub(super) async fn append_round(&self, round: usize) {
+        for hunt in ["pier", "the reef"] {
+            let event = |it: usize| {
+                let (player, number) = (it % PLAYERS, 3 * round + it / PLAYERS);
+                event::custom(hunt, &format!("p{player}"), &number.to_string(), "")
+            };
+            self.append((0..3 * PLAYERS).map(event)).await;
+        }
+    }
+
     /// Waits until the endpoint's group has nothing left to deliver. Returns its parked events.
-    async fn drain(&self, endpoint: &str) -> u32 {
+    pub(super) async fn drain(&self, endpoint: &str) -> u32 {
         let request = GetGroupRequest {
             group: self.group(endpoint).await,
             ..GetGroupRequest::default()
@@ -237,17 +252,9 @@ async fn every_event_arrives_in_order_under_one_id_while_processes_are_killed() 
         .await;
     let mut notifiers = ports.map(|port| stage.run(port));
 
-    // Each round gives each key its next three events.
     const ROUNDS: usize = 15;
-    const PLAYERS: usize = 20;
     for round in 0..ROUNDS {
-        for hunt in ["pier", "the reef"] {
-            let event = |it: usize| {
-                let (player, number) = (it % PLAYERS, 3 * round + it / PLAYERS);
-                event::custom(hunt, &format!("p{player}"), &number.to_string(), "")
-            };
-            stage.append((0..3 * PLAYERS).map(event)).await;
-        }
+        stage.append_round(round).await;
         sleep(Duration::from_millis(rand::random_range(0..200))).await;
         let victim = round % ports.len();
         notifiers[victim].process.kill().await.expect("killed");
@@ -264,10 +271,13 @@ async fn every_event_arrives_in_order_under_one_id_while_processes_are_killed() 
         sleep(Duration::from_secs(3)).await;
     }
     assert_eq!(stage.drain("a").await, 0);
+    assert_rounds_arrived(&sink.accepted("a"), ROUNDS);
+}
 
+/// Expects every event of [`Stage::append_round`], in order for each key, and each under one id.
+pub(super) fn assert_rounds_arrived(accepted: &[Value], rounds: usize) {
     let mut keys = BTreeMap::<String, Vec<String>>::new();
-    let accepted = sink.accepted("a");
-    for request in &accepted {
+    for request in accepted {
         let (event, id) = (&request["body"]["data"]["event"], request["id"].to_string());
         let number = event["custom"]["type"]
             .as_str()
@@ -286,7 +296,7 @@ async fn every_event_arrives_in_order_under_one_id_while_processes_are_killed() 
             None => ids.push(id),
         }
     }
-    let events = 2 * PLAYERS * 3 * ROUNDS;
+    let events = ROUND_EVENTS * rounds;
     assert_eq!(BTreeSet::from_iter(keys.values().flatten()).len(), events);
     println!("{events} events, {} repeated", accepted.len() - events);
 }

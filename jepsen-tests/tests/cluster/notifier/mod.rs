@@ -5,6 +5,7 @@ mod failures;
 mod pacing;
 mod scoreboard;
 mod sink;
+mod upgrade;
 
 use std::fs::{self, File};
 use std::process::Stdio;
@@ -38,11 +39,16 @@ struct Stage {
     cluster: Cluster,
     client: Client,
     ip: String,
+    /// The notifier's program.
+    program: std::path::PathBuf,
 }
 
 impl Stage {
     async fn start(nodes: u64, partitions: u32, is_secure: bool) -> Self {
-        let mut cluster = prepare(nodes, partitions, CALM);
+        Self::start_on(prepare(nodes, partitions, CALM), is_secure).await
+    }
+
+    async fn start_on(mut cluster: Cluster, is_secure: bool) -> Self {
         let mut options = ClientOptions {
             timeout: std::time::Duration::from_mins(2),
             ..ClientOptions::default()
@@ -58,6 +64,7 @@ impl Stage {
         let stage = Self {
             client: Client::connect(cluster.endpoints(), options).expect("addresses"),
             ip: cluster.nodes()[0].spec().ip.clone(),
+            program: binary("huntlog-notifier").expect("it is built"),
             cluster,
         };
         let titled = |id: &str, title: &str| Clue {
@@ -106,7 +113,7 @@ impl Stage {
     }
 
     fn command(&self, port: u16, words: &str) -> Command {
-        let mut command = Command::new(binary("huntlog-notifier").expect("it is built"));
+        let mut command = Command::new(&self.program);
         command
             .args(words.split(' '))
             .arg(format!("--config={port}.toml"));

@@ -12,6 +12,7 @@ mod progress;
 mod recovery;
 mod room;
 mod tracks;
+mod upgrade;
 
 use std::time::Duration;
 

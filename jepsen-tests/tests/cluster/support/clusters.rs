@@ -27,6 +27,24 @@ pub(crate) async fn bring_up(cluster: &mut Cluster, id: u64) {
     cluster.wait_ready().await.expect("ready");
 }
 
+/// Prepares nodes that run the [`previous_release`](super::previous_release), which must be built.
+pub(crate) fn prepare_previous(nodes: u64, partitions: u32) -> Cluster {
+    let old = super::old_release(&super::previous_release());
+    let old = old.expect("scripts/upgrade has built the previous release");
+    let mut cluster = prepare(nodes, partitions, CALM);
+    for node in cluster.nodes_mut() {
+        node.set_program(&old);
+    }
+    cluster
+}
+
+/// Does the same as [`bring_up`], with this release's program.
+pub(crate) async fn upgrade_node(cluster: &mut Cluster, id: u64) {
+    let new = huntlog_jepsen::binary("huntlog-node").expect("built");
+    cluster.node(id).set_program(&new);
+    bring_up(cluster, id).await;
+}
+
 /// Starts a cluster with one partition, whose configurations end in `extra`.
 pub(crate) async fn start_cluster(nodes: u64, extra: &str) -> Cluster {
     let mut cluster = prepare(nodes, 1, extra);

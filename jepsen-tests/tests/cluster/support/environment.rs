@@ -31,6 +31,12 @@ pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
     node.is_file().then_some(node)
 }
 
+/// The name of the first release with the feature level before the latest.
+pub(crate) fn previous_release() -> String {
+    let version = huntlog_machine::release_of(huntlog_machine::LATEST_LEVEL - 1);
+    format!("v{}", version.expect("a release"))
+}
+
 /// The path of libfaketime, which shifts a process's clock. Prints why a test is skipped without it.
 pub(crate) fn libfaketime() -> Option<String> {
     let entries = std::fs::read_dir("/usr/lib").ok()?.flatten();

@@ -1,5 +1,5 @@
 //! The released interfaces of the programs may only grow: flags, configuration keys, exit statuses,
-//! JSON fields, and metrics with their labels.
+//! JSON fields, HTTP routes, and metrics with their labels.
 //!
 //! `tests/data/released` lists them, one a line. It also has a configuration of the notifier with
 //! every key, and a released profile for `plan`. When a release is made, add what it brings:
@@ -16,6 +16,7 @@ use std::process::{Command, Output};
 use huntlog_jepsen::{Cluster, binary};
 use serde_json::Value;
 
+use crate::http::Curl;
 use crate::support::get;
 
 /// Commands in the order in which they are run, with `-o json`. They play a hunt on one node.
@@ -46,6 +47,9 @@ const HUNTCTL: &str = r#"
     player get pier ada
     player list pier
     player reinstate pier bo
+    player rename pier ada Lovelace
+    event append --key once {"hunt":"pier","custom":{"type":"note"}}
+    hunt reopen pier --ends-at 2100-01-01T00:00:00Z
     hunt check pier.toml
     group hold badges pier --reason wait
     group keys badges
@@ -70,6 +74,9 @@ const HUNTCTL: &str = r#"
     audit tail
     play --hunt reef --teams 2 --events 20 --ledger ledger
     verify --ledger ledger
+    player erase pier bo --yes
+    hunt delete pier --yes
+    hunt delete reef --yes
     cert init --dir certs --node 1=localhost
     cert issue client/game --dir certs
     cert show certs/ca.pem
@@ -107,6 +114,15 @@ p99 = "1m"
 events = [{ name = "guess", rate = "1/s", size = "60 B", subscribers = 1 }]
 groups = [{ name = "badges", handler = "1ms" }]
 "#;
+
+/// The files that `notifier.toml` names, apart from certificates.
+const NOTIFIER_FILES: [(&str, &str); 5] = [
+    ("token", "secret"),
+    ("url", "https://hooks.invalid/"),
+    ("secret", "whsec_CCCCCCCCCCCCCCCCCCCCCCCCCCCCCCCC"),
+    ("headers", "Authorization: Bearer secret"),
+    ("proxy", "http://127.0.0.1:3128"),
+];
 
 fn data_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/released")
@@ -194,6 +210,30 @@ fn add_fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
+/// Returns the routes of an OpenAPI document with their parameters, and the fields of its schemas.
+fn http_names(document: &Value) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for (path, operations) in document["paths"].as_object().expect("paths") {
+        for (method, operation) in operations.as_object().expect("operations") {
+            let route = format!("{} {path}", method.to_uppercase());
+            for parameter in operation["parameters"].as_array().expect("parameters") {
+                let shared = parameter["$ref"].as_str();
+                let shared = shared.and_then(|it| document.pointer(&it[1..]));
+                let name = shared.unwrap_or(parameter)["name"].as_str();
+                found.insert(format!("{route} {}", name.expect("a name")));
+            }
+            found.insert(route);
+        }
+    }
+    let mut keys = BTreeSet::new();
+    add_fields("", &document["components"], &mut keys);
+    // The other keys describe a field, and may be reworded.
+    let is_field = |key: &String| key.rsplit('.').nth(1) == Some("properties");
+    let fields = keys.into_iter().filter(is_field);
+    found.extend(fields.map(|key| key[1..].replace(".properties", "")));
+    found
+}
+
 /// Returns each metric with its type, and with each of its labels.
 fn metrics(exposition: &str) -> BTreeSet<String> {
     let (mut found, mut family) = (BTreeSet::new(), "");
@@ -217,7 +257,9 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     let (dir, endpoints) = (cluster.dir().to_owned(), cluster.endpoints().concat());
     fs::write(dir.join("pier.toml"), PIER).expect("written");
     fs::write(dir.join("load.toml"), LOAD).expect("written");
-    fs::write(dir.join("token"), "secret").expect("written");
+    for (name, text) in NOTIFIER_FILES {
+        fs::write(dir.join(name), text).expect("written");
+    }
     for name in ["notifier.toml", "profile.json"] {
         fs::copy(data_dir().join(name), dir.join(name)).expect("copied");
     }
@@ -246,6 +288,7 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     });
     let _ = complete.await;
     let readiness = get(&admin, "/readyz").await;
+    let http = Curl::of(&cluster, 1).get("/v1/openapi.json").await.ok();
 
     record("huntlog-notifier", "check notifier.toml", "");
     record("huntlog-notifier", "check missing.toml", "");
@@ -255,6 +298,8 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     record("huntlog-node", "run --config node1/node.toml", "");
     cluster.node(1).stop().await.expect("stopped");
     record("huntlog-node", "inspect --verify node1/data", "-o json");
+    record("huntlog-node", "compact -c node1/node.toml --dry-run", "");
+    record("huntlog-node", "compact -c node1/node.toml", "");
     fs::write(dir.join("node1/data/identity"), "damaged").expect("written");
     record("huntlog-node", "inspect --output json node1/data", "");
     record("huntlog-node", "run --config=node1/node.toml", "");
@@ -264,6 +309,7 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     add_fields("/readyz ", &readiness, &mut fields);
     assert_kept("exit-statuses", statuses);
     assert_kept("json-fields", fields);
+    assert_kept("http", http_names(&http));
     assert_kept("metrics", exposed);
 }
 

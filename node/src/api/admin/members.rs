@@ -204,15 +204,8 @@ impl AdminApi {
         let partition = self
             .partition_of_members(request.partition)
             .map_err(refused)?;
-        let send = async |channel, request| {
-            AdminServiceClient::new(channel)
-                .remove_member(request)
-                .await
-        };
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            return self
-                .forward(&partition, &leader, &call, request, send)
-                .await;
+            return forward!(self.remove_member(request), partition, leader, call);
         }
         let removed = self
             .changer
@@ -223,9 +216,7 @@ impl AdminApi {
             // new leader is not the node to be removed.
             Err(MemberError::HandedOver { leader, node }) => {
                 let leader = RemoteNode { id: leader, node };
-                return self
-                    .forward(&partition, &leader, &call, request, send)
-                    .await;
+                return forward!(self.remove_member(request), partition, leader, call);
             }
             removed => removed.map_err(refused)?,
         };
@@ -255,9 +246,9 @@ impl AdminApi {
 
 /// Waits for a change until the caller's deadline. A change that has been proposed goes on
 /// after the deadline.
-pub(super) async fn within<T>(
+pub(super) async fn within<T, E: Into<ApiError>>(
     call: &Call,
-    change: impl Future<Output = Result<T, MemberError>>,
+    change: impl Future<Output = Result<T, E>>,
 ) -> Result<T, Status> {
     match tokio::time::timeout_at(call.deadline, change).await {
         Ok(changed) => changed.map_err(refused),

@@ -104,14 +104,9 @@ impl AdminService for AdminApi {
         request: Request<v1::WatchClusterRequest>,
     ) -> Result<Response<ClusterReports>, Status> {
         let connection = request.extensions().get::<ConnectionInfo>();
-        self.watch
-            .open_stream(
-                self.context.clone(),
-                self.changer.state(),
-                connection.and_then(|it| it.share.as_ref()),
-            )
-            .map(Response::new)
-            .map_err(|error| error.into_status(Operation::Read))
+        let share = connection.and_then(|it| it.share.as_ref());
+        let (context, cluster) = (self.context.clone(), self.changer.state());
+        respond(self.watch.open_stream(context, cluster, share))
     }
 
     async fn transfer_leader(

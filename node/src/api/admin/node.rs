@@ -8,10 +8,11 @@ use huntlog_raft::{NodeId, PartitionId};
 use tonic::{Response, Status};
 
 use super::AdminApi;
+use super::members::{forward, refused, within};
 use crate::api::reading::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
 use crate::routing::{Call, NodeContext, Route, not_hosted};
-use crate::status::{ApiError, Operation};
+use crate::status::ApiError;
 use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto};
 
 impl AdminApi {
@@ -49,34 +50,20 @@ impl AdminApi {
         request: v1::TransferLeaderRequest,
         call: Call,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
-        let refused = |error: ApiError| error.into_status(Operation::Write);
         let partition = self
             .context
             .to_write(PartitionId(request.partition))
             .map_err(refused)?;
-        match Route::of(&partition, call.forwarded).map_err(refused)? {
-            Route::Local => {
-                let to = (request.to_node_id != 0).then_some(NodeId(request.to_node_id));
-                let transfer = transfer_leader(&partition, self.context.peers(), to);
-                let leader_id = tokio::time::timeout_at(call.deadline, transfer)
-                    .await
-                    .map_err(|_| refused(ApiError::Deadline))?
-                    .map_err(|error| refused(error.into()))?;
-                Ok(Response::new(v1::TransferLeaderResponse {
-                    leader_id: leader_id.0,
-                    term: partition.raft().progress().term,
-                }))
-            }
-            Route::Forward(leader) => {
-                let send = async |channel, request| {
-                    AdminServiceClient::new(channel)
-                        .transfer_leader(request)
-                        .await
-                };
-                self.forward(&partition, &leader, &call, request, send)
-                    .await
-            }
+        if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
+            return forward!(self.transfer_leader(request), partition, leader, call);
         }
+        let to = (request.to_node_id != 0).then_some(NodeId(request.to_node_id));
+        let transfer = transfer_leader(&partition, self.context.peers(), to);
+        let leader_id = within(&call, transfer).await?;
+        Ok(Response::new(v1::TransferLeaderResponse {
+            leader_id: leader_id.0,
+            term: partition.raft().progress().term,
+        }))
     }
 
     pub(super) async fn snapshot(
@@ -84,7 +71,6 @@ impl AdminApi {
         request: v1::TakeSnapshotRequest,
         call: Call,
     ) -> Result<Response<v1::TakeSnapshotResponse>, Status> {
-        let refused = |error: ApiError| error.into_status(Operation::Write);
         let partition = self
             .context
             .to_write(PartitionId(request.partition))
@@ -95,7 +81,7 @@ impl AdminApi {
         let taken = partition
             .take_snapshot(call.time_left())
             .await
-            .map_err(|error| refused(error.into()))?;
+            .map_err(refused)?;
         Ok(Response::new(v1::TakeSnapshotResponse {
             log_index: taken.log_index,
             size_bytes: taken.size_bytes,

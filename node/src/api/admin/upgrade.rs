@@ -11,7 +11,6 @@ use super::members::{RpcResult, forward, refused, within};
 use crate::cluster::{Change, MemberError};
 use crate::partition::WriteError;
 use crate::routing::{Call, Route};
-use crate::status::ApiError;
 use crate::wire::{time_to_accept, timestamp_of_ms};
 
 impl AdminApi {
@@ -61,11 +60,7 @@ impl AdminApi {
             leader_level.map_err(refused)?;
             return forward!(self.accept_time(request), partition, leader, call);
         }
-        let accepted = partition.accept_time(until_ms);
-        let accepted = tokio::time::timeout_at(call.deadline, accepted).await;
-        let (time_ms, moved) = accepted
-            .map_err(|_| refused(ApiError::Deadline))?
-            .map_err(refused)?;
+        let (time_ms, moved) = within(&call, partition.accept_time(until_ms)).await?;
         Ok(Response::new(v1::AcceptTimeResponse {
             log_time: Some(timestamp_of_ms(time_ms)),
             already_done: !moved,

@@ -18,7 +18,7 @@ use super::reading::{start_read, start_subscribe};
 use crate::admission::PageStream;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, LEADER, NodeContext, Route, add_header};
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, Operation, refused};
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
 use crate::transport::ConnectionInfo;
 use crate::wire::{Visibility, open_session_command, open_session_response};
@@ -53,10 +53,6 @@ fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
     response
 }
 
-fn refused(error: ApiError) -> Status {
-    error.into_status(Operation::Write)
-}
-
 #[tonic::async_trait]
 impl EventService for EventApi {
     async fn open_session(
@@ -80,7 +76,7 @@ impl EventService for EventApi {
             Route::Forward(leader) => {
                 let _room = partition
                     .reserve_append(request.encoded_len())
-                    .map_err(|error| refused(error.into()))?;
+                    .map_err(refused)?;
                 let send = async |channel, request| client(channel).open_session(request).await;
                 let hop = Hop::to_leader(self.context.peers(), &partition, leader);
                 hop.forward(&call, request, send).await
@@ -97,7 +93,7 @@ impl EventService for EventApi {
         let request = request.into_inner();
         let mut trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
         let id = trace.partition;
-        let refused = |error| {
+        let refused = |error: ApiError| {
             count_overload(&self.context, id, &error);
             refused(error)
         };

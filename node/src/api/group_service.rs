@@ -23,7 +23,7 @@ use crate::consumer::{
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
-use crate::status::{ApiError, Operation, partly_done};
+use crate::status::{ApiError, partly_done, refused};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
 pub(crate) struct GroupApi {
@@ -54,11 +54,10 @@ impl GroupApi {
         F: Future<Output = Result<Changes, Status>>,
     {
         let (call, asked) = (Call::of(&request), request.into_inner());
-        let refused = |error: ApiError| error.into_status(Operation::Write);
         let work = async {
             self.context.check_started().map_err(refused)?;
             let order = check(asked.clone(), &self.context.partitions().layout());
-            let order = order.map_err(|error| refused(error.into()))?;
+            let order = order.map_err(refused)?;
             let unchecked = self.check_scope(&order, &call).await.map_err(refused)?;
             let one = async |id: u32| {
                 let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
@@ -69,7 +68,7 @@ impl GroupApi {
                     return Ok(vec![changed.map_err(refused)?]);
                 };
                 let understood = partition.check_leaders_level(leader.id, order.request.level());
-                understood.map_err(|error| refused(error.into()))?;
+                understood.map_err(refused)?;
                 let mut hop = Hop::to_leader(self.context.peers(), &partition, leader);
                 if unchecked.contains(&id) {
                     hop.rights = Rights::There;

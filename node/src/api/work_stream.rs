@@ -18,7 +18,7 @@ use crate::consumer::{Coordinator, Coordinators, StreamHandle};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, LEADER, NodeContext, RemoteNode, Rights, Route, add_header};
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, refused};
 use crate::transport::named_fault;
 use crate::wire::{InvalidRequest, Visibility, attach_from_proto, worker_message};
 
@@ -48,10 +48,6 @@ impl Drop for Attached {
     }
 }
 
-fn failed(error: impl Into<ApiError>) -> Status {
-    error.into().into_status(Operation::Write)
-}
-
 /// Attaches a worker, and serves its stream from then on.
 pub(super) async fn start_work(
     context: &Arc<NodeContext>,
@@ -61,22 +57,22 @@ pub(super) async fn start_work(
 ) -> Result<Response<WorkStream>, Status> {
     let first = timeout_at(call.deadline, requests.message())
         .await
-        .map_err(|_| failed(ApiError::Deadline))?;
+        .map_err(|_| refused(ApiError::Deadline))?;
     let first = first.map_err(named_fault)?.unwrap_or_default();
-    attach_from_proto(&first).map_err(failed)?;
+    attach_from_proto(&first).map_err(refused)?;
     let attach = first.attach.as_ref().expect("it has been checked");
     call.caller
         .check_worker(&attach.group, &attach.worker)
-        .map_err(failed)?;
+        .map_err(refused)?;
     let permits = (
-        context.budgets().reserve_subscriber().map_err(failed)?,
-        call.caller.count_subscription().map_err(failed)?,
+        context.budgets().reserve_subscriber().map_err(refused)?,
+        call.caller.count_subscription().map_err(refused)?,
     );
     let what = format!("worker `{}` of group `{}`", attach.worker, attach.group);
     let consumer = context.note_consumer(&call, &what, &[]);
     let partition = context
         .to_write(PartitionId(attach.partition))
-        .map_err(failed)?;
+        .map_err(refused)?;
     let upstream = find_host(context, coordinators, &partition, &call, &first).await?;
 
     // One page waits here, so a worker that does not read holds little memory.
@@ -95,7 +91,7 @@ pub(super) async fn start_work(
                 }
                 Upstream::Relayed(hop, upward, downward) => tokio::select! {
                     ended = relay(&hop, requests, upward, *downward, &pages, visibility) => ended,
-                    () = partition.deposed(hop.to.id) => Err(failed(ApiError::WorkerDetached)),
+                    () = partition.deposed(hop.to.id) => Err(refused(ApiError::WorkerDetached)),
                 },
             }
         };
@@ -106,7 +102,7 @@ pub(super) async fn start_work(
         let ended = tokio::select! {
             ended = serve => ended,
             () = pages.closed() => Ok(()),
-            () = out_of_service.map(drop) => Err(failed(context.why_draining())),
+            () = out_of_service.map(drop) => Err(refused(context.why_draining())),
         };
         drop((permits, consumer));
         if let Err(status) = ended {
@@ -145,13 +141,13 @@ async fn find_host(
         let error = tokio::select! {
             attached = attempt => match attached {
                 Err(error @ (ApiError::NoLeader | ApiError::Unreachable { .. })) => error,
-                attached => return attached.map_err(failed),
+                attached => return attached.map_err(refused),
             },
             () = &mut other_leader => continue,
-            () = tokio::time::sleep_until(call.deadline) => return Err(failed(ApiError::Deadline)),
+            () = tokio::time::sleep_until(call.deadline) => return Err(refused(ApiError::Deadline)),
         };
         if timeout_at(deadline, other_leader).await.is_err() {
-            return Err(failed(error));
+            return Err(refused(error));
         }
     }
 }
@@ -251,16 +247,16 @@ async fn serve_here(
         tokio::select! {
             biased;
             () = coordinator.ended.cancelled() => {
-                return Err(failed(coordinator.next_page(handle).err().unwrap_or(ApiError::WorkerDetached)));
+                return Err(refused(coordinator.next_page(handle).err().unwrap_or(ApiError::WorkerDetached)));
             }
             renewed = &mut renewal, if !renewal.is_terminated() => {
-                (granted, may_send) = (renewed.map_err(failed)?, true);
+                (granted, may_send) = (renewed.map_err(refused)?, true);
             }
             place = pages.reserve(), if may_send => {
                 let Ok(place) = place else { return Ok(()) };
                 let page = match coordinator.next_page(handle) {
                     Err(_) if is_leaving && coordinator.has_left(handle) => return Ok(()),
-                    page => page.map_err(failed)?,
+                    page => page.map_err(refused)?,
                 };
                 may_send = page.is_some();
                 if may_send || granted != 0 {
@@ -272,10 +268,10 @@ async fn serve_here(
             request = requests.message(), if is_open => match request.map_err(named_fault)? {
                 Some(request) if request.attach.is_some() => {
                     let fault = InvalidRequest::of_field("attach", "it is allowed only in the first message");
-                    return Err(failed(fault));
+                    return Err(refused(fault));
                 }
                 Some(request) => {
-                    coordinator.receive(handle, worker_message(&request).map_err(failed)?).map_err(failed)?;
+                    coordinator.receive(handle, worker_message(&request).map_err(refused)?).map_err(refused)?;
                     (asked, may_send) = (asked.max(request.alive), true);
                     is_leaving |= request.leave;
                 }
@@ -307,7 +303,7 @@ async fn relay(
         while let Some(head) = downward
             .message()
             .await
-            .map_err(|status| failed(hop.failure(&status)))?
+            .map_err(|status| refused(hop.failure(&status)))?
             && pages
                 .send(Ok(visibility.redact_deliveries(WorkPage::from(head))))
                 .await

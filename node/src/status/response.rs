@@ -27,6 +27,11 @@ pub(crate) enum Operation {
     Write,
 }
 
+/// Converts the error of a write to a status.
+pub(crate) fn refused(error: impl Into<ApiError>) -> Status {
+    error.into().into_status(Operation::Write)
+}
+
 impl ApiError {
     pub(crate) fn into_status(self, operation: Operation) -> Status {
         if let Self::Relayed(status) = self {

@@ -10,12 +10,12 @@ use huntlog_raft::{LogId, PartitionId};
 use tonic::{Response, Status};
 
 use super::AdminApi;
-use super::members::{RpcResult, forward, refused};
+use super::members::{RpcResult, forward};
 use crate::api::append::committed;
 use crate::api::reading::read_mark;
 use crate::partition::{LogCopy, LogPart, Partition};
 use crate::routing::{Call, Route};
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, Operation, refused};
 use crate::wire::{InvalidRequest, ReadLevel, consistency_from_proto, timestamp_of_ms};
 
 pub(super) type LogStream = BoxStream<'static, Result<v1::ReadLogResponse, Status>>;

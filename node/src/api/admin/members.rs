@@ -14,14 +14,10 @@ use crate::cluster::{Change, Initialized, MemberError};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, RemoteNode, Route};
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, Operation, refused};
 use crate::wire::{InvalidRequest, members_from_proto, node_from_proto};
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;
-
-pub(super) fn refused(error: impl Into<ApiError>) -> Status {
-    error.into().into_status(Operation::Write)
-}
 
 fn member(partition: &Partition, id: NodeId) -> Option<v1::Member> {
     members_to_proto(partition)

@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 use super::reading::respond;
 use crate::cluster::MemberChanger;
 use crate::routing::{Call, NodeContext};
-use crate::status::{ApiError, Operation};
+use crate::status::{ApiError, refused};
 use crate::transport::ConnectionInfo;
 use crate::wire::pools_to_proto;
 use cluster_watch::ClusterReports;
@@ -164,7 +164,7 @@ impl AdminService for AdminApi {
             self.init(request, call)
                 .await
                 .map(Response::new)
-                .map_err(|error| error.into_status(Operation::Write))
+                .map_err(refused)
         })
         .await
     }
@@ -201,7 +201,7 @@ impl AdminService for AdminApi {
                 .await
                 .unwrap_or(Err(ApiError::Dropped))
                 .map(Response::new)
-                .map_err(|error| error.into_status(Operation::Write))
+                .map_err(refused)
         })
         .await
     }

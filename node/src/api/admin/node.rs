@@ -8,11 +8,11 @@ use huntlog_raft::{NodeId, PartitionId};
 use tonic::{Response, Status};
 
 use super::AdminApi;
-use super::members::{forward, refused, within};
+use super::members::{forward, within};
 use crate::api::reading::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
 use crate::routing::{Call, NodeContext, Route, not_hosted};
-use crate::status::ApiError;
+use crate::status::{ApiError, refused};
 use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto};
 
 impl AdminApi {

@@ -7,11 +7,11 @@ use huntlog_raft::{NodeId, PartitionId};
 use tonic::Response;
 
 use super::AdminApi;
-use super::members::{RpcResult, forward, refused, within};
+use super::members::{RpcResult, forward, within};
 use crate::cluster::Change;
 use crate::limits;
 use crate::routing::{Call, Route};
-use crate::status::ApiError;
+use crate::status::{ApiError, refused};
 use crate::wire::{check_new_pool, placement_from_proto, pool_to_proto};
 
 impl AdminApi {

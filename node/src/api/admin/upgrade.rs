@@ -7,10 +7,11 @@ use huntlog_raft::PartitionId;
 use tonic::Response;
 
 use super::AdminApi;
-use super::members::{RpcResult, forward, refused, within};
+use super::members::{RpcResult, forward, within};
 use crate::cluster::{Change, MemberError};
 use crate::partition::WriteError;
 use crate::routing::{Call, Route};
+use crate::status::refused;
 use crate::wire::{time_to_accept, timestamp_of_ms};
 
 impl AdminApi {

@@ -6,7 +6,7 @@ use huntlog_raft::{Leadership, PartitionId};
 
 use super::context::{NodeContext, Service};
 use super::remote::RemoteNode;
-use crate::partition::{Absent, Partition};
+use crate::partition::{Absent, Partition, WriteError};
 use crate::status::ApiError;
 
 pub(crate) enum Route {
@@ -98,10 +98,10 @@ impl Route {
         match partition.raft().leadership() {
             Leadership::Local => Ok(Self::Local),
             Leadership::Remote { .. } if partition.lead().is_silent() => Err(ApiError::NoLeader),
-            Leadership::Remote { id, node } if forwarded => Err(ApiError::NotLeader {
-                leader: id,
-                address: Some(node.client_address),
-            }),
+            Leadership::Remote { id, node } if forwarded => {
+                let (leader, node) = (id, Some(node));
+                Err(WriteError::NotLeader { leader, node }.into())
+            }
             Leadership::Remote { id, node } => Ok(Self::Forward(RemoteNode { id, node })),
             Leadership::Unknown => Err(ApiError::NoLeader),
         }

@@ -69,13 +69,6 @@ pub(crate) enum ApiError {
     Invalid(#[from] InvalidRequest),
     #[error("no leader is known")]
     NoLeader,
-    /// Another node leads, and the request has already been forwarded once.
-    #[error("node {leader} leads, not this node")]
-    NotLeader {
-        leader: NodeId,
-        /// The leader's client address, when known.
-        address: Option<String>,
-    },
     /// The partition refused the write, or does not know its outcome.
     #[error(transparent)]
     Write(#[from] WriteError),

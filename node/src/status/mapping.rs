@@ -82,7 +82,6 @@ impl ErrorMapping {
             },
             ApiError::Invalid(_) => table::INVALID.into(),
             ApiError::NoLeader => table::NO_LEADER.into(),
-            ApiError::NotLeader { leader, address } => Self::leader(*leader, address.as_deref()),
             // Writes.
             ApiError::Write(error) => Self::write(error),
             ApiError::Refused(refusal) => Self::refusal(refusal),

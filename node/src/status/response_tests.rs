@@ -93,7 +93,6 @@ fn errors_of_writes() -> Vec<ApiError> {
     let quota = Quota { bytes_per_second: 7.try_into().ok(), ..Quota::default() };
     let mut errors = vec![
         E::BackupOmitsPools, E::NoLeader, E::Stopping, E::Starting, E::Deadline, E::WorkerDetached, E::NotAMember(TWO),
-        E::NotLeader { leader: TWO, address: Some(address()) },
         unreachable(true), unreachable(false),
         E::UnknownPartition { partition, partitions: 4 }, E::Quarantined(partition),
         E::Init(InitError::NotCoordinator { id: TWO, client_address: address() }),

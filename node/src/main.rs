@@ -68,11 +68,8 @@ fn manual(dir: &Path) -> ExitStatus {
     match clap_mangen::generate_to(Cli::command(), dir) {
         Ok(()) => ExitStatus::Success,
         Err(error) => {
-            complain([format!(
-                "writing manual pages to {}: {error}",
-                dir.display()
-            )]);
-            ExitStatus::Environment
+            let message = format!("writing manual pages to {}: {error}", dir.display());
+            fail(ExitStatus::Environment, [message])
         }
     }
 }
@@ -89,15 +86,9 @@ fn config(command: &ConfigCommand) -> ExitStatus {
             complain(warnings);
             ExitStatus::Success
         }
-        Err(ConfigFailure::Faults(faults)) => {
-            complain(&faults.0);
-            ExitStatus::Configuration
-        }
+        Err(ConfigFailure::Faults(faults)) => fail(ExitStatus::Configuration, &faults.0),
         Err(ConfigFailure::Write(error)) => unwritten(&error),
-        Err(error) => {
-            complain([error]);
-            ExitStatus::Environment
-        }
+        Err(error) => fail(ExitStatus::Environment, [error]),
     }
 }
 
@@ -106,10 +97,7 @@ fn inspect(arguments: &InspectArgs) -> ExitStatus {
     match arguments.inspect(&mut out) {
         Ok(status) => status,
         Err(InspectFailure::Write(error)) => unwritten(&error),
-        Err(error) => {
-            complain([error]);
-            ExitStatus::Environment
-        }
+        Err(error) => fail(ExitStatus::Environment, [error]),
     }
 }
 
@@ -118,10 +106,7 @@ fn restore(arguments: &RestoreArgs) -> ExitStatus {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     match arguments.restore(&mut std::io::stdout().lock()) {
         Ok(()) => ExitStatus::Success,
-        Err(error) => {
-            complain([&error]);
-            error.exit_status()
-        }
+        Err(error) => fail(error.exit_status(), [error]),
     }
 }
 
@@ -130,17 +115,11 @@ fn compact(arguments: &CompactArgs) -> ExitStatus {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let config = match arguments.node.load() {
         Ok(loaded) => loaded.config,
-        Err(faults) => {
-            complain(&faults.0);
-            return ExitStatus::Configuration;
-        }
+        Err(faults) => return fail(ExitStatus::Configuration, &faults.0),
     };
     match arguments.compact(&config, &mut std::io::stdout().lock()) {
         Ok(()) => ExitStatus::Success,
-        Err(error) => {
-            complain([&error]);
-            error.exit_status()
-        }
+        Err(error) => fail(error.exit_status(), [error]),
     }
 }
 
@@ -150,8 +129,14 @@ fn unwritten(error: &std::io::Error) -> ExitStatus {
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         return ExitStatus::Success;
     }
-    complain([format!("writing to standard output: {error}")]);
-    ExitStatus::Environment
+    let message = format!("writing to standard output: {error}");
+    fail(ExitStatus::Environment, [message])
+}
+
+/// Reports why a command has failed, and returns `status`.
+fn fail(status: ExitStatus, messages: impl IntoIterator<Item: Display>) -> ExitStatus {
+    complain(messages);
+    status
 }
 
 /// Writes messages to standard error. Gives up after a timeout if the write blocks.
@@ -178,18 +163,13 @@ fn run(arguments: &RunArgs) -> ExitStatus {
     let (runtime, signals) = match started {
         Ok(started) => started,
         Err(error) => {
-            complain([format!(
-                "cannot start the runtime's threads or signal handlers: {error}"
-            )]);
-            return ExitStatus::Environment;
+            let message = format!("cannot start the runtime's threads or signal handlers: {error}");
+            return fail(ExitStatus::Environment, [message]);
         }
     };
     let loaded = match arguments.load() {
         Ok(loaded) => loaded,
-        Err(faults) => {
-            complain(&faults.0);
-            return ExitStatus::Configuration;
-        }
+        Err(faults) => return fail(ExitStatus::Configuration, &faults.0),
     };
     let config = loaded.config;
     let metrics = Arc::new(Metrics::new(
@@ -199,10 +179,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
     ));
     let logs = match init_logs(&config.log, &metrics) {
         Ok(logs) => logs,
-        Err(error) => {
-            complain([error]);
-            return ExitStatus::Configuration;
-        }
+        Err(error) => return fail(ExitStatus::Configuration, [error]),
     };
     for warning in &loaded.warnings {
         tracing::warn!(%warning, "the configuration may be wrong");

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use huntlog_ids::{PARTITIONS_MAX, POOL_NAME_RULE, is_pool_name};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::fault::{Findings, Location};
 use super::log::{LogFormat, LogLevel};
@@ -178,7 +179,7 @@ keys! {
     tls: TlsConfig {
         /// off, permissive (accept TLS and plaintext), required, or auto: required if any file in
         /// this section is set, otherwise off. An empty path counts as not set.
-        mode: TlsMode = Ok(TlsMode::Auto), text("one of auto, off, permissive, required", TlsMode::named);
+        mode: TlsMode = Ok(TlsMode::Auto), text("one of auto, off, permissive, required", variant::<TlsMode>);
         /// The PEM file with this node's certificate, followed by any intermediates.
         cert: PathBuf = Ok(PathBuf::new()), parsed("a path");
         /// The PEM file with the private key of `tls.cert`.
@@ -201,7 +202,7 @@ keys! {
         access_file: PathBuf = Ok(PathBuf::new()), parsed("a path");
         /// How clients authenticate: `certificate_or_token`, or `certificate`.
         clients: ClientProof = Ok(ClientProof::CertificateOrToken),
-            text("one of certificate_or_token, certificate", ClientProof::named);
+            text("one of certificate_or_token, certificate", variant::<ClientProof>);
     }
     /// The log of administrative calls and refused callers.
     audit: AuditConfig {
@@ -276,7 +277,7 @@ keys! {
             parsed("error, warn, info, debug, trace, or a filter such as info,openraft=debug");
         /// human, json (one object per line), or auto: human if standard error is a terminal,
         /// otherwise json.
-        format: LogFormat = Ok(LogFormat::Auto), text("one of auto, human, json", log_format);
+        format: LogFormat = Ok(LogFormat::Auto), text("one of auto, human, json", variant::<LogFormat>);
         /// Log a warning, with the time spent in each stage, for a request that takes at least this
         /// many milliseconds. `huntctl debug slow` shows the latest ones. 0 disables this.
         slow_request_ms: u64 = Ok(500), number(0, 3_600_000);
@@ -374,13 +375,9 @@ fn pool_names(raw: &RawValue<'_>, findings: &mut Findings) -> Option<Vec<String>
     })
 }
 
-fn log_format(name: &str) -> Option<LogFormat> {
-    match name {
-        "auto" => Some(LogFormat::Auto),
-        "human" => Some(LogFormat::Human),
-        "json" => Some(LogFormat::Json),
-        _ => None,
-    }
+/// Finds the variant of an enum by its serialised name.
+fn variant<T: DeserializeOwned>(name: &str) -> Option<T> {
+    serde_json::from_value(name.into()).ok()
 }
 
 /// Reads the retention's size limit, which must be 0 or at least the size of two segments.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use toml::de::DeValue;
 
 use super::address::is_host_name;
@@ -10,7 +10,7 @@ use super::fault::Findings;
 use super::raw::RawValue;
 
 /// The kinds of connections that a node takes and makes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TlsMode {
     /// `Required` if any file for TLS is configured, otherwise `Off`.
@@ -22,16 +22,6 @@ pub enum TlsMode {
 }
 
 impl TlsMode {
-    pub(super) fn named(name: &str) -> Option<Self> {
-        match name {
-            "auto" => Some(Self::Auto),
-            "off" => Some(Self::Off),
-            "permissive" => Some(Self::Permissive),
-            "required" => Some(Self::Required),
-            _ => None,
-        }
-    }
-
     pub(super) fn resolve(self, has_files: bool) -> Self {
         match self {
             Self::Auto if has_files => Self::Required,
@@ -42,21 +32,11 @@ impl TlsMode {
 }
 
 /// The proofs of identity that a node takes from clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ClientProof {
     CertificateOrToken,
     Certificate,
-}
-
-impl ClientProof {
-    pub(super) fn named(name: &str) -> Option<Self> {
-        match name {
-            "certificate_or_token" => Some(Self::CertificateOrToken),
-            "certificate" => Some(Self::Certificate),
-            _ => None,
-        }
-    }
 }
 
 pub(crate) fn is_set(path: &Path) -> bool {

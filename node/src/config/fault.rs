@@ -1,36 +1,28 @@
 //! Errors and warnings about a configuration, each with its location and how to fix it.
 
-use std::fmt;
-
+use derive_more::Display;
 use huntlog_json::diagnostics::most_similar;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
 pub enum Severity {
     /// The node runs, but the operator should know.
+    #[display("warning")]
     Warning,
     /// The node does not start.
+    #[display("error")]
     Error,
 }
 
 /// A fault of a configuration. It is displayed on one line, as compilers do:
 /// `FILE:LINE:COLUMN: error: what, and what to do`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{origin}: {severity}: {text}")]
 pub struct Fault {
     /// The place in the file, the environment variable or the flag.
     pub origin: String,
     /// Whether the node can start despite the fault.
     pub severity: Severity,
     pub text: String,
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let severity = match self.severity {
-            Severity::Warning => "warning",
-            Severity::Error => "error",
-        };
-        write!(f, "{}: {severity}: {}", self.origin, self.text)
-    }
 }
 
 /// All faults of a configuration, in the order of the file; at least one of them is an

@@ -339,10 +339,8 @@ fn load(
         environment,
         flags,
     });
-    loaded.map(|it| it.config).map_err(|faults| {
-        let lines = Vec::from_iter(faults.0.iter().map(ToString::to_string));
-        RestoreFailure::Configuration(lines.join("\n"))
-    })
+    let loaded = loaded.map_err(|faults| RestoreFailure::Configuration(faults.to_string()))?;
+    Ok(loaded.config)
 }
 
 /// Reads the plan in `file`, and returns the part for the node of `config`.

@@ -9,7 +9,8 @@ use prometheus_client::{
     registry::{Registry, Unit},
 };
 
-use super::{labels::RpcPort, measures::Seconds, metric_set::Level};
+use super::metric_set::{Level, metric_set, register, unit};
+use super::{labels::RpcPort, measures::Seconds};
 
 /// A gRPC method, as a metric label. Paths come from the network, so only known methods get
 /// a label of their own. All others share the label `other`.
@@ -125,57 +126,44 @@ struct MethodLabels {
 /// The only value of the label `side`, by which queries for releases 0.1.0 and 0.2.0 select.
 const SIDE: &str = "server";
 
+impl MethodLabels {
+    fn new(port: RpcPort, method: Method) -> Self {
+        Self {
+            side: SIDE,
+            port,
+            method: method.0,
+        }
+    }
+}
+
+metric_set! {
+    Families {
+        outcomes: Family<OutcomeLabels, Counter> = "rpc",
+            "Requests and streams that ended, by method and gRPC status code";
+        seconds: Family<MethodLabels, Seconds> = "rpc" in Unit::Seconds,
+            "Time from a unary request's arrival to the end of its response";
+        streams: Family<MethodLabels, Level> = "streams", "Open streams";
+    }
+}
+
 /// Requests by method and outcome.
 #[derive(Clone, Debug)]
-pub struct RpcMetrics {
-    outcomes: Family<OutcomeLabels, Counter>,
-    seconds: Family<MethodLabels, Seconds>,
-    streams: Family<MethodLabels, Level>,
-}
+pub struct RpcMetrics(Families);
 
 impl RpcMetrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
-        let metrics = Self {
-            outcomes: Family::default(),
-            seconds: Family::default(),
-            streams: Family::default(),
-        };
-        registry.register(
-            "rpc",
-            "Requests and streams that ended, by method and gRPC status code",
-            metrics.outcomes.clone(),
-        );
-        registry.register_with_unit(
-            "rpc",
-            "Time from a unary request's arrival to the end of its response",
-            Unit::Seconds,
-            metrics.seconds.clone(),
-        );
-        registry.register("streams", "Open streams", metrics.streams.clone());
+        let families = Families::register(registry);
         // Create the series now, so that a node without streams reports 0 instead of no value.
-        let (port, method) = (RpcPort::Client, Method::APPEND_STREAM.0);
-        metrics
-            .streams
-            .get_or_create(&MethodLabels {
-                side: SIDE,
-                port,
-                method,
-            })
-            .set(0);
-        metrics
+        let labels = MethodLabels::new(RpcPort::Client, Method::APPEND_STREAM);
+        families.streams.get_or_create(&labels).set(0);
+        Self(families)
     }
 
     /// Counts a stream as open until [`Self::observe`] counts its end.
     pub fn note_arrival(&self, port: RpcPort, method: Method) {
         if method.is_stream() {
-            let method = method.0;
-            self.streams
-                .get_or_create(&MethodLabels {
-                    side: SIDE,
-                    port,
-                    method,
-                })
-                .inc();
+            let labels = MethodLabels::new(port, method);
+            self.0.streams.get_or_create(&labels).inc();
         }
     }
 
@@ -189,16 +177,12 @@ impl RpcMetrics {
             method: method.0,
             code: code.unwrap_or(&"UNKNOWN"),
         };
-        self.outcomes.get_or_create(&labels).inc();
-        let labels = MethodLabels {
-            side: SIDE,
-            port,
-            method: method.0,
-        };
+        self.0.outcomes.get_or_create(&labels).inc();
+        let labels = MethodLabels::new(port, method);
         if method.is_stream() {
-            self.streams.get_or_create(&labels).dec();
+            self.0.streams.get_or_create(&labels).dec();
         } else {
-            self.seconds.get_or_create(&labels).observe(elapsed);
+            self.0.seconds.get_or_create(&labels).observe(elapsed);
         }
     }
 }

@@ -9,14 +9,21 @@ use prometheus_client::registry::{Registry, Unit};
 use super::metric_set::{Level, Real, metric_set, register, unit};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct GroupLabels {
+pub(super) struct GroupLabels {
     partition: u32,
     group: String,
 }
 
+impl GroupLabels {
+    pub(super) fn new(PartitionId(partition): PartitionId, group: &str) -> Self {
+        let group = group.to_owned();
+        Self { partition, group }
+    }
+}
+
 metric_set! {
     /// Metrics of one group in one partition. The gauges are from one log index.
-    pub GroupMetrics of Families by GroupLabels {
+    pub GroupMetrics of pub(super) GroupFamilies by GroupLabels {
         lag_events: Level = "group_lag_events", "Events that match the group's filter and are neither settled nor parked";
         lag_seconds: Real = "group_lag" in Unit::Seconds, "Age of the oldest event that the group has not settled";
         workers: Level = "group_workers", "Workers that have a lease";
@@ -30,30 +37,5 @@ metric_set! {
         deliveries_done: Counter = "group_deliveries_done", "Deliveries that workers settled as done";
         deliveries_failed: Counter = "group_deliveries_failed", "Deliveries that workers settled as retry, unavailable or park";
         leases_ended: Counter = "group_leases_ended", "Leases that ended because their worker was silent";
-    }
-}
-
-/// The metrics of all groups that a node coordinates.
-#[derive(Debug)]
-pub(super) struct GroupFamilies(Families);
-
-fn labels(PartitionId(partition): PartitionId, group: &str) -> GroupLabels {
-    GroupLabels {
-        partition,
-        group: group.to_owned(),
-    }
-}
-
-impl GroupFamilies {
-    pub(super) fn register(registry: &mut Registry) -> Self {
-        Self(Families::register(registry))
-    }
-
-    pub(super) fn handles(&self, partition: PartitionId, group: &str) -> GroupMetrics {
-        self.0.handles(&labels(partition, group))
-    }
-
-    pub(super) fn remove(&self, partition: PartitionId, group: &str) {
-        self.0.remove(&labels(partition, group));
     }
 }

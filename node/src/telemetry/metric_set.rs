@@ -36,7 +36,7 @@ macro_rules! metric_set {
     };
     (
         $(#[$doc:meta])*
-        $visible:vis $set:ident of $families:ident by $labels:ty {
+        $visible:vis $set:ident of $shared:vis $families:ident by $labels:ty {
             $( $field:ident: $metric:ty = $name:literal $(in $unit:expr)?, $help:literal; )*
         }
     ) => {
@@ -47,23 +47,23 @@ macro_rules! metric_set {
         }
 
         #[derive(Clone, Debug, Default)]
-        struct $families {
+        $shared struct $families {
             $( $field: Family<$labels, $metric>, )*
         }
 
         impl $families {
-            fn register(registry: &mut Registry) -> Self {
+            $shared fn register(registry: &mut Registry) -> Self {
                 let families = Self::default();
                 $( register(registry, $name, $help, unit!($($unit)?), families.$field.clone()); )*
                 families
             }
 
-            fn handles(&self, labels: &$labels) -> $set {
+            $shared fn handles(&self, labels: &$labels) -> $set {
                 $set { $( $field: self.$field.get_or_create_owned(labels), )* }
             }
 
             #[allow(dead_code, reason = "most labels stay for ever")]
-            fn remove(&self, labels: &$labels) {
+            $shared fn remove(&self, labels: &$labels) {
                 $( self.$field.remove(labels); )*
             }
         }

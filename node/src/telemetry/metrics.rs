@@ -19,7 +19,7 @@ use prometheus_client::{
 
 use super::{
     attempts::Attempts,
-    group_metrics::{GroupFamilies, GroupMetrics},
+    group_metrics::{GroupFamilies, GroupLabels, GroupMetrics},
     health::{Health, HealthState},
     labels::Job,
     measures::{Seconds, Sizes},
@@ -277,12 +277,12 @@ impl Metrics {
 
     /// Returns the handles of a hosted group's metrics, which are exposed from now on.
     pub fn group(&self, partition: PartitionId, group: &str) -> GroupMetrics {
-        self.groups.handles(partition, group)
+        self.groups.handles(&GroupLabels::new(partition, group))
     }
 
     /// Removes the metrics of a group that this node no longer coordinates.
     pub fn forget_group(&self, partition: PartitionId, group: &str) {
-        self.groups.remove(partition, group);
+        self.groups.remove(&GroupLabels::new(partition, group));
     }
 
     /// Marks a partition as quarantined, and removes the gauges of its stopped replica.

@@ -144,7 +144,7 @@ struct PeerLabels {
 
 #[derive(Clone, Debug)]
 pub struct PartitionMetrics {
-    partition: PartitionId,
+    label: PartitionLabel,
     /// The leader's path from a batch to the log.
     pub proposer: ProposerMetrics,
     pub replica: ReplicaMetrics,
@@ -175,42 +175,32 @@ impl PartitionMetrics {
     }
 
     pub fn set_voters_reached(&self, reached: usize, voters: usize) {
-        let label = PartitionLabel {
-            partition: self.partition.0,
-        };
         let majority = voters / 2 + 1;
-        let tolerance = self.labelled.failure_tolerance.get_or_create(&label);
+        let tolerance = self.labelled.failure_tolerance.get_or_create(&self.label);
         tolerance.set(reached as i64 - majority as i64);
     }
 
     /// Removes the metric of [`Self::set_voters_reached`], on a node that does not vote.
     pub fn clear_voters_reached(&self) {
-        let partition = self.partition.0;
-        self.labelled
-            .failure_tolerance
-            .remove(&PartitionLabel { partition });
+        self.labelled.failure_tolerance.remove(&self.label);
     }
 
     /// Sets the last entry that `peer` is known to have, while this node leads.
     pub fn set_matched_log_index(&self, peer: u64, index: u64) {
-        let partition = self.partition;
+        let partition = self.label.partition;
         self.labelled
             .matched_log_index
-            .get_or_create(&PeerLabels {
-                partition: partition.0,
-                peer,
-            })
+            .get_or_create(&PeerLabels { partition, peer })
             .set(index);
     }
 
     /// Removes the metric of `peer`: this node no longer leads, or the peer is no longer a
     /// member.
     pub fn clear_matched_log_index(&self, peer: u64) {
-        let partition = self.partition;
-        self.labelled.matched_log_index.remove(&PeerLabels {
-            partition: partition.0,
-            peer,
-        });
+        let partition = self.label.partition;
+        self.labelled
+            .matched_log_index
+            .remove(&PeerLabels { partition, peer });
     }
 }
 
@@ -249,14 +239,12 @@ impl PartitionFamilies {
         self.labelled.quarantined.get_or_create(&of).set(1);
     }
 
-    pub(super) fn handles(&self, partition: PartitionId) -> PartitionMetrics {
-        let of = PartitionLabel {
-            partition: partition.0,
-        };
+    pub(super) fn handles(&self, PartitionId(partition): PartitionId) -> PartitionMetrics {
+        let of = PartitionLabel { partition };
         let all = &self.labelled;
         drop(all.quarantined.get_or_create(&of));
         PartitionMetrics {
-            partition,
+            label: of.clone(),
             proposer: self.proposers.handles(&of),
             replica: self.replicas.handles(&of),
             proposals: of.counters(&all.proposals, ProposalResult::ALL, |it| {

@@ -34,6 +34,7 @@ enum End {
     Stalled,
 }
 
+#[derive(Default)]
 struct State {
     queue: VecDeque<Message>,
     queued_bytes: usize,
@@ -47,6 +48,7 @@ struct State {
     reader: Option<Waker>,
 }
 
+#[derive(Default)]
 struct Shared {
     state: Mutex<State>,
     /// Notified when a message is taken or the stream is abandoned.
@@ -56,19 +58,7 @@ struct Shared {
 }
 
 pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
-    let shared = Arc::new(Shared {
-        state: Mutex::new(State {
-            queue: VecDeque::with_capacity(limits::READ_MESSAGES_AHEAD_MAX),
-            queued_bytes: 0,
-            is_sending: false,
-            sending_budget: None,
-            end: None,
-            abandoned: false,
-            reader: None,
-        }),
-        taken: Notify::new(),
-        abandoned: Notify::new(),
-    });
+    let shared = Arc::new(Shared::default());
     let stream = PageStream {
         shared: shared.clone(),
         next_offset: first_offset,

@@ -16,7 +16,7 @@ use crate::limits;
 use crate::partition::WriteError;
 use crate::routing::{Call, NodeContext};
 use crate::status::ApiError;
-use crate::wire::{self, InvalidRequest, page_size_within};
+use crate::wire::{self, foreign_token, page_size_within};
 
 pub(super) fn client(channel: Channel) -> GroupServiceClient<Channel> {
     GroupServiceClient::new(channel).max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
@@ -273,11 +273,4 @@ pub(super) async fn group_at(
         .ok_or_else(|| ApiError::unknown_group(name))?;
     call.caller.check_group(&group.policy, "group")?;
     Ok((view, group))
-}
-
-fn foreign_token() -> InvalidRequest {
-    InvalidRequest::of_field(
-        "page_token",
-        "it is not the `next_page_token` of an earlier page",
-    )
 }

@@ -19,8 +19,8 @@ use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, NodeContext, not_hosted};
 use crate::status::{ApiError, Operation};
 use crate::wire::{
-    FieldFault, InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto,
-    settle_filter, timestamp_of_ms,
+    InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto, settle_filter,
+    timestamp_of_ms,
 };
 
 /// Converts the result of a read to a response or a status.
@@ -267,10 +267,7 @@ pub(super) fn check_not_pooled(view: &View, hunt: &str) -> Result<(), ApiError> 
 }
 
 fn missing_start() -> InvalidRequest {
-    InvalidRequest(vec![FieldFault {
-        path: "start".to_owned(),
-        message: "one of `from_offset` and `from_end` is needed".to_owned(),
-    }])
+    InvalidRequest::of_field("start", "one of `from_offset` and `from_end` is needed")
 }
 
 /// Returns the first offset of a subscription. If the offset is ahead of this node, waits until

@@ -185,15 +185,9 @@ fn expected_from_proto(
     if expected.is_empty() {
         return Vec::new();
     }
-    let count = expected.len();
-    if count > limits::BATCH_EXPECTED_REVISIONS_MAX {
-        faults.add(
-            "batch.expected_revisions",
-            format!(
-                "{count} are too many, at most {} are allowed",
-                limits::BATCH_EXPECTED_REVISIONS_MAX
-            ),
-        );
+    let (count, max) = (expected.len(), limits::BATCH_EXPECTED_REVISIONS_MAX);
+    faults.at_most(&expected, max, "batch.expected_revisions");
+    if count > max {
         return Vec::new();
     }
     let mut hunts = BTreeSet::new();

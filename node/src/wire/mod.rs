@@ -44,6 +44,7 @@ pub(crate) use group::{
 pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
 pub use member::{members_from_proto, node_from_proto};
 pub use outcome::{append_response, effect_to_proto};
+pub(crate) use page::foreign_token;
 pub use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
 pub(crate) use past::{
     At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,

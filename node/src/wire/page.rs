@@ -25,14 +25,15 @@ pub fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
     let after = if page_token.is_empty() {
         None
     } else {
-        Some(decode_token(page_token).ok_or_else(|| {
-            InvalidRequest::of_field(
-                "page_token",
-                "it is not the `next_page_token` of an earlier page".to_owned(),
-            )
-        })?)
+        Some(decode_token(page_token).ok_or_else(foreign_token)?)
     };
     Ok(Page { size, after })
+}
+
+/// Returns the fault of a page token that does not come from a node.
+pub(crate) fn foreign_token() -> InvalidRequest {
+    let message = "it is not the `next_page_token` of an earlier page";
+    InvalidRequest::of_field("page_token", message)
 }
 
 /// Checks a page's size; 0 asks for the default.

@@ -10,7 +10,7 @@ use huntlog_proto::v1;
 
 use super::definition::{beginning, definition_to_proto, has_long_title};
 use super::faults::{Faults, InvalidRequest};
-use super::time::{deadline_of_ms, timestamp_of_ms, timestamp_to_proto};
+use super::time::{deadline_of_ms, duration_to_proto, timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
 pub fn hunt_id(hunt: &str) -> Result<(), InvalidRequest> {
@@ -178,15 +178,11 @@ fn row_within(
 }
 
 pub fn session_to_proto(session: &SessionInfo<'_>) -> v1::SessionInfo {
-    let idle = timestamp_of_ms(session.idle_ms);
     v1::SessionInfo {
         session: session.name.to_owned(),
         epoch: session.epoch,
         last_sequence: session.last_sequence,
-        idle: Some(prost_types::Duration {
-            seconds: idle.seconds,
-            nanos: idle.nanos,
-        }),
+        idle: Some(duration_to_proto(session.idle_ms)),
     }
 }
 

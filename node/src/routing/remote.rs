@@ -1,6 +1,6 @@
 //! Another node as the target of a request: its connections, its headers, and its failures.
 
-use std::error::Error as _;
+use std::error::Error;
 
 use huntlog_proto::{CLUSTER_ID_HEADER, ERROR_DOMAIN};
 use huntlog_raft::{MemberNode, NodeId, Peers, Purpose};
@@ -102,15 +102,8 @@ fn is_timeout(status: &Status) -> bool {
     causes(status).any(|cause| cause.is::<tonic::TimeoutExpired>())
 }
 
-fn causes<'a>(
-    status: &'a Status,
-) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> + 'a {
-    let mut next = status.source();
-    std::iter::from_fn(move || {
-        let cause = next?;
-        next = cause.source();
-        Some(cause)
-    })
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&cause| cause.source())
 }
 
 /// Describes a status together with its causes, because a transport's status says little by

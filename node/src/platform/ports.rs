@@ -37,12 +37,8 @@ impl Port {
     }
 
     /// Returns the configuration key of this port's address.
-    fn key(self) -> &'static str {
-        match self {
-            Self::Client => "listen.client",
-            Self::Peer => "listen.peer",
-            Self::Admin => "listen.admin",
-        }
+    fn key(self) -> String {
+        format!("listen.{}", self.label())
     }
 }
 
@@ -51,7 +47,7 @@ impl Port {
     "cannot listen on {address}: {source}; {advice} {key} (--{flag})",
     advice = advice(source),
     key = .port.key(),
-    flag = config::flag(.port.key()),
+    flag = config::flag(&self.port.key()),
 )]
 pub struct BindError {
     pub port: Port,

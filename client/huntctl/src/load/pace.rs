@@ -2,8 +2,8 @@
 //! down until the script has injected its fault: a short recording would otherwise end before
 //! the fault.
 
+use std::cell::Cell;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -16,20 +16,15 @@ const SLOW: Duration = Duration::from_millis(20);
 /// The longest wait for the script.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// A run's pace, shared by its sessions.
+/// A run's pace, shared by its sessions, which all run in one task.
 #[derive(Debug)]
 pub(super) struct Pace {
     per_event: Duration,
     mark_file: Option<PathBuf>,
-    state: Mutex<State>,
-}
-
-#[derive(Debug)]
-struct State {
     /// The earliest time of the next batch.
-    next: Instant,
+    next: Cell<Instant>,
     /// The time until which the run waits for the mark file.
-    awaiting_until: Option<Instant>,
+    awaiting_until: Cell<Option<Instant>>,
 }
 
 impl Pace {
@@ -40,32 +35,26 @@ impl Pace {
         Self {
             per_event,
             mark_file: arguments.mark_file.clone(),
-            state: Mutex::new(State {
-                next: Instant::now(),
-                awaiting_until: None,
-            }),
+            next: Cell::new(Instant::now()),
+            awaiting_until: Cell::new(None),
         }
-    }
-
-    fn with<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
-        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Starts waiting for the mark file. Called after signalling the script.
     pub(super) fn signalled(&self) {
         if self.mark_file.is_some() {
-            self.with(|state| state.awaiting_until = Some(Instant::now() + PATIENCE));
+            self.awaiting_until.set(Some(Instant::now() + PATIENCE));
         }
     }
 
     fn awaits_mark(&self) -> bool {
-        let Some(until) = self.with(|state| state.awaiting_until) else {
+        let Some(until) = self.awaiting_until.get() else {
             return false;
         };
         let made = self.mark_file.as_ref().is_some_and(|file| file.exists());
         let awaits = !made && Instant::now() < until;
         if !awaits {
-            self.with(|state| state.awaiting_until = None);
+            self.awaiting_until.set(None);
         }
         awaits
     }
@@ -76,11 +65,11 @@ impl Pace {
     pub(super) async fn turn(&self, events: usize, last: bool) {
         let events = u32::try_from(events).unwrap_or(u32::MAX);
         loop {
-            let at = self.with(|state| state.next);
+            let at = self.next.get();
             tokio::time::sleep_until(at).await;
             let slow = self.awaits_mark();
             let step = if slow { SLOW } else { self.per_event * events };
-            self.with(|state| state.next = state.next.max(at) + step);
+            self.next.set(self.next.get().max(at) + step);
             if !(slow && last) {
                 return;
             }

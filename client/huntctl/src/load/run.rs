@@ -9,6 +9,7 @@ use futures::stream::FuturesOrdered;
 use huntlog_client::{AppendError, Appended, Client, Disposition, Producer, proto};
 use indicatif::ProgressBar;
 use serde_json::Value;
+use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
 use crate::load::args::RunArguments;
@@ -209,12 +210,10 @@ impl Run {
     }
 }
 
-/// Derives a session name from the content to submit. The same command thus finds its session
-/// again after a crash, and a different command gets a different session.
-pub(super) fn session_name(what: &str, hunt: &str, fingerprint: &str, index: usize) -> String {
-    let mut end = hunt.len().min(64);
-    while !hunt.is_char_boundary(end) {
-        end -= 1;
-    }
-    format!("{what}:{}:{fingerprint}:{index}", &hunt[..end])
+/// Derives the names of `count` sessions from the hunt and a `hash` of the content to submit. The
+/// same command thus finds its sessions again after a crash, and a different command gets others.
+pub(super) fn session_names(what: &str, hunt: &str, hash: Sha256, count: u16) -> Vec<String> {
+    let fingerprint = hex::encode(&hash.chain_update(hunt).finalize()[..8]);
+    let hunt = &hunt[..hunt.floor_char_boundary(64)];
+    Vec::from_iter((0..count).map(|index| format!("{what}:{hunt}:{fingerprint}:{index}")))
 }

@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
 use crate::load::args::PlayArguments;
-use crate::load::run::{PlannedBatch, Run, session_name};
+use crate::load::run::{PlannedBatch, Run, session_names};
 use crate::output::Format;
 use crate::progress;
 use crate::scoreboard;
@@ -108,11 +108,8 @@ async fn open_sessions(
     ] {
         hash.update(number.to_le_bytes());
     }
-    hash.update(&arguments.hunt);
-    let fingerprint = hex::encode(&hash.finalize()[..8]);
     let mut producers = Vec::new();
-    for index in 0..usize::from(arguments.run.sessions) {
-        let name = session_name("play", &arguments.hunt, &fingerprint, index);
+    for name in session_names("play", &arguments.hunt, hash, arguments.run.sessions) {
         let producer = client.session(&name).await?;
         if producer.last_sequence() > 0 {
             return Err(Failure::Refused(format!(

@@ -41,7 +41,7 @@ pub(crate) async fn run(
     let recording = Recording::read(&arguments.file, &arguments.layout)?;
     let plan = Plan::new(&recording, &arguments);
     plan.check()?;
-    let client = &client.at(client.locate(plan.hunt()).await?);
+    let client = &client.at(client.locate(plan.hunt).await?);
     check_hunt(client, &plan).await?;
     let total = recording.guesses.len() as u64;
     let bar = progress::bar(total, "replay");
@@ -51,8 +51,8 @@ pub(crate) async fn run(
     // All sessions are opened before anything is submitted. This fences a former process
     // that is still running, so that it can submit nothing more.
     let mut producers = Vec::new();
-    for index in 0..plan.sessions() {
-        producers.push(client.session(&plan.session(index)).await?);
+    for name in &plan.sessions {
+        producers.push(client.session(name).await?);
     }
     recover(client, &run, &plan, &producers, &mut judge).await?;
     for (index, producer) in producers.iter().enumerate() {
@@ -62,7 +62,7 @@ pub(crate) async fn run(
         producer.close().await?;
     }
 
-    let (hunt, agreements, disagreements) = (plan.hunt(), judge.agreements, judge.disagreements);
+    let (hunt, agreements, disagreements) = (plan.hunt, judge.agreements, judge.disagreements);
     let late = judge.rejected_as_already_solved;
     let report = json!({
         "hunt": hunt,
@@ -113,7 +113,7 @@ async fn submit_share(
     if let Some(first) = batches.next_if(|batch| session == 0 && batch.sequence == 1) {
         let created = run.drive(producer, [first], &mut done).await;
         created.map_err(|failure| match failure {
-            Failure::Conflict(why) => already_there(plan.hunt(), &why),
+            Failure::Conflict(why) => already_there(plan.hunt, &why),
             failure => failure,
         })?;
     }
@@ -124,7 +124,7 @@ async fn submit_share(
 /// session is opened, because the cluster would remember the useless sessions.
 async fn check_hunt(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
     let request = proto::GetHuntRequest {
-        hunt: plan.hunt().to_owned(),
+        hunt: plan.hunt.to_owned(),
         ..Default::default()
     };
     match client.hunt(request).await {
@@ -133,12 +133,12 @@ async fn check_hunt(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
         }
         found => drop(found?),
     }
-    match read_hunt(client, plan.hunt(), 1).next().await {
-        Ok(Some(creation)) if creation.session == plan.session(0) => Ok(()),
-        Ok(_) => Err(already_there(plan.hunt(), "another session created it")),
+    match read_hunt(client, plan.hunt, 1).next().await {
+        Ok(Some(creation)) if creation.session == plan.sessions[0] => Ok(()),
+        Ok(_) => Err(already_there(plan.hunt, "another session created it")),
         // The cluster may have deleted the hunt's first event. A replay cannot be resumed
         // without it, whoever created the hunt.
-        Err(CallError::Refused(refusal)) => Err(already_there(plan.hunt(), &refusal.to_string())),
+        Err(CallError::Refused(refusal)) => Err(already_there(plan.hunt, &refusal.to_string())),
         Err(error) => Err(error.into()),
     }
 }
@@ -175,7 +175,7 @@ async fn recover(
     {
         return Ok(());
     }
-    let mut applied = read_applied(client, plan.hunt(), producers).await?;
+    let mut applied = read_applied(client, plan.hunt, producers).await?;
     for (session, producer) in producers.iter().enumerate() {
         let last = producer.last_sequence();
         let mut sequences = applied.keys().filter(|(of, _)| *of == session);

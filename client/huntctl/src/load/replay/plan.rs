@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 use crate::failure::Failure;
 use crate::load::args::ReplayArguments;
 use crate::load::recording::{Guess, Recording, is_id};
-use crate::load::run::{PlannedBatch, session_name};
+use crate::load::run::{PlannedBatch, session_names};
 
 const REGISTRATIONS: usize = 512;
 
@@ -27,8 +27,9 @@ pub(super) enum Part {
 /// Every batch of a replay, by session.
 pub(super) struct Plan<'a> {
     recording: &'a Recording,
-    hunt: &'a str,
-    fingerprint: String,
+    pub hunt: &'a str,
+    /// The name of each session.
+    pub sessions: Vec<String>,
     shares: Vec<Vec<Part>>,
 }
 
@@ -50,21 +51,9 @@ impl<'a> Plan<'a> {
         Self {
             recording,
             hunt: &arguments.hunt,
-            fingerprint: fingerprint(recording, arguments),
+            sessions: name_sessions(recording, arguments),
             shares,
         }
-    }
-
-    pub(super) fn hunt(&self) -> &str {
-        self.hunt
-    }
-
-    pub(super) fn sessions(&self) -> usize {
-        self.shares.len()
-    }
-
-    pub(super) fn session(&self, index: usize) -> String {
-        session_name("replay", self.hunt, &self.fingerprint, index)
     }
 
     /// Checks that the cluster will accept every batch, as far as that can be known
@@ -90,7 +79,7 @@ impl<'a> Plan<'a> {
                 )));
             }
         }
-        for batch in (0..self.sessions()).flat_map(|session| self.share(session, 0)) {
+        for batch in (0..self.shares.len()).flat_map(|session| self.share(session, 0)) {
             let Part::Guesses(range) = &batch.tag else {
                 continue;
             };
@@ -201,14 +190,13 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Hashes everything that determines the sequence of each batch.
-fn fingerprint(recording: &Recording, arguments: &ReplayArguments) -> String {
+/// Names the sessions after everything that determines the sequence of each batch.
+fn name_sessions(recording: &Recording, arguments: &ReplayArguments) -> Vec<String> {
     let mut hash = Sha256::new();
     hash.update(recording.digest);
     hash.update(arguments.run.batch.to_le_bytes());
     hash.update(arguments.run.sessions.to_le_bytes());
-    hash.update(arguments.hunt.as_bytes());
-    hex::encode(&hash.finalize()[..8])
+    session_names("replay", &arguments.hunt, hash, arguments.run.sessions)
 }
 
 /// Returns the size of a definition in which the node has replaced the answers with hashes,

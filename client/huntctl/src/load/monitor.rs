@@ -23,8 +23,6 @@ struct Counts {
     retried: u64,
     duplicates: u64,
     recovered: u64,
-    #[serde(skip)]
-    batches: u64,
 }
 
 #[derive(Debug)]
@@ -90,7 +88,6 @@ impl Monitor {
         acked: Instant,
     ) -> Result<bool, Failure> {
         let counts = &mut self.counts;
-        counts.batches += 1;
         counts.acknowledged += events;
         let outcomes = appended.outcomes.iter().flatten();
         counts.rejected += outcomes.filter(|it| offset(it).is_none()).count() as u64;
@@ -132,7 +129,7 @@ impl Monitor {
     ) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         let (elapsed, counts) = (self.started.elapsed(), &self.counts);
-        let (batches, elapsed_ms) = (counts.batches, elapsed.as_millis());
+        let (batches, elapsed_ms) = (self.acks.len(), elapsed.as_millis());
         let rate = u128::from(counts.acknowledged) * 1_000_000 / elapsed.as_micros().max(1);
         let [p50, p99] = [0.5, 0.99].map(|it| self.latency_us.value_at_quantile(it));
         let max = self.latency_us.max();

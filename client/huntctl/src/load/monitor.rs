@@ -14,6 +14,7 @@ use crate::load::args::RunArguments;
 use crate::load::latency::Latencies;
 use crate::load::ledger::offset;
 use crate::output::{self, Format};
+use crate::progress;
 
 #[derive(Debug, Default, serde::Serialize)]
 struct Counts {
@@ -43,7 +44,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Creates the monitor of a run of `total_events` events.
-    pub(super) fn new(total_events: u64, arguments: &RunArguments, bar: ProgressBar) -> Self {
+    pub(super) fn new(total_events: u64, arguments: &RunArguments, label: &'static str) -> Self {
         let share = arguments.signal_at.unwrap_or(1.0);
         #[expect(clippy::cast_possible_truncation, reason = "a share of a count")]
         let signal_after = (total_events as f64 * share) as u64;
@@ -56,7 +57,7 @@ impl Monitor {
             signal_after,
             signal_file: arguments.signal_file.clone(),
             mark_file: arguments.mark_file.clone(),
-            bar,
+            bar: progress::bar(total_events, label),
         }
     }
 

@@ -21,7 +21,6 @@ use crate::failure::Failure;
 use crate::load::args::PlayArguments;
 use crate::load::run::{PlannedBatch, Run, session_names};
 use crate::output::Format;
-use crate::progress;
 use crate::scoreboard;
 use generator::{Expected, World};
 
@@ -40,8 +39,13 @@ pub(crate) async fn run(
     let setup = setup(&world);
     let setup_batches = setup.len() as u64;
     let client = &client.at(client.locate(world.hunt()).await?);
-    let bar = progress::bar(arguments.events, "play");
-    let run = Run::new(client, world.hunt(), arguments.events, &arguments.run, bar)?;
+    let run = Run::new(
+        client,
+        world.hunt(),
+        arguments.events,
+        &arguments.run,
+        "play",
+    )?;
     let producers = open_sessions(client, &arguments).await?;
     let control = &producers[0];
 

@@ -2,13 +2,12 @@
 //! with their expected outcomes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::RejectReason;
 use huntlog_client::proto::effect::Effect;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{event, proto};
-use prost_types::Timestamp;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -16,7 +15,7 @@ use rand::{RngExt, SeedableRng};
 use crate::load::args::PlayArguments;
 
 /// The start of the generated hunt, in seconds since 1970: a Saturday morning in May.
-const BEGINS_AT: i64 = 1_778_918_400;
+const BEGINS_AT: u64 = 1_778_918_400;
 
 const WINNERS_MAX: u32 = 3;
 
@@ -33,7 +32,7 @@ pub(super) enum Expected {
     Hint,
     Rejected(RejectReason),
     /// A claim of this treasure, which only some of its claimants win.
-    Contest(u32),
+    Contest(usize),
 }
 
 impl Expected {
@@ -80,14 +79,14 @@ struct Team {
 /// The hunt and its teams.
 #[derive(Debug)]
 pub(super) struct World {
-    hunt: String,
+    pub hunt: String,
     rng: StdRng,
     clues: Vec<proto::Clue>,
     /// For each clue, the clues to be solved before it.
     requires: Vec<Vec<usize>>,
     treasures: Vec<Treasure>,
     teams: Vec<Team>,
-    clock: Duration,
+    clock: SystemTime,
 }
 
 impl World {
@@ -123,16 +122,8 @@ impl World {
             requires,
             treasures,
             teams: vec![Team::default(); arguments.teams as usize],
-            clock: Duration::ZERO,
+            clock: SystemTime::UNIX_EPOCH + Duration::from_secs(BEGINS_AT),
         }
-    }
-
-    pub(super) fn hunt(&self) -> &str {
-        &self.hunt
-    }
-
-    pub(super) fn teams(&self) -> u32 {
-        u32::try_from(self.teams.len()).expect("made from a u32")
     }
 
     pub(super) fn definition(&self) -> proto::HuntDefinition {
@@ -152,14 +143,14 @@ impl World {
         }
     }
 
-    pub(super) fn registration(&self, team: u32) -> proto::Event {
-        let id = team_id(team as usize);
-        let name = format!("Team {}", team + 1);
-        event::player_registered(&self.hunt, &id, &name)
+    pub(super) fn registrations(&self) -> Vec<proto::Event> {
+        Vec::from_iter((0..self.teams.len()).map(|team| {
+            event::player_registered(&self.hunt, &team_id(team), &format!("Team {}", team + 1))
+        }))
     }
 
     /// Generates the next event, of a random team.
-    pub(super) fn next_move(&mut self) -> (u32, proto::Event, Expected) {
+    pub(super) fn next_move(&mut self) -> (usize, proto::Event, Expected) {
         let team = self.rng.random_range(0..self.teams.len());
         self.clock += Duration::from_millis(self.rng.random_range(1..500));
         let (mut event, expected) = match self.rng.random_range(0..100) {
@@ -171,24 +162,16 @@ impl World {
             _ => None,
         }
         .unwrap_or_else(|| self.position(team));
-        event.occurred_at = Some(Timestamp {
-            seconds: BEGINS_AT + i64::try_from(self.clock.as_secs()).unwrap_or(i64::MAX / 2),
-            nanos: i32::try_from(self.clock.subsec_nanos()).expect("below one billion"),
-        });
-        let team = u32::try_from(team).expect("made from a u32");
+        event.occurred_at = Some(self.clock.into());
         (team, event, expected)
     }
 
-    fn open_clues(&self, team: usize, open: bool) -> Vec<usize> {
+    fn choose_clue(&mut self, team: usize, open: bool) -> Option<usize> {
         let solved = &self.teams[team].solved;
-        (0..self.clues.len())
+        let clues: Vec<usize> = (0..self.clues.len())
             .filter(|clue| !solved.contains(clue))
             .filter(|clue| self.requires[*clue].iter().all(|r| solved.contains(r)) == open)
-            .collect()
-    }
-
-    fn choose_clue(&mut self, team: usize, open: bool) -> Option<usize> {
-        let clues = self.open_clues(team, open);
+            .collect();
         clues.choose(&mut self.rng).copied()
     }
 
@@ -243,8 +226,7 @@ impl World {
         self.teams[team].claimed.insert(index);
         self.treasures[index].claimants += 1;
         let event = event::treasure_claimed(&self.hunt, &team_id(team), &treasure_id(index));
-        let treasure = u32::try_from(index).expect("made from a u32");
-        Some((event, Expected::Contest(treasure)))
+        Some((event, Expected::Contest(index)))
     }
 
     fn position(&mut self, team: usize) -> (proto::Event, Expected) {
@@ -262,7 +244,7 @@ impl World {
     }
 
     /// Returns the expected number of winners of each treasure.
-    pub(super) fn foreseen_winners(&self) -> impl Iterator<Item = (u32, u32)> {
+    pub(super) fn foreseen_winners(&self) -> impl Iterator<Item = (usize, u32)> {
         (0..).zip(self.treasures.iter().map(|t| t.limit.min(t.claimants)))
     }
 

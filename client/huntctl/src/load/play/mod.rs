@@ -38,10 +38,10 @@ pub(crate) async fn run(
     let mut world = World::new(&arguments);
     let setup = setup(&world);
     let setup_batches = setup.len() as u64;
-    let client = &client.at(client.locate(world.hunt()).await?);
+    let client = &client.at(client.locate(&world.hunt).await?);
     let run = Run::new(
         client,
-        world.hunt(),
+        &world.hunt,
         arguments.events,
         &arguments.run,
         "play",
@@ -67,7 +67,7 @@ pub(crate) async fn run(
     try_join_all(shares.map(|(producer, share)| run.drive(producer, share, done))).await?;
     let finish = PlannedBatch {
         sequence: last_of_control + 1,
-        events: vec![event::hunt_finished(world.hunt())],
+        events: vec![event::hunt_finished(&world.hunt)],
         expected: Vec::new(),
         tag: vec![Expected::Accepted],
     };
@@ -79,7 +79,7 @@ pub(crate) async fn run(
     check_treasures(&world, &mut surprises);
     check_scoreboard(client, &world, &mut surprises).await?;
 
-    let (hunt, Surprises { count, told, .. }) = (world.hunt(), surprises);
+    let (hunt, Surprises { count, told, .. }) = (&world.hunt, surprises);
     let PlayArguments { teams, clues, .. } = arguments;
     let mut lines = vec![format!(
         "hunt {hunt}: {teams} teams, {clues} clues; {count} unexpected outcomes"
@@ -129,27 +129,18 @@ async fn open_sessions(
 /// Plans the batches that create the hunt and its teams. Each batch has to succeed before
 /// the next is sent.
 fn setup(world: &World) -> Vec<PlannedBatch<Vec<Expected>>> {
-    let hunt = world.hunt();
-    let mut batches = vec![(
-        vec![
-            event::hunt_created(hunt, world.definition()),
-            event::hunt_opened(hunt),
-        ],
-        vec![event::expect_no_event(hunt)],
-    )];
-    let teams: Vec<u32> = (0..world.teams()).collect();
-    batches.extend(teams.chunks(REGISTRATIONS).map(|chunk| {
-        let registrations = chunk.iter().map(|team| world.registration(*team));
-        (registrations.collect(), Vec::new())
-    }));
-    batches.push((vec![event::hunt_started(hunt)], Vec::new()));
+    let (hunt, registrations) = (&world.hunt, world.registrations());
+    let created = event::hunt_created(hunt, world.definition());
+    let mut batches = vec![vec![created, event::hunt_opened(hunt)]];
+    batches.extend(registrations.chunks(REGISTRATIONS).map(<[_]>::to_vec));
+    batches.push(vec![event::hunt_started(hunt)]);
     let numbered = (1..).zip(batches);
     numbered
-        .map(|(sequence, (events, expected))| PlannedBatch {
+        .map(|(sequence, events)| PlannedBatch {
             sequence,
             tag: vec![Expected::Accepted; events.len()],
             events,
-            expected,
+            expected: Vec::from_iter((sequence == 1).then(|| event::expect_no_event(hunt))),
         })
         .collect()
 }
@@ -166,7 +157,7 @@ fn split(
     let mut moves: Vec<Vec<(proto::Event, Expected)>> = vec![Vec::new(); sessions];
     for _ in 0..arguments.events {
         let (team, event, expected) = world.next_move();
-        moves[team as usize % sessions].push((event, expected));
+        moves[team % sessions].push((event, expected));
     }
     let shares = moves.into_iter().enumerate();
     shares
@@ -194,7 +185,7 @@ struct Surprises {
     count: u64,
     told: Vec<String>,
     /// The number of winners of each treasure.
-    winners: BTreeMap<u32, u32>,
+    winners: BTreeMap<usize, u32>,
 }
 
 impl Surprises {
@@ -242,7 +233,7 @@ async fn check_scoreboard(
     world: &World,
     surprises: &mut Surprises,
 ) -> Result<(), Failure> {
-    let rows = scoreboard::fetch(client, world.hunt(), 0, None).await?.rows;
+    let rows = scoreboard::fetch(client, &world.hunt, 0, None).await?.rows;
     let mut solved: BTreeMap<String, u32> = rows
         .into_iter()
         .map(|row| (row.player, row.solved))

@@ -208,18 +208,8 @@ async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, Failure> {
         .events
         .last_key_value()
         .map_or(0, |(last, _)| last + 1);
-    // This read is linearizable: the leader confirms the end with a quorum. A single node's
-    // own end can be out of date.
-    let mut reader = client.at(ledger.partition).read(proto::ReadRequest {
-        from_offset: acknowledged,
-        max_events: 1,
-        ..Default::default()
-    });
-    match reader.next_page().await {
-        Ok(_) => Ok(reader
-            .end_offset()
-            .unwrap_or(acknowledged)
-            .max(acknowledged)),
+    match log_end(&client.at(ledger.partition), acknowledged).await {
+        Ok(end) => Ok(end),
         // The cluster's log ends before the last acknowledged event. Each node is read to
         // its end, and the missing events are then counted as lost.
         Err(CallError::Refused(refusal)) if refusal.reason == proto::ErrorReason::OutOfRange => {
@@ -227,6 +217,24 @@ async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, Failure> {
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// Returns the end of the client's partition, and at least `from_offset`. The read is linearizable:
+/// the leader confirms the end with a quorum. A single node's own end can be out of date.
+pub(super) async fn log_end(client: &Client, from_offset: u64) -> Result<u64, CallError> {
+    let mut reader = client.read(proto::ReadRequest {
+        from_offset,
+        max_events: 1,
+        ..Default::default()
+    });
+    reader.next_page().await?;
+    Ok(reader.end_offset().unwrap_or_default().max(from_offset))
+}
+
+/// Returns the consistency of a read from a node's own copy, once that has reached `min_offset`.
+pub(super) fn own_copy(min_offset: u64) -> proto::Consistency {
+    let level = proto::consistency::Level::Stale(proto::Stale { min_offset });
+    proto::Consistency { level: Some(level) }
 }
 
 /// Reads a node's own copy from the first of `offsets`, once that copy has them all. Reads to its
@@ -237,14 +245,10 @@ pub(super) async fn read_back(
     max_events: u64,
     visit: &mut impl FnMut(&proto::CommittedEvent),
 ) -> Result<(), CallError> {
-    let min_offset = offsets.end;
-    let level = Some(proto::consistency::Level::Stale(proto::Stale {
-        min_offset,
-    }));
     let mut reader = node.read(proto::ReadRequest {
         from_offset: offsets.start,
         max_events,
-        consistency: Some(proto::Consistency { level }),
+        consistency: Some(own_copy(offsets.end)),
         ..Default::default()
     });
     let bar = progress::bar(offsets.end - offsets.start, "verify");

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use huntlog_client::{Client, proto};
+use indicatif::ProgressBar;
 
 use super::args::{HistoryArguments, ReadArguments, RestartArguments, most_in_a_batch};
 use super::figures::{Figures, spread};
 use super::payload::Payloads;
-use super::readers::{Range, read_all};
 use super::report::{Report, RunReport};
 use super::target::Target;
 use crate::failure::Failure;
+use crate::load::verify::{log_end, own_copy};
 use crate::progress;
 
 /// The number of events per batch when filling a cluster. Batches are large, and many are in
@@ -20,6 +21,9 @@ use crate::progress;
 const FILL_BATCH: u16 = 512;
 const FILL_SESSIONS: usize = 2;
 const FILL_IN_FLIGHT: usize = 8;
+
+/// A partition, and the request for the events that each reader reads in it.
+type Range = (u32, proto::ReadRequest);
 
 /// Measures reads of a cluster's history. A spawned cluster is filled first.
 pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, Failure> {
@@ -32,10 +36,10 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
     let mut report = Report::default();
     for _ in 0..bench.common.runs {
         let before = target.observer.observe().await;
-        let total = bench.history.events * u64::from(bench.readers);
-        let bar = progress::bar(total, "read");
+        let events = bench.history.events * u64::from(bench.readers);
+        let bar = progress::bar(events, "read");
         let began = Instant::now();
-        let events = read_all(&clients, &ranges, &bar).await?;
+        try_join_all(clients.iter().map(|it| read_ranges(it, &ranges, &bar))).await?;
         let took = began.elapsed();
         bar.finish_and_clear();
         let usages = target.observer.since(before).await;
@@ -53,23 +57,17 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
 /// Plans the ranges to read, taking events from one partition after another. Fails if the cluster
 /// has too few events.
 async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, Failure> {
-    let (from, stale) = (bench.from, bench.stale);
     let (mut ranges, mut left) = (Vec::new(), bench.history.events);
     for partition in 0..client.layout().await?.total() {
-        let mut reader = client.at(partition).read(proto::ReadRequest {
-            from_offset: from,
-            max_events: 1,
-            ..Default::default()
-        });
-        reader.next_page().await?;
-        let events = left.min(reader.end_offset().unwrap_or_default().saturating_sub(from));
+        let events = left.min(log_end(&client.at(partition), bench.from).await? - bench.from);
         if events > 0 {
-            ranges.push(Range {
-                partition,
-                from,
-                events,
-                stale,
-            });
+            let request = proto::ReadRequest {
+                from_offset: bench.from,
+                max_events: events,
+                consistency: bench.stale.then(|| own_copy(bench.from + events)),
+                ..Default::default()
+            };
+            ranges.push((partition, request));
         }
         left -= events;
     }
@@ -79,6 +77,23 @@ async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range
         )));
     }
     Ok(ranges)
+}
+
+/// Reads the ranges in turn. Fails if one is incomplete.
+async fn read_ranges(client: &Client, ranges: &[Range], bar: &ProgressBar) -> Result<(), Failure> {
+    for (partition, request) in ranges {
+        let mut reader = client.at(*partition).read(request.clone());
+        let mut events = 0;
+        while let Some(page) = reader.next_page().await? {
+            events += page.len() as u64;
+            bar.inc(page.len() as u64);
+        }
+        if events != request.max_events {
+            let words = format!("{events} events were read of {}", request.max_events);
+            return Err(Failure::Refused(words));
+        }
+    }
+    Ok(())
 }
 
 /// Fills the cluster, then kills and restarts one node per run, and measures the time until it

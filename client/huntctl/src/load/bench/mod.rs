@@ -23,7 +23,6 @@ mod observe;
 mod past;
 mod payload;
 mod profile;
-mod readers;
 mod recorder;
 mod report;
 mod schedule;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use futures::try_join;
+use huntlog_client::proto;
 use tokio::time::sleep_until;
 
 use super::args::LoadArguments;
@@ -12,7 +13,6 @@ use super::check::{Acknowledged, Findings};
 use super::load::Load;
 use super::observe::Usages;
 use super::payload::Payloads;
-use super::readers::read_over_and_over;
 use super::recorder::{Interval, Recorder, Window};
 use super::report::{Report, RunReport};
 use super::subscribers::Subscribers;
@@ -107,4 +107,23 @@ async fn observe(
     }
     bar.finish_and_clear();
     Ok((target.observer.since(before).await, timeline))
+}
+
+/// Reads each log from its start, again and again, until the window's end. Returns the
+/// number of events read within the window.
+async fn read_over_and_over(target: &Target, window: Window) -> Result<u64, Failure> {
+    let (client, mut events) = (target.client()?, 0);
+    for partition in target.partitions.iter().copied().cycle() {
+        let mut reader = client.at(partition).read(proto::ReadRequest::default());
+        while let Some(page) = reader.next_page().await? {
+            let now = Instant::now();
+            if now >= window.end {
+                return Ok(events);
+            }
+            if window.contains(now) {
+                events += page.len() as u64;
+            }
+        }
+    }
+    Ok(events)
 }

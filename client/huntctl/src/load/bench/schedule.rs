@@ -40,11 +40,8 @@ impl Schedule {
     /// Blocks the thread until `due`. The runtime's timers are too coarse: they have a
     /// resolution of a millisecond.
     pub(super) fn wait(due: Instant) {
-        loop {
-            let left = due.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return;
-            }
+        let left = due.saturating_duration_since(Instant::now());
+        if !left.is_zero() {
             std::thread::sleep(left.max(GRANULARITY));
         }
     }

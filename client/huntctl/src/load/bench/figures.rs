@@ -188,16 +188,6 @@ pub(super) const SYNCS: &[Kind] = kinds! {
 /// The figures of one run, or the medians of several, by name.
 pub(super) type Figures = BTreeMap<&'static str, f64>;
 
-/// Returns the median, minimum and maximum of each figure over several runs.
-pub(super) fn summarise(runs: &[Figures]) -> BTreeMap<&'static str, [f64; 3]> {
-    let mut values: BTreeMap<&'static str, Vec<f64>> = BTreeMap::new();
-    for (name, value) in runs.iter().flatten() {
-        values.entry(name).or_default().push(*value);
-    }
-    let spreads = values.into_iter().map(|(name, it)| (name, spread(it)));
-    spreads.collect()
-}
-
 /// Returns the median, minimum and maximum of `values`, of which there is at least one.
 pub(super) fn spread(mut values: Vec<f64>) -> [f64; 3] {
     values.sort_by(f64::total_cmp);
@@ -225,20 +215,5 @@ pub(super) fn add_latencies(
             _ => continue,
         };
         figures.insert(kind.name, millis);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_figure_has_the_median_of_its_own_values() {
-        let run = |rate, p99| Figures::from([("rate", rate), ("p99", p99)]);
-        let runs = [run(3.0, 10.0), run(1.0, 30.0), run(2.0, 20.0)];
-        let summary = summarise(&runs);
-        assert_eq!(summary["rate"], [2.0, 1.0, 3.0]);
-        assert_eq!(summary["p99"], [20.0, 10.0, 30.0]);
-        assert_eq!(spread(vec![1.0, 2.0, 3.0, 5.0])[0], 2.5);
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::assertion::Assertion;
 use super::check::Findings;
-use super::figures::{Figures, Kind, Unit, summarise};
+use super::figures::{Figures, Kind, Unit, spread};
 use super::observe::NodeUsage;
 use super::recorder::Interval;
 use crate::failure::Failure;
@@ -45,8 +45,12 @@ impl Report {
 
     /// Returns the median, the minimum and the maximum of each figure, over all runs.
     fn summary(&self) -> BTreeMap<&'static str, [f64; 3]> {
-        let figures: Vec<_> = self.runs.iter().map(|run| run.figures.clone()).collect();
-        summarise(&figures)
+        let mut values: BTreeMap<&'static str, Vec<f64>> = BTreeMap::new();
+        for (name, value) in self.runs.iter().flat_map(|run| &run.figures) {
+            values.entry(name).or_default().push(*value);
+        }
+        let spreads = values.into_iter().map(|(name, it)| (name, spread(it)));
+        spreads.collect()
     }
 
     /// Converts the report to JSON. `kinds` are the figures of its benchmark.
@@ -160,5 +164,22 @@ impl Report {
                 violated.join("; ")
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_figure_has_the_median_of_its_own_values() {
+        let mut report = Report::default();
+        for (rate, p99) in [(3.0, 10.0), (1.0, 30.0), (2.0, 20.0)] {
+            report.add(Figures::from([("rate", rate), ("p99", p99)]));
+        }
+        let summary = report.summary();
+        assert_eq!(summary["rate"], [2.0, 1.0, 3.0]);
+        assert_eq!(summary["p99"], [20.0, 10.0, 30.0]);
+        assert_eq!(spread(vec![1.0, 2.0, 3.0, 5.0])[0], 2.5);
     }
 }

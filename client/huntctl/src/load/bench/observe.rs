@@ -13,7 +13,7 @@ use crate::output;
 /// The admin addresses at which the nodes' metrics are observed.
 pub(super) struct Observer {
     scraper: Scraper,
-    addresses: Vec<String>,
+    pub addresses: Vec<String>,
 }
 
 /// The metrics at one moment.
@@ -103,10 +103,6 @@ impl Observer {
     pub(super) async fn since(&self, before: Observation) -> Usages {
         let after = self.observe().await;
         Usages { before, after }
-    }
-
-    pub(super) fn addresses(&self) -> &[String] {
-        &self.addresses
     }
 
     /// Fetches the metrics of all nodes. If any node does not answer, the metrics of all nodes

@@ -156,7 +156,7 @@ impl Target {
         // Admin ports alone may be tunnelled.
         self.endpoints
             .iter()
-            .chain(self.observer.addresses())
+            .chain(&self.observer.addresses)
             .all(is_loopback)
     }
 

@@ -173,7 +173,7 @@ pub(crate) async fn trial(
             "the metrics of all nodes are needed; name their admin ports with --metrics".to_owned(),
         )
     };
-    if nodes == 0 || target.observer.addresses().len() != nodes {
+    if nodes == 0 || target.observer.addresses.len() != nodes {
         return Err(unobserved());
     }
     let nodes = u32::try_from(nodes).expect("a few");

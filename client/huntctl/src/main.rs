@@ -17,6 +17,7 @@ mod interrupt;
 mod launch;
 mod load;
 mod local;
+mod lookup;
 mod nodes;
 mod output;
 mod past;

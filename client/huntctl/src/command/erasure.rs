@@ -3,9 +3,9 @@
 use huntlog_client::{CallError, Client, proto};
 use serde_json::json;
 
-use crate::confirm;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::{confirm, lookup};
 
 const FILES: &str = "the nodes' files keep the texts until `huntlog-node compact` has run on every node; `huntctl doctor` names those that need it";
 
@@ -37,11 +37,7 @@ pub(super) async fn run(
 
 /// Says what the command will do, with enough detail to show a misspelt id.
 async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<String, Failure> {
-    let request = proto::GetHuntRequest {
-        hunt: hunt.to_owned(),
-        ..Default::default()
-    };
-    let state = match found(client.hunt(request).await)?.and_then(|it| it.hunt) {
+    let state = match found(lookup::hunt(client, hunt).await)? {
         Some(it) => format!(
             "{:?}, {}, {}",
             it.definition.unwrap_or_default().title,
@@ -60,12 +56,8 @@ async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<S
     let Some(player) = player else {
         return Ok(format!("this deletes a hunt and its tracks, {scope}"));
     };
-    let request = proto::GetPlayerRequest {
-        hunt: hunt.to_owned(),
-        player: player.to_owned(),
-        ..Default::default()
-    };
-    let name = match found(client.player(request).await)?.and_then(|it| it.player) {
+    let response = found(lookup::player(client, hunt, player, None).await)?;
+    let name = match response.and_then(|it| it.player) {
         Some(it) if it.display_name.is_empty() => "has no name, or is erased already".to_owned(),
         Some(it) => format!("named {:?}", it.display_name),
         None => "NOT REGISTERED; check the id".to_owned(),

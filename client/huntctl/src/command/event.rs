@@ -14,6 +14,7 @@ use crate::append::{append_keyed, check_none_rejected, describe_effect, open, pr
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::interrupt::interruptible;
+use crate::lookup;
 use crate::output::{self, Format};
 
 pub(crate) async fn run(
@@ -121,12 +122,8 @@ async fn tail(
             // A cursor has offset 0 for each partition that the earlier read did not reach.
             let mut offsets = cursor.offsets().to_vec();
             for (partition, offset) in (0..).zip(&mut offsets).filter(|(_, offset)| **offset == 0) {
-                let request = proto::ReadRequest {
-                    max_events: 1,
-                    ..Default::default()
-                };
                 let client = client.at(partition);
-                let first = client.read(request).next().await;
+                let first = lookup::first_event(&client, 0, None).await;
                 *offset = skip_to_earliest(&client, &first, 0, count).unwrap_or(0);
             }
             StartAll::Cursor(offsets.into())

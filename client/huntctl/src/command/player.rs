@@ -11,7 +11,7 @@ use crate::append::append_one;
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::past;
+use crate::{lookup, past};
 
 pub(crate) async fn run(
     destination: &Destination,
@@ -22,7 +22,7 @@ pub(crate) async fn run(
     let submitted = match command {
         PlayerCommand::Get { hunt, player, at } => {
             let at = past::resolve(client, &hunt, at).await?;
-            return get(client, format, hunt, player, at).await;
+            return get(client, format, &hunt, &player, at).await;
         }
         PlayerCommand::List { hunt, at } => {
             let at = past::resolve(client, &hunt, at).await?;
@@ -147,18 +147,11 @@ pub(crate) async fn run(
 async fn get(
     client: &Client,
     format: Format,
-    hunt: String,
-    player: String,
+    hunt: &str,
+    player: &str,
     at: Option<proto::Moment>,
 ) -> Result<(), Failure> {
-    let request = proto::GetPlayerRequest {
-        partition: client.partition(),
-        hunt,
-        player,
-        consistency: None,
-        at,
-    };
-    let response = client.player(request).await?;
+    let response = lookup::player(client, hunt, player, at).await?;
     let player = response.player.unwrap_or_default();
     if player.display_name_cut {
         output::print_message("the player's name is too long, and is cut");
@@ -245,13 +238,7 @@ async fn read_attempt(
         types: vec![proto::EventType::ClueAttempted.into()],
         ..Default::default()
     };
-    let request = proto::ReadRequest {
-        from_offset: offset,
-        max_events: 1,
-        filter: Some(filter),
-        ..Default::default()
-    };
-    match client.read(request).next().await {
+    match lookup::first_event(client, offset, Some(filter)).await {
         Ok(Some(attempt)) if attempt.offset == offset => Ok(attempt),
         // An organiser need not have the right to read, and the history need not be kept.
         Err(CallError::Refused(refusal))

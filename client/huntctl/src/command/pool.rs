@@ -6,6 +6,7 @@ use huntlog_ids::pool_named_by;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
+use crate::lookup;
 use crate::output::{self, Format};
 
 /// The consequence of ending a shard, which cannot be undone.
@@ -128,11 +129,7 @@ pub(crate) async fn run_track(
     };
     let mut rows = Vec::new();
     for (shard, id) in track.hunts().iter().enumerate() {
-        let request = proto::GetHuntRequest {
-            hunt: id.clone(),
-            ..Default::default()
-        };
-        let found = client.hunt(request).await?.hunt.unwrap_or_default();
+        let found = lookup::hunt(client, id).await?;
         let partition = client.locate(id).await?;
         let state = huntlog_json::hunt_state(found.state);
         if matches!(found.state(), HuntState::Cancelled | HuntState::Finished) {

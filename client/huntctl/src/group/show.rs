@@ -9,6 +9,7 @@ use huntlog_json::{as_of, short_name};
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
+use crate::lookup;
 use crate::output::{self, Format};
 
 const PAGE: u32 = 1_000;
@@ -490,17 +491,8 @@ pub(super) async fn parked_event(
         parked["event"] = Value::Null;
         return output::json(&parked);
     }
-    let request = proto::ReadRequest {
-        from_offset: offset,
-        max_events: 1,
-        ..Default::default()
-    };
-    let event = client
-        .at(partition)
-        .read(request)
-        .next()
-        .await?
-        .filter(|event| event.offset == offset);
+    let event = lookup::first_event(&client.at(partition), offset, None).await?;
+    let event = event.filter(|event| event.offset == offset);
     parked["event"] = event.as_ref().map(huntlog_json::committed).into();
     output::json(&parked)
 }

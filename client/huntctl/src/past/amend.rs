@@ -10,12 +10,12 @@ use huntlog_ids::composed;
 use serde_json::json;
 
 use super::args::AmendArguments;
-use super::what_if::{get_hunt, note_cuts, print, request_of, to_json};
+use super::what_if::{note_cuts, print, request_of, to_json};
 use crate::append::{check_none_rejected, count_rejected, open};
-use crate::confirm;
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::{confirm, lookup};
 
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
@@ -39,7 +39,7 @@ pub(crate) async fn amend(
         .map(DefinitionFile::read)
         .transpose()?;
     let hunt = match file {
-        Some(_) => get_hunt(client, &change.hunt).await?,
+        Some(_) => lookup::hunt(client, &change.hunt).await?,
         None => proto::Hunt::default(),
     };
     let amendment = Amendment {
@@ -192,14 +192,14 @@ impl Amendment<'_> {
     async fn replace(&self, file: &DefinitionFile) -> Result<(), Failure> {
         let (client, hunt) = (self.client, &self.request.hunt);
         confirm::ask(self.yes, &format!("Replace the definition of {hunt}?")).await?;
-        let before = get_hunt(client, hunt).await?.definition;
+        let before = lookup::hunt(client, hunt).await?.definition;
         let definition = Some(file.definition().clone());
         let kind = Kind::DefinitionReplaced(proto::DefinitionReplaced { definition });
         let events = vec![event::of_kind(hunt, "", kind)];
         let producer = open(client, self.session, hunt).await?;
         let outcomes = producer.append_batch(events).await?.await?;
         check_none_rejected(count_rejected(&outcomes), 1)?;
-        if get_hunt(client, hunt).await?.definition == before {
+        if lookup::hunt(client, hunt).await?.definition == before {
             output::print_message("nothing changed: the hunt had this definition");
         }
         match self.format {

@@ -1,6 +1,6 @@
 //! `hunt history`: the scoreboard over time.
 
-use crate::scoreboard;
+use crate::{lookup, scoreboard};
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, proto};
@@ -41,12 +41,7 @@ pub(crate) async fn history(
         })),
     };
     for player in &arguments.player {
-        let request = proto::GetPlayerRequest {
-            hunt: hunt.clone(),
-            player: player.clone(),
-            ..Default::default()
-        };
-        client.player(request).await?;
+        lookup::player(client, hunt, player, None).await?;
     }
     let timeline = match arguments.clock {
         Clock::Log => None,

@@ -10,6 +10,7 @@ use huntlog_json::time::{ns_of, parse_signed_duration, timestamp_of_ns};
 use prost_types::Timestamp;
 
 use crate::failure::Failure;
+use crate::lookup;
 
 /// The clock that times refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -124,11 +125,7 @@ pub(crate) async fn resolve_by(
 }
 
 async fn started_at(client: &Client, hunt: &str) -> Result<Option<Timestamp>, Failure> {
-    let request = proto::GetHuntRequest {
-        hunt: hunt.to_owned(),
-        ..Default::default()
-    };
-    let state = client.hunt(request).await?.hunt.unwrap_or_default();
+    let state = lookup::hunt(client, hunt).await?;
     if state.started_at.is_some() || state.state() < proto::HuntState::Running {
         return Ok(state.started_at);
     }
@@ -138,16 +135,8 @@ async fn started_at(client: &Client, hunt: &str) -> Result<Option<Timestamp>, Fa
         types: vec![proto::EventType::HuntStarted.into()],
         ..Default::default()
     };
-    let request = proto::ReadRequest {
-        filter: Some(filter),
-        max_events: 1,
-        ..Default::default()
-    };
-    let started = client
-        .at(client.locate(hunt).await?)
-        .read(request)
-        .next()
-        .await?;
+    let client = client.at(client.locate(hunt).await?);
+    let started = lookup::first_event(&client, 0, Some(filter)).await?;
     Ok(started.and_then(|event| event.committed_at))
 }
 

@@ -12,6 +12,7 @@ use super::args::ChangeArguments;
 use super::moment::{AtArgument, resolve};
 use crate::definition_file::DefinitionFile;
 use crate::failure::Failure;
+use crate::lookup;
 use crate::output::{self, Format};
 
 const RANKS_SHOWN: usize = 20;
@@ -63,19 +64,11 @@ pub(super) fn note_cuts(response: &proto::WhatIfResponse, format: Format, skippe
     }
 }
 
-pub(super) async fn get_hunt(client: &Client, hunt: &str) -> Result<proto::Hunt, Failure> {
-    let request = proto::GetHuntRequest {
-        hunt: hunt.to_owned(),
-        ..Default::default()
-    };
-    Ok(client.hunt(request).await?.hunt.unwrap_or_default())
-}
-
 /// Moves the end of an id to its answer, up to the `=` before which the hunt has a clue.
 async fn split_at_clues(client: &Client, arguments: &mut ChangeArguments) -> Result<(), Failure> {
     let pairs = arguments.accept.iter_mut().chain(&mut arguments.reject);
     for (id, answer) in pairs.filter(|(id, _)| id.contains('=')) {
-        let clues = get_hunt(client, &arguments.hunt).await?.clues;
+        let clues = lookup::hunt(client, &arguments.hunt).await?.clues;
         while clues.iter().all(|it| it.clue != *id)
             && let Some((shorter, rest)) = id.rsplit_once('=')
         {

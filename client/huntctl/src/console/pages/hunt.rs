@@ -17,6 +17,7 @@ use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS, PAST_WAIT};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
+use crate::lookup;
 use crate::output::counted;
 use crate::past::moment::Clock;
 
@@ -25,11 +26,7 @@ const REPLAY_DELAY_NS: i128 = 3_600_000_000_000;
 
 /// Returns the present state of the hunt that `query` names.
 pub(super) async fn fetch(sources: &Sources<'_>, query: &Query) -> Result<proto::Hunt, Problem> {
-    let request = proto::GetHuntRequest {
-        hunt: query.required("hunt")?.to_owned(),
-        ..Default::default()
-    };
-    Ok(sources.client.hunt(request).await?.hunt.unwrap_or_default())
+    Ok(lookup::hunt(&sources.client, query.required("hunt")?).await?)
 }
 
 pub(super) fn clues_of(hunt: &proto::Hunt) -> &[proto::Clue] {

@@ -17,6 +17,7 @@ use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS, PLAYER_READS_MAX};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
+use crate::lookup;
 
 const STATUSES: [&str; 4] = ["all", "hidden", "disqualified", "withdrawn"];
 
@@ -84,13 +85,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
     let id = query.required("player")?;
     let hunt = hunt::fetch(sources, query).await?;
     let chosen = Chosen::of(sources, query, &hunt).await?;
-    let request = proto::GetPlayerRequest {
-        hunt: hunt.id.clone(),
-        player: id.to_owned(),
-        at: chosen.moment,
-        ..Default::default()
-    };
-    let response = sources.fold_client.player(request).await?;
+    let response = lookup::player(&sources.fold_client, &hunt.id, id, chosen.moment).await?;
     let shown = chosen.time(response.as_of.unwrap_or_default());
     let player = response.player.unwrap_or_default();
 

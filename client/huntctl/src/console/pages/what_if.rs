@@ -15,6 +15,7 @@ use crate::console::limits::{LISTED_WIDTH, PAGE_ROWS};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
+use crate::lookup;
 use crate::past::what_if::describe;
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
@@ -163,13 +164,10 @@ async fn rank_row(
     change: &proto::RankChange,
 ) -> Result<Vec<Markup>, Problem> {
     // A what-if has only the players' ids.
-    let request = proto::GetPlayerRequest {
-        hunt: query.text("hunt"),
-        player: change.player.clone(),
-        ..Default::default()
-    };
-    let player = sources.client.player(request).await?.player;
-    let name = player
+    let hunt = query.text("hunt");
+    let response = lookup::player(&sources.client, &hunt, &change.player, None).await?;
+    let name = response
+        .player
         .map(|it| it.display_name)
         .filter(|it| !it.trim().is_empty());
     let name = fitted(name.as_ref().unwrap_or(&change.player), LISTED_WIDTH);

@@ -114,6 +114,18 @@ pub(crate) fn table_of_json(columns: &[(&str, &str)], rows: &[Value]) -> Result<
     table(&headings, rows.iter().map(cells))
 }
 
+/// Prints JSON objects as an array, or as a table. See [`table_of_json`].
+pub(crate) fn rows(
+    format: Format,
+    columns: &[(&str, &str)],
+    rows: Vec<Value>,
+) -> Result<(), Failure> {
+    match format {
+        Format::Json => json(&rows.into()),
+        Format::Table => table_of_json(columns, &rows),
+    }
+}
+
 /// Returns a number with its `noun`, such as `1 node` or `3 nodes`.
 pub(crate) fn counted(number: impl std::fmt::Display, noun: &str) -> String {
     match number.to_string() {

@@ -214,10 +214,7 @@ pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure
     if !pools.is_empty() {
         columns.insert(1, ("POOL", "pool"));
     }
-    match format {
-        Format::Json => output::json(&Value::Array(rows)),
-        Format::Table => output::table_of_json(&columns, &rows),
-    }
+    output::rows(format, &columns, rows)
 }
 
 /// Describes a partition by its newest replica. The lag is that of the slowest one that responds.

@@ -92,10 +92,7 @@ pub(crate) async fn run(
             ("FIRST PARTITION#", "first_partition"),
             ("PARTITIONS#", "partition_count"),
         ];
-        return match format {
-            Format::Json => output::json(&rows.into()),
-            Format::Table => output::table_of_json(&columns, &rows),
-        };
+        return output::rows(format, &columns, rows);
     };
     let response = client.add_pool(&name, partitions, force).await?;
     output::warn(&response.warnings);

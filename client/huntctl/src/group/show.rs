@@ -205,13 +205,6 @@ pub(crate) fn differences(group: &proto::GetGroupResponse) -> Vec<String> {
     found
 }
 
-fn print_rows(format: Format, columns: &[(&str, &str)], rows: Vec<Value>) -> Result<(), Failure> {
-    match format {
-        Format::Json => output::json(&rows.into()),
-        Format::Table => output::table_of_json(columns, &rows),
-    }
-}
-
 pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(), Failure> {
     let group = fetch(client, name).await?;
     let policy = policy_json(&group.policy.clone().unwrap_or_default());
@@ -274,7 +267,7 @@ pub(super) async fn list(client: &Client, format: Format) -> Result<(), Failure>
         row["group"] = name.into();
         rows.push(row);
     }
-    print_rows(
+    output::rows(
         format,
         &[&[("GROUP", "group")], &FIGURES[..]].concat(),
         rows,
@@ -389,7 +382,7 @@ pub(super) async fn keys(
         ("HELD", "held"),
         ("REASON", "reason"),
     ];
-    print_rows(format, &columns, rows)
+    output::rows(format, &columns, rows)
 }
 
 /// Returns the offset of the event at which `key` fails. If there is none, returns an offset that
@@ -458,7 +451,7 @@ pub(super) async fn parked(client: &Client, format: Format, group: &str) -> Resu
         ("LOST", "lost"),
         ("REASON", "reason"),
     ];
-    print_rows(format, &columns, rows)
+    output::rows(format, &columns, rows)
 }
 
 pub(super) async fn parked_event(

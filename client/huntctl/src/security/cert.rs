@@ -35,11 +35,7 @@ pub(crate) async fn run(
         }
         CertCommand::Issue(arguments) => authority::issue_certificate(format, arguments),
         CertCommand::Show { file } => {
-            let chain = chain_json(&Chain::read(&file)?);
-            match format {
-                Format::Json => output::json(&chain.into()),
-                Format::Table => output::table_of_json(COLUMNS, &chain),
-            }
+            output::rows(format, COLUMNS, chain_json(&Chain::read(&file)?))
         }
         CertCommand::Check { node } => check_node(&destination()?, format, node).await,
     }

@@ -26,10 +26,7 @@ fn print_contexts(file: &ContextsFile, format: Format) -> Result<(), Failure> {
         row["current"] = json!(file.current.as_ref() == Some(name));
         row
     });
-    match format {
-        Format::Json => output::json(&rows.collect()),
-        Format::Table => output::table_of_json(COLUMNS, &Vec::from_iter(rows)),
-    }
+    output::rows(format, COLUMNS, rows.collect())
 }
 
 pub(crate) fn run(flags: &Context, format: Format, command: ContextCommand) -> Result<(), Failure> {

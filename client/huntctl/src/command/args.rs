@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use huntlog_client::VectorCursor;
+use huntlog_client::proto::NodeAddress;
 use huntlog_json::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, stale};
@@ -334,7 +335,7 @@ pub(crate) enum ClusterCommand {
         /// repeat the option for each node. Without this option, wait until the nodes have
         /// formed the cluster from their configured initial members.
         #[arg(long = "member", value_parser = parse_member, value_name = "MEMBER")]
-        members: Vec<NewNode>,
+        members: Vec<NodeAddress>,
     },
     /// Check whether the next node can be restarted with another release now, and say which
     /// node is next.
@@ -465,15 +466,15 @@ fn parse_position(text: &str) -> Result<Position, String> {
         .map_err(|error| error.to_string())
 }
 
-fn parse_member(text: &str) -> Result<NewNode, String> {
+fn parse_member(text: &str) -> Result<NodeAddress, String> {
     let parts = text
         .split_once('=')
         .and_then(|(id, addresses)| Some((id.parse().ok()?, addresses.split_once(',')?)));
     let Some((id, (peer_address, client_address))) = parts else {
         return Err("give ID=PEER_ADDRESS,CLIENT_ADDRESS".to_owned());
     };
-    Ok(NewNode {
-        id,
+    Ok(NodeAddress {
+        node_id: id,
         peer_address: peer_address.to_owned(),
         client_address: client_address.to_owned(),
     })
@@ -487,7 +488,11 @@ mod tests {
     fn parse_member_requires_an_id_and_two_addresses() {
         let member = parse_member("3=a:1,b:2").expect("a member");
         assert_eq!(
-            (member.id, &*member.peer_address, &*member.client_address),
+            (
+                member.node_id,
+                &*member.peer_address,
+                &*member.client_address
+            ),
             (3, "a:1", "b:2")
         );
         for wrong in ["3", "3=a:1", "x=a:1,b:2", "a:1,b:2"] {

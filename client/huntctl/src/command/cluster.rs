@@ -8,7 +8,7 @@ use huntlog_json::short_name;
 use huntlog_json::time::format_time_if;
 use serde_json::{Value, json};
 
-use super::args::{ClusterCommand, NewNode};
+use super::args::ClusterCommand;
 use super::member::member_json;
 use super::partitions;
 use super::pool::pool_json;
@@ -77,15 +77,11 @@ async fn accept_time(
     .await
 }
 
-async fn init(client: &Client, format: Format, members: Vec<NewNode>) -> Result<(), Failure> {
-    let members = members
-        .into_iter()
-        .map(|node| proto::NodeAddress {
-            node_id: node.id,
-            peer_address: node.peer_address,
-            client_address: node.client_address,
-        })
-        .collect();
+async fn init(
+    client: &Client,
+    format: Format,
+    members: Vec<proto::NodeAddress>,
+) -> Result<(), Failure> {
     let response = client.init_cluster(members).await?;
     output::warn(&response.warnings);
     match format {

@@ -17,9 +17,6 @@ use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
 
-/// The number of columns in the table of nodes.
-const COLUMNS: usize = 16;
-
 pub(crate) async fn run(
     destination: &Destination,
     format: Format,
@@ -110,38 +107,37 @@ fn status(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
     }
     if partitions::count(reports) > 1 {
         let columns = [
-            "NODE#",
-            "ADDRESS",
-            "PARTITIONS",
-            "LEADS#",
-            "DRAINED",
-            "EVENTS#",
-            "SESSIONS#",
-            "READS",
-            "VERSION",
+            ("NODE#", "node_id"),
+            ("ADDRESS", "address"),
+            ("PARTITIONS", "state"),
+            ("LEADS#", "leads"),
+            ("DRAINED", "draining"),
+            ("EVENTS#", "end_offset"),
+            ("SESSIONS#", "sessions"),
+            ("READS", "reads"),
+            ("VERSION", "version"),
         ];
-        output::table(&columns, reports.iter().map(totals_row))?;
+        output::table_of_json(&columns, &Vec::from_iter(reports.iter().map(totals_row)))?;
     } else {
-        let rows = reports.iter().map(status_row);
-        let columns: [&str; COLUMNS] = [
-            "NODE#",
-            "ADDRESS",
-            "ROLE",
-            "TERM#",
-            "LEADER#",
-            "READY",
-            "DRAINED",
-            "LAST#",
-            "COMMITTED#",
-            "APPLIED#",
-            "SNAPSHOT#",
-            "EVENTS#",
-            "SESSIONS#",
-            "LEVEL#",
-            "READS",
-            "VERSION",
+        let columns = [
+            ("NODE#", "node_id"),
+            ("ADDRESS", "address"),
+            ("ROLE", "state"),
+            ("TERM#", "term"),
+            ("LEADER#", "leader_id"),
+            ("READY", "ready"),
+            ("DRAINED", "draining"),
+            ("LAST#", "last_log_index"),
+            ("COMMITTED#", "committed_log_index"),
+            ("APPLIED#", "applied_log_index"),
+            ("SNAPSHOT#", "snapshot_log_index"),
+            ("EVENTS#", "end_offset"),
+            ("SESSIONS#", "sessions"),
+            ("LEVEL#", "feature_level"),
+            ("READS", "reads"),
+            ("VERSION", "version"),
         ];
-        output::table(&columns, rows)?;
+        output::table_of_json(&columns, &Vec::from_iter(reports.iter().map(status_row)))?;
     }
     if reports.iter().any(|report| report.status.is_ok()) {
         output::line(&levels::Levels::of(reports).line())?;
@@ -162,13 +158,11 @@ fn check_responded(reports: &[NodeReport]) -> Result<(), Failure> {
 }
 
 /// Returns a node's row in a cluster with several partitions.
-fn totals_row(report: &NodeReport) -> Vec<String> {
+fn totals_row(report: &NodeReport) -> Value {
     let Ok(node) = &report.status else {
         return status_row(report);
     };
-    let sum = |of: fn(&proto::PartitionStatus) -> u64| {
-        node.partitions.iter().map(of).sum::<u64>().to_string()
-    };
+    let sum = |of: fn(&proto::PartitionStatus) -> u64| node.partitions.iter().map(of).sum::<u64>();
     let mut state = format!(
         "{} of {} ready",
         sum(|p| p.ready.into()),
@@ -177,54 +171,36 @@ fn totals_row(report: &NodeReport) -> Vec<String> {
     if !node.quarantined.is_empty() {
         state = format!("{state}, {} quarantined", node.quarantined.len());
     }
-    vec![
-        node.node_id.to_string(),
-        report.address.clone(),
-        state,
-        sum(|p| (p.role() == proto::Role::Leader).into()),
-        output::yes_or_no(node.draining),
-        sum(|p| p.end_offset),
-        sum(|p| p.sessions),
-        levels::in_words(levels::range(node)),
-        node.version.clone(),
-    ]
+    json!({
+        "node_id": node.node_id,
+        "address": report.address,
+        "state": state,
+        "leads": sum(|p| (p.role() == proto::Role::Leader).into()),
+        "draining": node.draining,
+        "end_offset": sum(|p| p.end_offset),
+        "sessions": sum(|p| p.sessions),
+        "reads": levels::in_words(levels::range(node)),
+        "version": node.version,
+    })
 }
 
-fn status_row(report: &NodeReport) -> Vec<String> {
-    let dash = || "-".to_owned();
+fn status_row(report: &NodeReport) -> Value {
+    let address = report.address.as_str();
     let Ok(node) = &report.status else {
         let state = report.refusal().map_or("unreachable", |_| "refused");
-        let mut row = vec![dash(), report.address.clone(), state.to_owned()];
-        row.resize_with(COLUMNS, dash);
-        return row;
+        return json!({"address": address, "state": state});
     };
     let Some(p) = report.partition(0) else {
-        let mut row = vec![
-            node.node_id.to_string(),
-            report.address.clone(),
-            "no partition".into(),
-        ];
-        row.resize_with(COLUMNS, dash);
-        return row;
+        return json!({"node_id": node.node_id, "address": address, "state": "no partition"});
     };
-    vec![
-        node.node_id.to_string(),
-        report.address.clone(),
-        role(p),
-        p.term.to_string(),
-        p.leader_id.to_string(),
-        output::yes_or_no(p.ready),
-        output::yes_or_no(node.draining),
-        p.last_log_index.to_string(),
-        p.committed_log_index.to_string(),
-        p.applied_log_index.to_string(),
-        p.snapshot_log_index.to_string(),
-        p.end_offset.to_string(),
-        p.sessions.to_string(),
-        levels::level(p).to_string(),
-        levels::in_words(levels::range(node)),
-        node.version.clone(),
-    ]
+    let mut row = partition_json(p);
+    row["node_id"] = node.node_id.into();
+    row["address"] = address.into();
+    row["state"] = role(p).into();
+    row["draining"] = node.draining.into();
+    row["reads"] = levels::in_words(levels::range(node)).into();
+    row["version"] = node.version.as_str().into();
+    row
 }
 
 pub(crate) fn role(partition: &proto::PartitionStatus) -> String {
@@ -241,36 +217,37 @@ pub(crate) fn typical_replica(node: &proto::GetStatusResponse) -> Option<&proto:
     voting.or(node.partitions.first())
 }
 
+fn partition_json(p: &proto::PartitionStatus) -> Value {
+    let members = p.members.iter().map(member_json);
+    json!({
+        "partition": p.partition,
+        "role": role(p),
+        "term": p.term,
+        "leader_id": p.leader_id,
+        "ready": p.ready,
+        "members": members.collect::<Vec<_>>(),
+        "first_log_index": p.first_log_index,
+        "last_log_index": p.last_log_index,
+        "durable_log_index": p.durable_log_index,
+        "committed_log_index": p.committed_log_index,
+        "applied_log_index": p.applied_log_index,
+        "snapshot_log_index": p.snapshot_log_index,
+        "bytes_since_snapshot": p.bytes_since_snapshot,
+        "end_offset": p.end_offset,
+        "log_time": format_time_if(p.log_time.as_ref()),
+        "sessions": p.sessions,
+        "feature_level": levels::level(p),
+        "hunts": p.hunts,
+        "digest": hex::encode(&p.digest),
+        "digest_log_index": p.digest_log_index,
+    })
+}
+
 pub(crate) fn node_json(report: &NodeReport) -> Value {
     let node = match &report.status {
         Ok(node) => node,
         Err(error) => return json!({"address": report.address, "error": error.to_string()}),
     };
-    let partitions = node.partitions.iter().map(|p| {
-        let members = p.members.iter().map(member_json);
-        json!({
-            "partition": p.partition,
-            "role": role(p),
-            "term": p.term,
-            "leader_id": p.leader_id,
-            "ready": p.ready,
-            "members": members.collect::<Vec<_>>(),
-            "first_log_index": p.first_log_index,
-            "last_log_index": p.last_log_index,
-            "durable_log_index": p.durable_log_index,
-            "committed_log_index": p.committed_log_index,
-            "applied_log_index": p.applied_log_index,
-            "snapshot_log_index": p.snapshot_log_index,
-            "bytes_since_snapshot": p.bytes_since_snapshot,
-            "end_offset": p.end_offset,
-            "log_time": format_time_if(p.log_time.as_ref()),
-            "sessions": p.sessions,
-            "feature_level": levels::level(p),
-            "hunts": p.hunts,
-            "digest": hex::encode(&p.digest),
-            "digest_log_index": p.digest_log_index,
-        })
-    });
     let quarantined = node.quarantined.iter();
     let quarantined = quarantined.map(|it| json!({"partition": it.partition, "reason": it.reason}));
     json!({
@@ -287,7 +264,7 @@ pub(crate) fn node_json(report: &NodeReport) -> Value {
         "pools": node.pools.iter().map(pool_json).collect::<Value>(),
         "placement_replicas": node.placement_replicas,
         "quarantined": quarantined.collect::<Vec<_>>(),
-        "partitions": partitions.collect::<Vec<_>>(),
+        "partitions": node.partitions.iter().map(partition_json).collect::<Value>(),
     })
 }
 

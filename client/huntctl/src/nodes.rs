@@ -51,6 +51,11 @@ impl NodeReport {
     }
 }
 
+/// Returns the status of each node that has responded.
+pub(crate) fn statuses(reports: &[NodeReport]) -> impl Iterator<Item = &proto::GetStatusResponse> {
+    reports.iter().filter_map(|it| it.status.as_ref().ok())
+}
+
 /// Fails if every node that answers refuses the caller. Such refusals say nothing about the nodes'
 /// health.
 pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), Failure> {

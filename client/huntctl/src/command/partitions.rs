@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::nodes::{NodeReport, choose_partitions};
+use crate::nodes::{NodeReport, choose_partitions, statuses};
 use huntlog_backup::name_partitions;
 use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
@@ -70,8 +70,7 @@ pub(super) async fn call_each(
 
 /// Returns the cluster's number of partitions, as the nodes report it.
 pub(super) fn count(reports: &[NodeReport]) -> u32 {
-    let nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    nodes.map(total).fold(1, u32::max)
+    statuses(reports).map(total).fold(1, u32::max)
 }
 
 /// Returns the number of partitions that a node knows, those of pools included.
@@ -92,8 +91,7 @@ pub(crate) fn placed_elsewhere(node: &proto::GetStatusResponse) -> Vec<u32> {
 /// Whether the node of `report` should have a replica of a partition. With placement, the newest
 /// replica's voters should. If no replica responds, any silent node may have one.
 pub(super) fn should_hold(report: &NodeReport, partition: u32, reports: &[NodeReport]) -> bool {
-    let mut nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    if partition == 0 || nodes.all(|node| node.placement_replicas == 0) {
+    if partition == 0 || statuses(reports).all(|node| node.placement_replicas == 0) {
         return true;
     }
     let replicas = reports.iter().filter_map(|it| it.partition(partition));
@@ -189,8 +187,7 @@ pub(super) fn digests_differ(replicas: &[&proto::PartitionStatus]) -> bool {
 
 /// Prints a row for each partition.
 pub(super) fn list(format: Format, reports: &[NodeReport]) -> Result<(), Failure> {
-    let nodes = reports.iter().filter_map(|it| it.status.as_ref().ok());
-    let pools = nodes
+    let pools = statuses(reports)
         .map(|it| &it.pools[..])
         .max_by_key(|it| it.len())
         .unwrap_or_default();

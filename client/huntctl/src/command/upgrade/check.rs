@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nodes::NodeReport;
+use crate::nodes::{NodeReport, statuses};
 use huntlog_client::proto;
 use serde_json::json;
 
@@ -118,10 +118,6 @@ fn spare_voter(partition: u32, leader: u64, reports: &[NodeReport]) -> Vec<Strin
 /// Returns the nodes that run the older release, or all nodes where there is only one
 /// release. The leader comes last, so that leadership moves once.
 fn order(reports: &[NodeReport], leader: u64) -> Vec<u64> {
-    let nodes: Vec<_> = reports
-        .iter()
-        .filter_map(|r| r.status.as_ref().ok())
-        .collect();
     let release = |node: &proto::GetStatusResponse| {
         let numbers: Vec<u64> = node
             .version
@@ -130,10 +126,10 @@ fn order(reports: &[NodeReport], leader: u64) -> Vec<u64> {
             .collect();
         (range(node).1, numbers)
     };
-    let newest = nodes.iter().map(|node| release(node)).max();
-    let oldest = nodes.iter().map(|node| release(node)).min();
-    let left = |node: &&&proto::GetStatusResponse| newest == oldest || Some(release(node)) < newest;
-    let mut left: Vec<u64> = nodes.iter().filter(left).map(|node| node.node_id).collect();
+    let newest = statuses(reports).map(release).max();
+    let oldest = statuses(reports).map(release).min();
+    let left = statuses(reports).filter(|node| newest == oldest || Some(release(node)) < newest);
+    let mut left: Vec<u64> = left.map(|node| node.node_id).collect();
     left.sort_by_key(|id| (*id == leader, *id));
     left
 }

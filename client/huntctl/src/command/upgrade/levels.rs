@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::nodes::NodeReport;
+use crate::nodes::{NodeReport, statuses};
 use huntlog_client::proto;
 
 /// The lowest feature level. It is also assumed for a node that reports no level.
@@ -43,15 +43,10 @@ impl Levels {
     /// Collects the levels from the nodes' reports. The active level is taken from partition 0,
     /// because the other partitions follow its level.
     pub(crate) fn of(reports: &[NodeReport]) -> Self {
-        let responses = || {
-            reports
-                .iter()
-                .filter_map(|report| report.status.as_ref().ok())
-        };
         let active = reports.iter().filter_map(|report| report.partition(0));
-        let highest = responses().map(|node| range(node).1).max();
+        let highest = statuses(reports).map(|node| range(node).1).max();
         let highest = highest.unwrap_or(FIRST_LEVEL);
-        let below = responses()
+        let below = statuses(reports)
             .filter(|node| range(node).1 < highest)
             .map(|node| {
                 let levels = in_words(range(node));
@@ -117,10 +112,7 @@ pub(super) fn unreachable_members(partition: u32, reports: &[NodeReport]) -> Vec
         let all = unreachable.into_iter();
         return all.map(|(at, why)| format!("{at}: {why}")).collect();
     };
-    let responds = |id: u64| {
-        let mut nodes = reports.iter().filter_map(|r| r.status.as_ref().ok());
-        nodes.any(|node| node.node_id == id)
-    };
+    let responds = |id: u64| statuses(reports).any(|node| node.node_id == id);
     let members = latest.members.iter();
     members
         .filter(|member| !responds(member.node_id))

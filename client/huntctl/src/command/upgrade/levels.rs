@@ -15,10 +15,8 @@ pub(crate) struct Levels {
     /// lower one.
     pub(super) active: u32,
     highest: u32,
-    /// The nodes that do not support the highest level, each with its supported levels.
-    below: Vec<String>,
-    /// The nodes that do not respond, each with the reason.
-    unreachable: Vec<String>,
+    /// The nodes that do not support the highest level or do not respond, each with the reason.
+    obstacles: Vec<String>,
 }
 
 /// Returns the lowest and the highest feature level that the node supports.
@@ -55,24 +53,15 @@ impl Levels {
         Self {
             active: active.map(level).max().unwrap_or(FIRST_LEVEL),
             highest,
-            below: below.collect(),
-            unreachable: unreachable_members(0, reports),
+            obstacles: below.chain(unreachable_members(0, reports)).collect(),
         }
     }
 
     /// Returns the level that `finalize` would activate, or `None` if it cannot raise the level
     /// now.
     pub(super) fn finalize_to(&self) -> Option<u32> {
-        let possible = self.highest > self.active && self.obstacles().is_empty();
+        let possible = self.highest > self.active && self.obstacles.is_empty();
         possible.then_some(self.highest)
-    }
-
-    fn obstacles(&self) -> Vec<String> {
-        self.below
-            .iter()
-            .chain(&self.unreachable)
-            .cloned()
-            .collect()
     }
 
     /// Describes the active level, and whether finalize is possible.
@@ -87,7 +76,7 @@ impl Levels {
             None if highest == active => "no node supports a higher one".to_owned(),
             None => format!(
                 "finalize to level {highest} is not possible yet: {}",
-                self.obstacles().join("; ")
+                self.obstacles.join("; ")
             ),
         };
         format!("feature level {active} is active; {then}")

@@ -83,22 +83,16 @@ impl Failure {
     }
 
     /// Puts the operation that failed in front of the message.
-    pub(crate) fn during(self, context: &str) -> Self {
-        match self {
-            Self::Usage(why) => Self::Usage(format!("{context}: {why}")),
-            Self::Refused(why) => Self::Refused(format!("{context}: {why}")),
-            Self::Conflict(why) => Self::Conflict(format!("{context}: {why}")),
-            Self::Unavailable(why) => Self::Unavailable(format!("{context}: {why}")),
-            Self::Findings(why) => Self::Findings(format!("{context}: {why}")),
-            Self::Other(why) => Self::Other(format!("{context}: {why}")),
-            Self::Io {
-                context: inner,
-                source,
-            } => Self::Io {
-                context: format!("{context}: {inner}"),
-                source,
-            },
-        }
+    pub(crate) fn during(mut self, context: &str) -> Self {
+        let (Self::Usage(why)
+        | Self::Refused(why)
+        | Self::Conflict(why)
+        | Self::Unavailable(why)
+        | Self::Findings(why)
+        | Self::Other(why)
+        | Self::Io { context: why, .. }) = &mut self;
+        *why = format!("{context}: {why}");
+        self
     }
 }
 
@@ -155,26 +149,15 @@ impl From<TimelineError> for Failure {
     }
 }
 
-impl From<ParseError> for Failure {
-    fn from(error: ParseError) -> Self {
-        Self::Usage(error.to_string())
-    }
+/// Converts errors that are always the fault of the arguments or the input.
+macro_rules! usage_errors {
+    ($($error:ty),*) => {$(
+        impl From<$error> for Failure {
+            fn from(error: $error) -> Self {
+                Self::Usage(error.to_string())
+            }
+        }
+    )*};
 }
 
-impl From<FileError> for Failure {
-    fn from(error: FileError) -> Self {
-        Self::Usage(error.to_string())
-    }
-}
-
-impl From<IssueError> for Failure {
-    fn from(error: IssueError) -> Self {
-        Self::Usage(error.to_string())
-    }
-}
-
-impl From<ConfigError> for Failure {
-    fn from(error: ConfigError) -> Self {
-        Self::Usage(error.to_string())
-    }
-}
+usage_errors!(ParseError, FileError, IssueError, ConfigError);

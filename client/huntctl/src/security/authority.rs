@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::args::{CA_DAYS, IssueArguments, NodeHosts};
 use crate::diagnose::shell_word;
-use crate::failure::Failure;
+use crate::failure::{Failure, usage};
 use crate::output::{self, Format};
 
 const ACCESS_FILE: &str = "access.toml";
@@ -176,7 +176,6 @@ pub(super) fn issue_certificate(format: Format, arguments: IssueArguments) -> Re
         }
         _ => {}
     }
-    let usage = |words: &str| Err(Failure::Usage(words.to_owned()));
     match (&holder, hosts.is_empty()) {
         (Holder::Node(_), true) => {
             return usage(

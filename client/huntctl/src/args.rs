@@ -21,6 +21,7 @@ use crate::console::ConsoleArguments;
 use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
+use crate::flags::NodeArgument;
 use crate::group::args::GroupCommand;
 use crate::group::handler::VARIABLES;
 use crate::load::args::{PlayArguments, ReplayArguments, destination_parser};
@@ -183,9 +184,8 @@ pub(crate) enum Command {
     Node(NodeCommand),
     /// Take a snapshot on a node now.
     Snapshot {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
+        #[command(flatten)]
+        target: NodeArgument,
         /// Only this partition; by default all.
         #[arg(long)]
         partition: Option<u32>,

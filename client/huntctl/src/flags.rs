@@ -14,6 +14,13 @@ pub(crate) fn stale() -> clap::Arg {
         .help("Read a node's own copy, which can be out of date, without asking the leader")
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct NodeArgument {
+    /// The node, as host:port; by default the first endpoint.
+    #[arg(long)]
+    pub node: Option<String>,
+}
+
 #[derive(Debug, Default, Args)]
 pub(crate) struct FilterArguments {
     /// Only events of this partition.

@@ -147,8 +147,8 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
         Command::Track(command) => pool::run_track(&client()?, format, command).await,
         Command::Leader(command) => leader::run(&client()?, format, command).await,
         Command::Node(command) => node::run(&destination()?, format, command).await,
-        Command::Snapshot { node, partition } => {
-            snapshot::run(&destination()?, format, node, partition).await
+        Command::Snapshot { target, partition } => {
+            snapshot::run(&destination()?, format, target.node, partition).await
         }
         Command::Backup(backup) => {
             interruptible(backup::run(&destination()?, format, backup)).await

@@ -8,7 +8,7 @@ use huntlog_client::VectorCursor;
 use huntlog_client::proto::NodeAddress;
 use huntlog_json::time::{parse_duration, parse_time};
 
-use crate::flags::{FilterArguments, stale};
+use crate::flags::{FilterArguments, NodeArgument, stale};
 use crate::past::args::{AmendArguments, ChangeArguments, HistoryArguments};
 use crate::past::moment::{AtArgument, Clock};
 
@@ -422,24 +422,12 @@ pub(crate) enum NodeCommand {
     /// Take a node out of service: it transfers leadership, refuses writes and
     /// subscriptions, and does not lead; it still replicates. A restart puts it back into
     /// service.
-    Drain {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
-    },
+    Drain(NodeArgument),
     /// Put a drained node back into service.
-    Undrain {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
-    },
+    Undrain(NodeArgument),
     /// Make a node read its certificates and its access file now. Exits with 3 if a file is
     /// invalid; the node then keeps its previous version.
-    Reload {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
-    },
+    Reload(NodeArgument),
 }
 
 #[derive(Debug, Subcommand)]

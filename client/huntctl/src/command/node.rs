@@ -16,13 +16,13 @@ pub(crate) async fn run(
     command: NodeCommand,
 ) -> Result<(), Failure> {
     use NodeCommand::{Drain, Reload, Undrain};
-    let (Drain { node } | Undrain { node } | Reload { node }) = &command;
-    let node = destination.choose_node(node.clone())?;
+    let (Drain(target) | Undrain(target) | Reload(target)) = &command;
+    let node = destination.choose_node(target.node.clone())?;
     let client = only(&node, &destination.options)?;
     match command {
-        Drain { .. } => drain_node(&client, format, &node, false).await,
-        Undrain { .. } => drain_node(&client, format, &node, true).await,
-        Reload { .. } => reload_files(&client, format, &node).await,
+        Drain(_) => drain_node(&client, format, &node, false).await,
+        Undrain(_) => drain_node(&client, format, &node, true).await,
+        Reload(_) => reload_files(&client, format, &node).await,
     }
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::flags::NodeArgument;
 use crate::load::args::destination_parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -45,17 +46,9 @@ pub(crate) enum DebugCommand {
         names: bool,
     },
     /// Print a node's last 4 MiB of log lines, as JSON.
-    Log {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
-    },
+    Log(NodeArgument),
     /// Print a node's last slow requests, with the milliseconds of each stage.
-    Slow {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
-    },
+    Slow(NodeArgument),
 }
 
 fn one_of<T: Copy + Send + Sync>(

@@ -35,8 +35,8 @@ pub(crate) async fn run(
         DebugCommand::Bundle { file, names } => {
             return write_bundle(sampler, format, &file, names).await;
         }
-        DebugCommand::Log { node } => (node, false),
-        DebugCommand::Slow { node } => (node, true),
+        DebugCommand::Log(target) => (target.node, false),
+        DebugCommand::Slow(target) => (target.node, true),
     };
     let client = sampler.client_of(node.as_ref().unwrap_or(&sampler.endpoints[0]))?;
     let (lines, ended) = fetch_lines(&client, slow_requests).await;

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};
 use huntlog_tls::Holder;
 
-use crate::flags::stale;
+use crate::flags::{NodeArgument, stale};
 
 pub(super) const CA_DAYS: u16 = 3_653;
 
@@ -139,9 +139,8 @@ pub(crate) enum AuditCommand {
     /// Print the last lines of a node's audit log, oldest first.
     #[command(arg = stale())]
     Tail {
-        /// The node, as host:port; by default the first endpoint.
-        #[arg(long)]
-        node: Option<String>,
+        #[command(flatten)]
+        target: NodeArgument,
         /// The number of lines.
         #[arg(short = 'n', long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
         lines: u32,

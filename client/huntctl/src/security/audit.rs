@@ -23,8 +23,8 @@ pub(crate) async fn run(
     format: Format,
     command: AuditCommand,
 ) -> Result<(), Failure> {
-    let AuditCommand::Tail { node, lines } = command;
-    let client = only(&destination.choose_node(node)?, &destination.options)?;
+    let AuditCommand::Tail { target, lines } = command;
+    let client = only(&destination.choose_node(target.node)?, &destination.options)?;
     let answer = client.audit_lines(lines).await?;
     if answer.lines.len() == lines as usize {
         output::print_message(&format!(

@@ -33,7 +33,8 @@ pub(super) fn time(time: Option<Timestamp>) -> String {
     time.map_or("–".to_owned(), |it| whole(it).trim_end().to_owned())
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 pub(super) enum Tone {
     Good,
     Warning,
@@ -43,13 +44,7 @@ pub(super) enum Tone {
 
 /// Shows a state in words. The style sheet gives each tone a symbol as well as a colour.
 pub(super) fn badge(tone: Tone, words: &str) -> Markup {
-    let tone = match tone {
-        Tone::Good => "good",
-        Tone::Warning => "warning",
-        Tone::Bad => "bad",
-        Tone::Plain => "plain",
-    };
-    html! { span.badge.(tone) { (printable(words)) } }
+    html! { span.badge.(tone.to_string()) { (printable(words)) } }
 }
 
 impl Render for Problem {

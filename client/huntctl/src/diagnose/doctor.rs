@@ -17,15 +17,9 @@ pub(crate) async fn run(
     format: Format,
     arguments: DoctorArguments,
 ) -> Result<(), Failure> {
-    let mut sample = sampler
-        .sample_after(Duration::ZERO)
-        .await?
-        .require_answer()?;
+    let mut sample = sampler.answers_after(Duration::ZERO).await?;
     if !arguments.fast {
-        sample = sampler
-            .sample_after(arguments.interval)
-            .await?
-            .require_answer()?;
+        sample = sampler.answers_after(arguments.interval).await?;
     }
     let mut findings = examine_sample(&sample);
     findings.retain(|Finding { condition, .. }| {
@@ -53,7 +47,6 @@ pub(crate) async fn run(
     // would give exit code 0 for an unhealthy cluster.
     match findings.len() {
         0 => printed,
-        1 => Err(Failure::Findings("1 finding".to_owned())),
-        count => Err(Failure::Findings(format!("{count} findings"))),
+        count => Err(Failure::Findings(output::counted(count, "finding"))),
     }
 }

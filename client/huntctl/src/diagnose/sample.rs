@@ -80,6 +80,11 @@ impl Sampler {
         Ok(only(address, &self.options)?)
     }
 
+    /// Does the same as [`Self::sample_after`], but fails if no node answers.
+    pub(super) async fn answers_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
+        self.sample_after(interval).await?.require_answer()
+    }
+
     /// Takes a sample, no sooner than `interval` after the last one.
     pub(super) async fn sample_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
         sleep_until(self.last_taken + interval).await;

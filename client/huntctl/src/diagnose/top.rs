@@ -82,10 +82,7 @@ pub(crate) async fn run(
     format: Format,
     arguments: TopArguments,
 ) -> Result<(), Failure> {
-    sampler
-        .sample_after(Duration::ZERO)
-        .await?
-        .require_answer()?;
+    sampler.answers_after(Duration::ZERO).await?;
     let redraws = format == Format::Table && std::io::stdout().is_terminal();
     loop {
         let sample = sampler.sample_after(arguments.interval).await?;

@@ -1,6 +1,6 @@
 //! The question before a change that cannot be undone.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 
 use crate::failure::Failure;
 use crate::output::Format;
@@ -24,10 +24,7 @@ pub(crate) async fn ask(yes: bool, question: &str) -> Result<(), Failure> {
     eprint!("{question} [y/N] ");
     let read = tokio::task::spawn_blocking(|| {
         let mut line = String::new();
-        std::io::stderr()
-            .flush()
-            .and_then(|()| std::io::stdin().read_line(&mut line))
-            .map(|_| line)
+        std::io::stdin().read_line(&mut line).map(|_| line)
     });
     let line = read
         .await

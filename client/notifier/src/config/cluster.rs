@@ -53,17 +53,13 @@ impl Cluster {
         if nodes.is_empty() {
             nodes.push("127.0.0.1:7650".to_owned());
         }
+        let ca = table.text("tls_ca", |path| Ok(dir.join(path)));
+        let identity = Identity::read(table, dir);
         let cluster = Self {
             nodes,
-            ca: table.text("tls_ca", |path| Ok(dir.join(path))),
-            has_identity: false,
+            ca,
+            has_identity: identity.is_given(),
             options: ClientOptions::default(),
-        };
-        let identity = Identity::read(table, dir);
-        let has_identity = identity.is_given();
-        let cluster = Self {
-            has_identity,
-            ..cluster
         };
         cluster.with_identity(&identity, |key, why| table.error(key, why))
     }

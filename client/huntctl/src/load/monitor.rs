@@ -14,7 +14,6 @@ use crate::load::args::RunArguments;
 use crate::load::latency::Latencies;
 use crate::load::ledger::offset;
 use crate::output::{self, Format};
-use crate::progress;
 
 #[derive(Debug, Default, serde::Serialize)]
 struct Counts {
@@ -44,7 +43,7 @@ pub(super) struct Monitor {
 
 impl Monitor {
     /// Creates the monitor of a run of `total_events` events.
-    pub(super) fn new(total_events: u64, arguments: &RunArguments, label: &'static str) -> Self {
+    pub(super) fn new(total_events: u64, arguments: &RunArguments, bar: ProgressBar) -> Self {
         let share = arguments.signal_at.unwrap_or(1.0);
         #[expect(clippy::cast_possible_truncation, reason = "a share of a count")]
         let signal_after = (total_events as f64 * share) as u64;
@@ -57,7 +56,7 @@ impl Monitor {
             signal_after,
             signal_file: arguments.signal_file.clone(),
             mark_file: arguments.mark_file.clone(),
-            bar: progress::bar(total_events, label),
+            bar,
         }
     }
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use huntlog_client::{AppendError, Appended, Client, Disposition, Producer, proto};
+use indicatif::ProgressBar;
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
@@ -50,13 +51,13 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// Starts a run of `total_events` events, with a progress bar that has this `label`.
+    /// Starts a run of `total_events` events.
     pub(super) fn new(
         client: &Client,
         hunt: &str,
         total_events: u64,
         arguments: &RunArguments,
-        label: &'static str,
+        bar: ProgressBar,
     ) -> Result<Self, Failure> {
         let ledger = arguments
             .ledger
@@ -65,7 +66,7 @@ impl Run {
             .transpose()?;
         Ok(Self {
             hunt: hunt.to_owned(),
-            monitor: Mutex::new(Monitor::new(total_events, arguments, label)),
+            monitor: Mutex::new(Monitor::new(total_events, arguments, bar)),
             ledger: ledger.map(Mutex::new),
             pace: Pace::new(arguments),
         })

@@ -21,6 +21,7 @@ use crate::failure::Failure;
 use crate::load::args::PlayArguments;
 use crate::load::run::{PlannedBatch, Run, session_names};
 use crate::output::Format;
+use crate::progress;
 use crate::scoreboard;
 use generator::{Expected, World};
 
@@ -39,13 +40,8 @@ pub(crate) async fn run(
     let setup = setup(&world);
     let setup_batches = setup.len() as u64;
     let client = &client.at(client.locate(&world.hunt).await?);
-    let run = Run::new(
-        client,
-        &world.hunt,
-        arguments.events,
-        &arguments.run,
-        "play",
-    )?;
+    let bar = progress::bar(arguments.events, "play");
+    let run = Run::new(client, &world.hunt, arguments.events, &arguments.run, bar)?;
     let producers = open_sessions(client, &arguments).await?;
     let control = &producers[0];
 

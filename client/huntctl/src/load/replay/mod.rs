@@ -28,6 +28,7 @@ use crate::load::ledger::{AcknowledgedBatch, fingerprint};
 use crate::load::recording::Recording;
 use crate::load::run::{PlannedBatch, Run};
 use crate::output::Format;
+use crate::progress;
 use judge::{Judge, Observed};
 use plan::{Part, Plan};
 
@@ -43,7 +44,8 @@ pub(crate) async fn run(
     let client = &client.at(client.locate(plan.hunt).await?);
     check_hunt(client, &plan).await?;
     let total = recording.guesses.len() as u64;
-    let run = Run::new(client, &arguments.hunt, total, &arguments.run, "replay")?;
+    let bar = progress::bar(total, "replay");
+    let run = Run::new(client, &arguments.hunt, total, &arguments.run, bar)?;
     let mut judge = Judge::new(&recording);
 
     // All sessions are opened before anything is submitted. This fences a former process

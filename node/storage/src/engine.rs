@@ -144,7 +144,6 @@ impl Engine {
             self.roll()?;
         }
 
-        let started = Instant::now();
         let (header, bytes, operations) = self.encode(frames);
         let written = self.segment.file.write_at(&bytes, header.position.offset);
         let written = written.and_then(|()| self.segment.initialise_after(header.end().offset));
@@ -179,13 +178,8 @@ impl Engine {
             })?;
 
         let stats = BatchStats {
-            entries: operations
-                .iter()
-                .filter(|operation| matches!(operation, IndexOperation::Put { .. }))
-                .count(),
             frames: frames.len(),
             bytes: bytes.len() as u64,
-            write: written - started,
             sync: synced - written,
             queued: 0,
         };

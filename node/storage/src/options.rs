@@ -75,11 +75,9 @@ impl Default for Options {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchStats {
-    pub entries: usize,
     /// All frames in the batch: entries, votes, truncations, purges and releases.
     pub frames: usize,
     pub bytes: u64,
-    pub write: Duration,
     pub sync: Duration,
     /// Number of operations that stayed in the queue after the batch was taken.
     pub queued: usize,
@@ -103,10 +101,6 @@ pub trait Metrics: Send + Sync {
     /// new one.
     fn segment_begun(&self, segment: u64, took: Duration) {
         let _ = (segment, took);
-    }
-    /// Records a read of entries from the disk, not from the tail.
-    fn disk_read(&self, entries: usize, bytes: usize, took: Duration) {
-        let _ = (entries, bytes, took);
     }
 }
 

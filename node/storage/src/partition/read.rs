@@ -8,7 +8,6 @@ use crate::segment::FRAME_HEADER_BYTES;
 use crate::segment_files::EntryFault;
 use crate::state::PartitionState;
 use std::ops::Range;
-use std::time::Instant;
 
 impl PartitionLog {
     /// The live entries of `range`, if all of them are in memory; never waits for the disk.
@@ -170,7 +169,6 @@ impl PartitionLog {
         max_bytes: usize,
         first: bool,
     ) -> Result<Vec<LogEntry>, EntryFault> {
-        let started = Instant::now();
         let index = self.pipeline().open_index().map_err(EntryFault::Segment)?;
         let mut places = index
             .locate(self.partition.id, range.clone(), max_bytes)
@@ -188,15 +186,7 @@ impl PartitionLog {
         // If the index lacks an entry, `places` stops before it. The caller's next iteration
         // then starts at that entry, and reports it as missing.
         places.truncate(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
-        let entries = self
-            .pipeline()
-            .writer
-            .segments
-            .read(self.partition.id, &places)?;
-        let bytes = entries.iter().map(|entry| entry.payload.len()).sum();
-        self.pipeline()
-            .metrics
-            .disk_read(entries.len(), bytes, started.elapsed());
-        Ok(entries)
+        let segments = &self.pipeline().writer.segments;
+        segments.read(self.partition.id, &places)
     }
 }

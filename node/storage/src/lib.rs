@@ -91,7 +91,7 @@ pub use inspect::{
 };
 pub use options::{
     BatchStats, FatalHook, IndexReport, IndexStats, Metrics, OpenReport, OpenStep, Options,
-    PartitionReport, ProgressHook, TailCut, WakeHook,
+    ProgressHook, TailCut, WakeHook,
 };
 pub use partition::{ClosedSegment, PartitionLog};
 pub use read_only::{ReadOnlyError, ReadOnlyStorage};

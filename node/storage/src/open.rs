@@ -8,7 +8,7 @@ use crate::identity::Identity;
 use crate::index::{self, Index, IndexFault, KeyValue, SledStore};
 use crate::indexer::Indexer;
 use crate::live::{Live, Partitions};
-use crate::options::{IndexReport, OpenReport, OpenStep, Options, PartitionReport};
+use crate::options::{IndexReport, OpenReport, OpenStep, Options};
 use crate::owner::Owner;
 use crate::pipeline::{Driver, Pipeline};
 use crate::recovery::{
@@ -166,11 +166,6 @@ pub(crate) fn open_with(
     files.sync_dir("").map_err(files.failed("sync", ""))?;
     let logs = load_logs(&*files, recovered.engine.states(), &index)?;
 
-    let partitions = logs.iter().map(|(id, log)| PartitionReport {
-        partition: *id,
-        history: log.state.history.clone(),
-        records: log.claims.to_vec(),
-    });
     let report = OpenReport {
         fresh: recovered.fresh,
         cut: recovered.cut,
@@ -178,7 +173,6 @@ pub(crate) fn open_with(
         index: index_report,
         segments: recovered.engine.closed().len() + 1,
         log_bytes: recovered.log_bytes,
-        partitions: partitions.collect(),
         took: started.elapsed(),
     };
 

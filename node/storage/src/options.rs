@@ -2,8 +2,6 @@
 
 use crate::data_version::FIRST_DATA_VERSION;
 use crate::error::FatalError;
-use huntlog_ids::PartitionId;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -120,7 +118,6 @@ pub struct OpenReport {
     pub index: IndexReport,
     pub segments: usize,
     pub log_bytes: u64,
-    pub partitions: Vec<PartitionReport>,
     pub took: Duration,
 }
 
@@ -144,14 +141,4 @@ pub enum IndexReport {
     /// The index was rebuilt from the segments; derived records are gone and must be
     /// derived again.
     Rebuilt { reason: String, frames: usize },
-}
-
-/// One partition, as found when opening.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PartitionReport {
-    pub partition: PartitionId,
-    /// Ranges of log indexes that can be read; the last one ends with the live log.
-    pub history: Vec<Range<u64>>,
-    /// Ranges of log indexes for which derived records are kept.
-    pub records: Vec<Range<u64>>,
 }

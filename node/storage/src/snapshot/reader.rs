@@ -29,10 +29,6 @@ impl RawSnapshot {
         Self { file, info }
     }
 
-    pub fn info(&self) -> &SnapshotInfo {
-        &self.info
-    }
-
     pub fn size_bytes(&self) -> u64 {
         self.info.size_bytes
     }

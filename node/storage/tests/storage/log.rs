@@ -489,9 +489,9 @@ fn records_are_readable_at_once_and_after_reopening() {
     log.sync_records().unwrap();
     check(&log);
     storage.close().unwrap();
-    let (storage, report) = Storage::open(dir.path(), small_segments()).unwrap();
-    assert_eq!(report.partitions[0].records, [10..60]);
+    let (storage, _) = Storage::open(dir.path(), small_segments()).unwrap();
     let log = storage.partition(PartitionId(0));
+    assert_eq!(log.missing_records(0..100), [0..10, 60..100]);
     check(&log);
     // This record is shorter than the one it overwrites.
     log.put_records(vec![(50, Bytes::from_static(b"short"))])

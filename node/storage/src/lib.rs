@@ -84,10 +84,9 @@ pub use identity::Identity;
 #[cfg(feature = "simulation")]
 pub use index::SimIndex;
 pub use inspect::{
-    FilePosition, Finding, FrameCounts, IdentityInspection, IndexInspection, InspectError,
-    InspectOptions, InspectProgressHook, Inspection, MarkInspection, PartitionInspection,
-    RecordsInspection, SegmentEntries, SegmentInspection, Severity, SnapshotInspection, TermRun,
-    inspect,
+    Finding, FrameCounts, IdentityInspection, IndexInspection, InspectError, InspectOptions,
+    InspectProgressHook, Inspection, MarkInspection, PartitionInspection, RecordsInspection,
+    SegmentEntries, SegmentInspection, Severity, SnapshotInspection, TermRun, inspect,
 };
 pub use options::{
     BatchStats, FatalHook, IndexReport, IndexStats, Metrics, OpenReport, OpenStep, Options,
@@ -97,6 +96,7 @@ pub use partition::{ClosedSegment, PartitionLog};
 pub use read_only::{ReadOnlyError, ReadOnlyStorage};
 pub use replacement::Compacted;
 pub use scrub::{Scrub, ScrubStep};
+pub use segment::Position;
 pub use snapshot::{
     RawSnapshot, ReceivedSnapshot, SnapshotInfo, SnapshotReader, SnapshotReceiver, SnapshotStore,
     SnapshotWriter,

@@ -127,7 +127,7 @@ impl Comparison<'_> {
     /// Compares the index with the log; returns whether the index is behind.
     fn compare(&mut self, inspection: &mut IndexInspection) -> Result<bool, ReplayError> {
         let cursor = self.index.cursor()?;
-        inspection.cursor = cursor.map(Into::into);
+        inspection.cursor = cursor;
         if cursor.is_none() && !self.found.closed.is_empty() {
             return Err(IndexFault::Damage("it is empty, and the log is not".to_owned()).into());
         }

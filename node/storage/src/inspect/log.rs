@@ -43,17 +43,14 @@ impl Inspector<'_> {
         // Scan the log as recovery does. If the scan fails before it finds where the synced
         // data ends, use the position stored in the high-water mark.
         let surveyed = floor(&context, &numbers, marked).and_then(|floor| {
-            self.inspection.synced_to = (floor.segment > 0).then(|| floor.into());
+            self.inspection.synced_to = (floor.segment > 0).then_some(floor);
             survey(&context, &numbers, floor, in_use).map(|found| (floor, found))
         });
         let (floor, found) = match surveyed {
             Ok((floor, found)) => (floor, found),
             Err(error) => {
                 self.refused(error);
-                let floor = self
-                    .inspection
-                    .synced_to
-                    .map_or(marked, |place| Position::new(place.segment, place.offset));
+                let floor = self.inspection.synced_to.unwrap_or(marked);
                 (floor, None)
             }
         };
@@ -100,7 +97,7 @@ impl Inspector<'_> {
         };
         let marked = slots.as_ref().and_then(Slots::best);
         self.inspection.mark = slots.as_ref().map(|slots| MarkInspection {
-            synced_to: marked.map(|mark| mark.position.into()),
+            synced_to: marked.map(|mark| mark.position),
             batch: marked.map(|mark| mark.batch),
             valid_slots: slots.valid().count(),
         });

@@ -11,9 +11,9 @@ mod segments;
 
 pub(crate) use index::copy as copy_index;
 pub use report::{
-    FilePosition, Finding, FrameCounts, IdentityInspection, IndexInspection, Inspection,
-    MarkInspection, PartitionInspection, RecordsInspection, SegmentEntries, SegmentInspection,
-    Severity, SnapshotInspection, TermRun,
+    Finding, FrameCounts, IdentityInspection, IndexInspection, Inspection, MarkInspection,
+    PartitionInspection, RecordsInspection, SegmentEntries, SegmentInspection, Severity,
+    SnapshotInspection, TermRun,
 };
 
 use crate::data_version::{self, DataVersion, FIRST_DATA_VERSION};

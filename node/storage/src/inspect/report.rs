@@ -21,7 +21,7 @@ pub struct Inspection {
     pub mark: Option<MarkInspection>,
     /// The position up to which the log is known to be synced. Damage before it is a loss;
     /// damage after it is a torn tail.
-    pub synced_to: Option<FilePosition>,
+    pub synced_to: Option<Position>,
     /// The segments, oldest first.
     pub segments: Vec<SegmentInspection>,
     pub partitions: Vec<PartitionInspection>,
@@ -68,23 +68,6 @@ pub struct Finding {
     pub what_to_do: String,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, derive_more::Display)]
-#[display("segment {segment} byte {offset}")]
-pub struct FilePosition {
-    pub segment: u64,
-    /// Byte offset in the segment's file.
-    pub offset: u64,
-}
-
-impl From<Position> for FilePosition {
-    fn from(position: Position) -> Self {
-        Self {
-            segment: position.segment,
-            offset: position.offset,
-        }
-    }
-}
-
 /// The node and cluster that own the directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct IdentityInspection {
@@ -103,7 +86,7 @@ pub struct IdentityInspection {
 pub struct MarkInspection {
     /// The highest position in a valid slot. The file has two slots; `None` if neither is
     /// valid.
-    pub synced_to: Option<FilePosition>,
+    pub synced_to: Option<Position>,
     /// Number of the batch that ends at `synced_to`.
     pub batch: Option<u64>,
     /// Number of valid slots, of two. One is enough. With none, the mark counts as missing.
@@ -196,7 +179,7 @@ pub struct IndexInspection {
     /// Whether the next start rebuilds the index, since a lookup found it damaged.
     pub rebuild_marked: bool,
     /// The position up to which the segments are indexed; known if the index was verified.
-    pub cursor: Option<FilePosition>,
+    pub cursor: Option<Position>,
     /// Number of log entries that were found through the index; known if the index was
     /// verified.
     pub entries: Option<u64>,

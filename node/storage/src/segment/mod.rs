@@ -22,15 +22,20 @@ pub(crate) use footer::Footer;
 pub(crate) use frame::{FRAME_HEADER_BYTES, Frame, FrameKind, decode_frame};
 pub(crate) use reader::{LastHeader, Next, SegmentReader, find_headers};
 
+use serde::Serialize;
+
 pub(crate) const ALIGNMENT: u64 = 8;
 
 pub(crate) const DIR: &str = "segments";
 
 /// A place in the log's files. A higher position was written later.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, derive_more::Display)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, derive_more::Display,
+)]
 #[display("segment {segment} byte {offset}")]
-pub(crate) struct Position {
+pub struct Position {
     pub segment: u64,
+    /// Byte offset in the segment's file.
     pub offset: u64,
 }
 

@@ -3,9 +3,7 @@
 use super::report::FrameCounts;
 use crate::error::OpenError;
 use crate::recovery::{Context, States};
-use crate::segment::{
-    Footer, Frame, FrameKind, Next, Seed, SegmentReader, file_name, find_headers,
-};
+use crate::segment::{Footer, Frame, FrameKind, Next, Seed, SegmentReader, find_headers};
 use crate::state::PartitionState;
 
 /// The contents of one segment.
@@ -31,10 +29,7 @@ pub(super) fn walk(
     follows: bool,
     read: &mut dyn FnMut(u64),
 ) -> Result<Walk, OpenError> {
-    let file = context
-        .files
-        .open(&file_name(number))
-        .map_err(context.io("open", number))?;
+    let file = context.open(number)?;
     let seed = Seed::new(&context.salt, number);
     let failed = context.io("read", number);
     let mut reader = SegmentReader::new(file.clone(), seed, number).map_err(&failed)?;

@@ -3,7 +3,7 @@
 
 use super::context::{Context, States};
 use crate::error::OpenError;
-use crate::segment::{FrameKind, Next, Position, Seed, file_name, find_headers};
+use crate::segment::{FrameKind, Next, Position, Seed, find_headers};
 use crate::state::PartitionState;
 
 /// The start of a segment: its first batch, verified whole.
@@ -38,10 +38,7 @@ pub(crate) fn floor(
     marked: Position,
 ) -> Result<Position, OpenError> {
     for number in numbers.iter().rev() {
-        let file = context
-            .files
-            .open(&file_name(*number))
-            .map_err(context.io("open", *number))?;
+        let file = context.open(*number)?;
         let headers = find_headers(&*file, Seed::new(&context.salt, *number), *number)
             .map_err(context.io("read", *number))?;
         if let Some(known) = headers.iter().map(|header| header.synced_to).max() {

@@ -1,7 +1,7 @@
 //! The context shared by all steps of opening a directory.
 
 use crate::error::{FatalError, OpenError};
-use crate::files::Files;
+use crate::files::{File, Files};
 use crate::options::{OpenStep, Options};
 use crate::segment::{DIR, Position, Seed, SegmentReader, file_name};
 use crate::state::PartitionState;
@@ -36,11 +36,13 @@ impl Context<'_> {
             .damaged(&file_name(position.segment), position.offset, what)
     }
 
+    pub(crate) fn open(&self, segment: u64) -> Result<Arc<dyn File>, OpenError> {
+        let opened = self.files.open(&file_name(segment));
+        opened.map_err(self.io("open", segment))
+    }
+
     pub(crate) fn reader(&self, segment: u64) -> Result<SegmentReader, OpenError> {
-        let file = self
-            .files
-            .open(&file_name(segment))
-            .map_err(self.io("open", segment))?;
+        let file = self.open(segment)?;
         SegmentReader::new(file, Seed::new(&self.salt, segment), segment)
             .map_err(self.io("read", segment))
     }

@@ -379,10 +379,7 @@ fn seal(
     };
     let end = segment.end;
     let link = replay::link_at(context, number, end)?;
-    let file = context
-        .files
-        .open(&file_name(number))
-        .map_err(context.io("open", number))?;
+    let file = context.open(number)?;
     let position = Position::new(number, end);
     write_footer(
         &*file,

@@ -124,11 +124,7 @@ pub(crate) fn lock_for_reading(dir: &Path) -> Result<Option<fs::File>, InspectEr
 /// is no lock file, because no node ever started there.
 fn lock(dir: &Path) -> Result<Option<fs::File>, InspectError> {
     let path = dir.join(LOCK);
-    let io = |source| InspectError::Io {
-        operation: "lock",
-        path: path.display().to_string(),
-        source,
-    };
+    let io = io_error("lock", &path);
     let mut file = match fs::File::open(&path) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -21,7 +21,7 @@ pub struct Scrub {
     segment: Option<Segment>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScrubStep {
     pub bytes: u64,
     /// Whether the pass is complete.
@@ -73,11 +73,7 @@ impl Scrub {
     /// When the storage has failed or is closed. Damage to a segment is not an error here.
     pub fn step(&mut self) -> Result<ScrubStep, ReadError> {
         self.owner.pipeline.check_open()?;
-        let mut step = ScrubStep {
-            bytes: 0,
-            ended: false,
-            postponed: false,
-        };
+        let mut step = ScrubStep::default();
         let mut segment = match self.segment.take() {
             Some(segment) => segment,
             None => match self.next_segment() {

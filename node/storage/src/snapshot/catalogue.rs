@@ -221,7 +221,7 @@ impl Catalogue {
 fn read_header(files: &dyn Files, name: &str) -> std::io::Result<Option<SnapshotInfo>> {
     let file = files.open(name)?;
     let size_bytes = file.size()?;
-    let mut decoder = Decoder::new();
+    let mut decoder = Decoder::default();
     let mut position = 0;
     while position < (HEADER_BYTES + SNAPSHOT_META_BYTES_MAX) as u64 {
         let bytes = read_up_to(&*file, position, 64 << 10)?;

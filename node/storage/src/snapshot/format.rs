@@ -90,7 +90,7 @@ pub(super) enum Part {
 pub(super) type Fault = (u64, &'static str);
 
 /// A decoder that verifies the bytes of a file as they arrive.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Decoder {
     buffer: BytesMut,
     position: u64,
@@ -100,16 +100,6 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
-    pub(super) fn new() -> Self {
-        Self {
-            buffer: BytesMut::new(),
-            position: 0,
-            crc: None,
-            state_bytes: 0,
-            ended: false,
-        }
-    }
-
     pub(super) fn push(&mut self, bytes: &[u8]) {
         self.buffer.extend_from_slice(bytes);
     }
@@ -240,7 +230,7 @@ mod tests {
     }
 
     fn decode(bytes: &[u8], piece: usize) -> Result<(Option<Header>, Vec<u8>, bool), Fault> {
-        let mut decoder = Decoder::new();
+        let mut decoder = Decoder::default();
         let mut header = None;
         let mut state = Vec::new();
         for piece in bytes.chunks(piece.max(1)) {

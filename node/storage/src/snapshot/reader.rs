@@ -66,7 +66,7 @@ impl SnapshotReader {
         let mut reader = Self {
             raw,
             position: 0,
-            decoder: Decoder::new(),
+            decoder: Decoder::default(),
             meta: Bytes::new(),
             block: Bytes::new(),
             buffer: vec![0; SNAPSHOT_BLOCK_BYTES],

@@ -28,7 +28,7 @@ impl SnapshotReceiver {
         file.check_room(size_bytes)?;
         Ok(Self {
             file,
-            decoder: Decoder::new(),
+            decoder: Decoder::default(),
             header: None,
         })
     }

@@ -29,7 +29,7 @@ pub(crate) fn verify(
         size_bytes: file.size()?,
         fault: None,
     };
-    let mut decoder = Decoder::new();
+    let mut decoder = Decoder::default();
     let mut position = 0;
     loop {
         match decoder.next_part() {

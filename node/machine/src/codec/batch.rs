@@ -63,6 +63,14 @@ pub struct EncodedCommand {
 }
 
 impl EncodedCommand {
+    fn without_events(bytes: Vec<u8>, level: u32) -> Self {
+        Self {
+            bytes: bytes.into(),
+            events: 0,
+            level,
+        }
+    }
+
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
@@ -286,11 +294,7 @@ pub fn encode_reopen_session(name: &str, nonce: &[u8], epoch: u64) -> EncodedCom
     if epoch != 0 {
         out.put_varint(epoch);
     }
-    EncodedCommand {
-        bytes: out.into(),
-        events: 0,
-        level: FIRST_LEVEL,
-    }
+    EncodedCommand::without_events(out, FIRST_LEVEL)
 }
 
 /// Encodes the command that raises the feature level to `level`. The command also names the
@@ -306,11 +310,7 @@ pub fn encode_raise_level(level: u32) -> EncodedCommand {
     out.put_u8(RAISE_LEVEL);
     out.put_varint(level.into());
     out.put_str(release);
-    EncodedCommand {
-        bytes: out.into(),
-        events: 0,
-        level: FIRST_LEVEL,
-    }
+    EncodedCommand::without_events(out, FIRST_LEVEL)
 }
 
 /// Encodes the command that tells a partition how many partitions its cluster has. Until it is
@@ -329,11 +329,7 @@ pub fn encode_partitions(count: u32) -> EncodedCommand {
 pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
     let mut out = vec![GROUP];
     command.put(&mut out);
-    EncodedCommand {
-        bytes: out.into(),
-        events: 0,
-        level: command.level(),
-    }
+    EncodedCommand::without_events(out, command.level())
 }
 
 /// Encodes the command with which a restore ends the log that it has kept.
@@ -341,32 +337,20 @@ pub fn encode_group_command(command: &GroupCommand) -> EncodedCommand {
 pub fn encode_fork(fork: &Fork) -> EncodedCommand {
     let mut out = vec![FORK];
     fork.put(&mut out);
-    EncodedCommand {
-        bytes: out.into(),
-        events: 0,
-        level: LEVEL_FORKS,
-    }
+    EncodedCommand::without_events(out, LEVEL_FORKS)
 }
 
 /// Encodes the command that records the entry's time as that of the last backup, or forgets it.
 #[must_use]
 pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
-    EncodedCommand {
-        bytes: vec![BACKUP_TIME, is_forgotten.into()].into(),
-        events: 0,
-        level: LEVEL_FORKS,
-    }
+    EncodedCommand::without_events(vec![BACKUP_TIME, is_forgotten.into()], LEVEL_FORKS)
 }
 
 #[must_use]
 pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
     let mut out = vec![POOL];
     command.put(&mut out);
-    EncodedCommand {
-        bytes: out.into(),
-        events: 0,
-        level: LEVEL_POOLS,
-    }
+    EncodedCommand::without_events(out, LEVEL_POOLS)
 }
 
 pub(crate) fn read_partition_count(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {

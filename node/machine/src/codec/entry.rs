@@ -167,19 +167,12 @@ impl<'a> EntryRef<'a> {
             });
         }
         let stamp_ms = reader.varint("stamp")?;
-        let check = match reader.u8("digest check")? {
-            0 => None,
-            1 => Some(DigestCheck {
+        let check = reader.option("digest check", |reader| {
+            Ok(DigestCheck {
                 index: reader.varint("digest index")?,
                 digest: Digest(reader.array("digest")?),
-            }),
-            tag => {
-                return Err(DecodeError::UnknownTag {
-                    what: "digest check",
-                    tag,
-                });
-            }
-        };
+            })
+        })?;
         let mut hunts = Vec::new();
         for _ in 0..reader.count("hunts")? {
             hunts.push(reader.str("hunt")?);

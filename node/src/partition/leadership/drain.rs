@@ -2,6 +2,7 @@
 //! votes, and leads only while no other node can.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use huntlog_raft::NodeId;
 use tokio::time::Instant;
@@ -39,7 +40,7 @@ impl LeaderState {
     }
 
     fn set_drained(&self, drained: bool) {
-        self.drained.set_own_node(drained);
+        self.is_drained.store(drained, Ordering::Relaxed);
         self.raft.set_elects(!drained);
     }
 
@@ -98,7 +99,7 @@ impl LeaderState {
     /// Returns the other voters that respond to this leader and are not drained, as far as it
     /// knows.
     fn in_service(&self) -> BTreeSet<NodeId> {
-        let drained = self.drained.others();
+        let drained = self.others_drained.lock().clone();
         let members = self.raft.progress().members.unwrap_or_default();
         let mut others = self.raft.state().voters();
         others.remove(&self.node_id);

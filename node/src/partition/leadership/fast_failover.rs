@@ -163,7 +163,7 @@ impl LeaderState {
     /// Returns how many candidates ask for votes before this node, and how many there are. `lost`
     /// is the ballot that elected the old leader.
     fn rank(&self, lost: &Ballot) -> (usize, usize) {
-        let drained = self.drained.others();
+        let drained = self.others_drained.lock().clone();
         let voters = self.raft.state().voters();
         let mut candidates: Vec<_> = voters.iter().copied().collect();
         candidates.sort_by_key(|id| election_priority(self.partition, &voters, *id));

@@ -3,7 +3,6 @@
 mod currency;
 mod digest_mismatch;
 mod drain;
-mod drained;
 mod fast_failover;
 mod priority;
 mod stalls;

@@ -2,14 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use huntlog_raft::{NodeId, Obstacle, PartitionId, RaftGroup, RaftTimings};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::drained::DrainedNodes;
 use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
@@ -28,7 +27,10 @@ pub struct LeaderState {
     pub(super) quorum: QuorumContact,
     pub(super) timings: RaftTimings,
     pub(super) metrics: PartitionMetrics,
-    pub(super) drained: DrainedNodes,
+    /// Whether an operator has taken this node out of service.
+    pub(super) is_drained: AtomicBool,
+    /// The other drained nodes, as far as this node knows.
+    pub(super) others_drained: Mutex<BTreeSet<NodeId>>,
     pub(super) currency: Currency,
     pub(super) stalls: Mutex<Stalls>,
 }
@@ -70,7 +72,8 @@ impl LeaderState {
             quorum,
             timings,
             metrics,
-            drained: DrainedNodes::default(),
+            is_drained: AtomicBool::new(false),
+            others_drained: Mutex::default(),
             currency: Currency {
                 started: Instant::now(),
                 is_silent: AtomicBool::new(false),
@@ -90,11 +93,11 @@ impl LeaderState {
     }
 
     pub fn is_drained(&self) -> bool {
-        self.drained.own_node()
+        self.is_drained.load(Ordering::Relaxed)
     }
 
     pub fn drained_nodes(&self) -> BTreeSet<NodeId> {
-        let mut drained = self.drained.others();
+        let mut drained = self.others_drained.lock().clone();
         if self.is_drained() {
             drained.insert(self.node_id);
         }
@@ -102,6 +105,10 @@ impl LeaderState {
     }
 
     pub fn note_drained(&self, node: NodeId, drained: bool) {
-        self.drained.note(node, drained);
+        let mut others = self.others_drained.lock();
+        match drained {
+            true => others.insert(node),
+            false => others.remove(&node),
+        };
     }
 }

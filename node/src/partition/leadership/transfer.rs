@@ -93,7 +93,7 @@ impl LeaderState {
     fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
         let members = self.raft.progress().members;
         let members = members.ok_or(AdminError::NotLeader(self.partition))?;
-        let drained = self.drained.others();
+        let drained = self.others_drained.lock().clone();
         let responds = |member: &MemberProgress| {
             let since = member.since_contact;
             since.is_some_and(|since| since < limits::PEER_CONNECT_TIMEOUT)

@@ -230,11 +230,7 @@ pub(crate) fn verify(
 }
 
 pub(crate) fn apply(machine: &mut Machine, entry: &LogEntry) -> Result<Bytes, RebuildRecordsError> {
-    let id = huntlog_machine::LogId {
-        term: entry.id.term,
-        node_id: entry.id.node_id,
-        index: entry.id.index,
-    };
+    let id = entry.id;
     let applied = match entry_data(&entry.payload)? {
         Some(data) => machine.apply(id, data),
         None => machine.apply_blank(id),

@@ -6,7 +6,7 @@ use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use huntlog_storage::{LogEntry, PartitionLog};
+use huntlog_storage::{Done, LogEntry, PartitionLog};
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
@@ -224,22 +224,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let (done, saved) = oneshot::channel();
-        self.log.save_vote(
-            huntlog_storage::Vote {
-                term: vote.leader_id.term,
-                node_id: vote.leader_id.node_id,
-                committed: vote.committed,
-            },
-            Box::new(move |result| {
-                // The receiver is gone only when Raft is being shut down.
-                let _ = done.send(result);
-            }),
-        );
-        saved
-            .await
-            .map_err(io::Error::other)?
-            .map_err(io::Error::other)
+        let (done, saved) = completion();
+        let vote = huntlog_storage::Vote {
+            term: vote.leader_id.term,
+            node_id: vote.leader_id.node_id,
+            committed: vote.committed,
+        };
+        self.log.save_vote(vote, done);
+        saved.await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -289,23 +281,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             after = ?last_log_id.as_ref().map(|id| id.index),
             "cutting off entries of a leader that was deposed before they were committed"
         );
-        let (done, truncated) = oneshot::channel();
-        self.log.truncate_after(
-            last_log_id.as_ref().map(plain_log_id),
-            Box::new(move |result| {
-                let _ = done.send(result);
-            }),
-        );
-        truncated
-            .await
-            .map_err(io::Error::other)?
-            .map_err(io::Error::other)
+        let (done, truncated) = completion();
+        self.log
+            .truncate_after(last_log_id.as_ref().map(plain_log_id), done);
+        truncated.await
     }
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.log.purge(plain_log_id(&log_id), Box::new(|_| {}));
         Ok(())
     }
+}
+
+/// Returns the callback for a write, and a future of the write's result.
+fn completion() -> (Done, impl Future<Output = io::Result<()>>) {
+    let (sender, receiver) = oneshot::channel::<io::Result<()>>();
+    // The receiver is gone only when Raft is being shut down.
+    let done: Done = Box::new(|result| drop(sender.send(result.map_err(io::Error::other))));
+    (done, async { receiver.await.map_err(io::Error::other)? })
 }
 
 fn vote_from_storage(vote: huntlog_storage::Vote) -> Vote {

@@ -52,7 +52,14 @@ pub(super) async fn probe_peer(
         node_id: own.node_id.0,
         node_uuid: own.node_uuid.clone(),
     };
-    let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.hello(request))
+    response_in_time(client.hello(request)).await
+}
+
+/// Waits for the response to `call` for as long as for a hello's.
+pub(super) async fn response_in_time<T>(
+    call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
+) -> Result<T, tonic::Status> {
+    let response = tokio::time::timeout(limits::HELLO_TIMEOUT, call)
         .await
         .map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
     Ok(response.into_inner())

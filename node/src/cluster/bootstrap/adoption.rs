@@ -9,7 +9,7 @@ use huntlog_raft::{MemberNode, NodeId, PROTOCOL_VERSION, Peers, Purpose, member_
 
 use super::error::FormationError;
 use crate::cluster::identity::{IdentityFault, NodeIdentity};
-use crate::limits;
+use crate::cluster::probe::response_in_time;
 
 /// Makes `node` write the cluster of `request` to its data directory.
 ///
@@ -24,9 +24,7 @@ pub(in crate::cluster) async fn give_cluster(
     let mut client = peers
         .client(id, &node.peer_address, Purpose::Control)
         .map_err(|error| tonic::Status::unavailable(error.to_string()))?;
-    tokio::time::timeout(limits::HELLO_TIMEOUT, client.adopt(request.clone()))
-        .await
-        .map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
+    response_in_time(client.adopt(request.clone())).await?;
     Ok(())
 }
 

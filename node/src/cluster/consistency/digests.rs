@@ -12,6 +12,7 @@ use huntlog_raft::{Leadership, NodeId, PartitionId, Peers, Purpose};
 use tonic::Status;
 
 use super::fork::{Forked, compare_log};
+use crate::cluster::probe::response_in_time;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::{DigestMismatch, Partition};
@@ -99,10 +100,8 @@ pub async fn compare_with_leader(
         log_index: index,
         digest: digest.0.to_vec().into(),
     };
-    let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.compare_digest(request))
-        .await
-        .map_err(|_| Status::deadline_exceeded("no response"))??;
-    let theirs = response.into_inner().digest;
+    let response = response_in_time(client.compare_digest(request)).await?;
+    let theirs = response.digest;
     let Ok(theirs) = <[u8; 16]>::try_from(&*theirs) else {
         // The leader has no digest for this index. If it has only not applied it yet, a read index
         // that its quorum confirms covers it.
@@ -110,14 +109,8 @@ pub async fn compare_with_leader(
             header: Some(peers.header(id, &node)),
             partition: partition.id().0,
         };
-        let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.read_index(request));
-        let response = response
-            .await
-            .map_err(|_| Status::deadline_exceeded("no response"))??;
-        let is_behind = response
-            .get_ref()
-            .read_log_id
-            .is_some_and(|it| it.index < index);
+        let response = response_in_time(client.read_index(request)).await?;
+        let is_behind = response.read_log_id.is_some_and(|it| it.index < index);
         return Ok(is_behind.then_some(Disagreement::Log(Forked {
             partition: partition.id(),
             peer: id,

@@ -13,6 +13,7 @@ use huntlog_storage::PartitionLog;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::cluster::probe::response_in_time;
 use crate::limits;
 
 /// Error of a node that has a committed entry which a peer lacks.
@@ -87,15 +88,12 @@ pub(in crate::cluster) async fn compare_log(
             committed_log_index: committed_index(log).min(through),
             entries,
         };
-        let response = tokio::time::timeout(limits::HELLO_TIMEOUT, client.compare_log(request));
-        response
-            .await
-            .map_err(|_| Status::deadline_exceeded("no response"))?
+        response_in_time(client.compare_log(request)).await
     };
     let theirs = match ask(Vec::new()).await {
         // Releases before 0.7.0 lack the method.
         Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
-        response => response?.into_inner().entries,
+        response => response?.entries,
     };
     let Some(ours) = find_other(log, &theirs).await else {
         return Ok(None);

@@ -12,7 +12,7 @@ use std::time::Instant;
 use huntlog_machine::{
     CommandResult, FIRST_LEVEL, LEVEL_PARTITIONS, LevelRange, encode_raise_level,
 };
-use huntlog_raft::{Members, NodeId, PartitionId, RaftStatus, Stopped};
+use huntlog_raft::{Members, NodeId, PartitionId};
 
 use super::membership::changer::{Change, MemberChanger};
 use super::membership::checks::active_level;
@@ -204,11 +204,6 @@ async fn raise<T: Send + 'static>(
     }
 }
 
-async fn wait_to_lead(partition: &Partition) -> Result<(), Stopped> {
-    let leads = |state: &RaftStatus| state.leads().then_some(());
-    partition.raft().watch().wait_for(leads).await
-}
-
 /// Raises the feature level to the cluster's founding level as soon as this node leads.
 /// Returns once that level is in force, or when Raft stops.
 pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
@@ -228,7 +223,7 @@ pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc
             .await;
         return follow_first_partition(&changer, &partition).await;
     }
-    while wait_to_lead(&partition).await.is_ok() {
+    while partition.raft().watch().wait_to_lead().await.is_ok() {
         let founding = changer.state().identity().founding_level();
         let founding = founding.unwrap_or_else(|_| partition.level());
         if partition.level() >= founding {
@@ -264,7 +259,7 @@ async fn follow_first_partition(changer: &MemberChanger, partition: &Partition) 
         {
             continue;
         }
-        if wait_to_lead(partition).await.is_err() {
+        if partition.raft().watch().wait_to_lead().await.is_err() {
             return;
         }
         if partition.level() < first.level() && raise(partition, first.level(), ()).await.is_err() {

@@ -111,12 +111,7 @@ impl Partition {
         F: Future<Output = Vec<EncodedCommand>>,
     {
         let mut raft = self.raft.watch();
-        while raft
-            .wait_for(|state| state.leads().then_some(()))
-            .await
-            .is_ok()
-            && !self.is_founded()
-        {
+        while raft.wait_to_lead().await.is_ok() && !self.is_founded() {
             let count = self.replica.machine().view().partition_count();
             let commands = if self.level() < level {
                 vec![encode_raise_level(level)]

@@ -152,6 +152,11 @@ impl RaftWatch {
             self.changed().await?;
         }
     }
+
+    /// Waits until this node is the leader.
+    pub async fn wait_to_lead(&mut self) -> Result<(), Stopped> {
+        self.wait_for(|state| state.leads().then_some(())).await
+    }
 }
 
 /// The progress of a Raft group's log, as far as this node knows.

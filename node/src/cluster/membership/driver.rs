@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::LEVEL_PLACEMENT;
-use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError, RaftStatus};
+use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError};
 
 use super::changer::{Change, MemberChanger};
 use super::checks::count_staying;
@@ -109,11 +109,7 @@ impl MemberChanger {
     pub async fn drive_placement(self: Arc<Self>, first: Arc<Partition>) {
         self.state().liveness().until_placed().await;
         let mut raft = first.raft().watch();
-        while raft
-            .wait_for(|state: &RaftStatus| state.leads().then_some(()))
-            .await
-            .is_ok()
-        {
+        while raft.wait_to_lead().await.is_ok() {
             tokio::time::sleep(limits::PLACEMENT_INTERVAL).await;
             if first.lead().quorum().holds()
                 && let Ok((_permit, members)) = self.begin(&first).await

@@ -119,11 +119,6 @@ impl EntryBuilder {
         self.events
     }
 
-    #[must_use]
-    pub fn commands(&self) -> usize {
-        self.commands.len()
-    }
-
     /// Returns the encoded entry. Without commands it is a tick: it advances time, and
     /// starts and ends hunts that are due.
     #[must_use]

@@ -172,10 +172,7 @@ fn build(stamp_ms: u64, check: Option<DigestCheck>, commands: &[Command]) -> Byt
         events += u64::from(command.events());
         builder.push(&command);
     }
-    assert_eq!(
-        (builder.events(), builder.commands()),
-        (events, commands.len())
-    );
+    assert_eq!(builder.events(), events);
     let announced = builder.len_bytes();
     let entry = builder.finish();
     assert!((announced..=announced + 20).contains(&entry.len()));

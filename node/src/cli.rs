@@ -28,25 +28,24 @@ use crate::server::NodeError;
 
 const EXIT_STATUS_HELP: &str = "\
 Exit status:
-  0  stopped as asked, or nothing wrong with the files checked
-  1  failed while running: start it again
+  0  stopped on request, or the checked files are valid
+  1  failed while running: restart it
   2  the command line, the configuration, a certificate or the access file is
-     wrong: put it right first
-  3  cannot run here: a port is taken, the data directory is not writable or in
-     use by another process, the disk is full or became so while it ran, too few
-     files may be open, or the clock is before 1970: make room, or mend what is
-     named, and start it again
-  4  refused to run with this data directory: damaged, of another node or
-     cluster, of a member that was removed, or behind what its peers remember:
-     an operator has to decide
+     invalid: fix it first
+  3  cannot run here: a port is taken, a listen address is still missing after 5
+     minutes, the data directory is in use or not writable, the disk is full, the
+     limit of open files is too low, or the clock is before 1970: fix it first
+  4  refused this data directory: it is damaged, belongs to another node or
+     cluster or to a removed member, or is behind what its peers remember: an
+     operator has to decide
   5  inspect, restore, compact: there are faults in the directory that was read
 
 A supervisor should restart the node after 1 or a kill by a signal, and not otherwise.";
 
 const SIGNALS_HELP: &str = "\
 Signals:
-  SIGTERM, SIGINT            stop in good order: hand leadership over, answer what is
-                             in flight; a second one ends the process at once
+  SIGTERM, SIGINT            transfer leadership, finish the requests in flight and
+                             stop; a second one ends the process at once
   SIGHUP                     reload the certificates and the access file; other
                              settings need a restart
   SIGUSR1, SIGUSR2           logged and ignored

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
-    fixture, huntctl_on, old_release, on_fixture, prepare, read_json, run, run_text, start_nodes,
-    previous_release, take_snapshot, tar, upgrade_node,
+    fixture, huntctl_on, old_release, on_fixture, prepare, previous_release, read_json, run,
+    run_text, start_nodes, take_snapshot, tar, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -164,7 +164,13 @@ async fn finalize_raises_the_data_version_of_a_directory() {
 /// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    for (name, level) in [("v0.1.0", 1), ("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4), ("v0.10.0", 10)] {
+    for (name, level) in [
+        ("v0.1.0", 1),
+        ("v0.2.0", 2),
+        ("v0.3.0", 3),
+        ("v0.4.0", 4),
+        ("v0.10.0", 10),
+    ] {
         match old_release(name) {
             Some(old) => give_directory_back(&old, level).await,
             None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),

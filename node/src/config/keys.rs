@@ -212,10 +212,11 @@ keys! {
     }
     /// HTTP on the client port, for callers without a token or a certificate.
     http: HttpConfig {
-        /// Whether such callers may use HTTP although `listen.client` is not on loopback.
+        /// Whether callers without a token or a certificate may use HTTP although `listen.client`
+        /// is not on loopback.
         anonymous: bool = Ok(false), boolean;
-        /// The host names that such callers may use, besides localhost and IP addresses. Separate
-        /// them by commas in a flag or a variable.
+        /// The host names that anonymous HTTP callers may use, besides localhost and IP addresses.
+        /// Separate them by commas in a flag or a variable.
         hosts: Vec<String> = Ok(Vec::new()), host_names;
     }
     /// The admin port.

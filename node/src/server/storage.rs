@@ -83,7 +83,7 @@ impl huntlog_storage::Metrics for StorageObserver {
         storage.segment_bytes.inc_by(stats.bytes);
     }
 
-    fn segment_begun(&self, _segment: u64, _took: std::time::Duration) {
+    fn segment_begun(&self) {
         self.metrics.storage.segments.inc();
     }
 }

@@ -249,7 +249,6 @@ impl Engine {
 
     /// Seals the open segment and creates the next one.
     fn roll(&mut self) -> Result<(), FatalError> {
-        let started = Instant::now();
         let end = self.position();
         let counts = std::mem::take(&mut self.segment.counts);
         write_footer(
@@ -274,8 +273,7 @@ impl Engine {
             end.segment + 1,
             self.segment_bytes,
         )?;
-        self.metrics
-            .segment_begun(self.segment.number, started.elapsed());
+        self.metrics.segment_begun();
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use crate::index::keys::{claims, committed, record};
 use crate::index::{Index, IndexFault, IndexOperation, IndexUpdates, IndexWriter};
 use crate::limits::{INDEX_STEP_MAX, UNINDEXED_BYTES_MAX, UNINDEXED_ENTRIES_MAX};
 use crate::live::Partitions;
-use crate::options::IndexStats;
 use crate::ranges::RangeSet;
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
@@ -298,25 +297,21 @@ impl Indexer {
         *self.index.write() = None;
     }
 
-    /// Moves a limited part of the queue into the index; `None` if the queue was empty.
-    pub(crate) fn step(&self, partitions: &Partitions) -> Result<Option<IndexStats>, IndexFault> {
+    /// Moves a limited part of the queue into the index; `false` if the queue was empty.
+    pub(crate) fn step(&self, partitions: &Partitions) -> Result<bool, IndexFault> {
         let Some(index) = self.index() else {
-            return Ok(None);
+            return Ok(false);
         };
         let Some(work) = self.queue.take_work() else {
-            return Ok(None);
+            return Ok(false);
         };
-        let started = Instant::now();
         let mut writer = IndexWriter::new(&index);
         self.write(&mut writer, &work, partitions)?;
         self.queue.finish(&work);
         if let Some(last) = work.batches.last() {
             partitions.evict(last.stamp);
         }
-        Ok(Some(IndexStats {
-            keys: writer.written,
-            took: started.elapsed(),
-        }))
+        Ok(true)
     }
 
     fn write(

@@ -27,6 +27,8 @@
 //! | `rebuild-index` | marker of a damaged index, which the next start rebuilds | |
 //! | `reserve` | preallocated space, freed for a start on a full disk | allocated again |
 //! | `removed/` | deleted segments and snapshots whose space is not freed yet | |
+//! | `compaction` | the last compaction, and the replicas that were dropped | erasures count as pending; unsafe after a drop |
+//! | `compacting/`, `compacted/` | the copy of an interrupted compaction | |
 //! | `lock` | held by the process that has the directory open | |
 
 /// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
@@ -89,8 +91,8 @@ pub use inspect::{
     SegmentEntries, SegmentInspection, Severity, SnapshotInspection, TermRun, inspect,
 };
 pub use options::{
-    BatchStats, FatalHook, IndexReport, IndexStats, Metrics, OpenReport, OpenStep, Options,
-    ProgressHook, TailCut, WakeHook,
+    BatchStats, FatalHook, IndexReport, Metrics, OpenReport, OpenStep, Options, ProgressHook,
+    TailCut, WakeHook,
 };
 pub use partition::{ClosedSegment, PartitionLog};
 pub use read_only::{ReadOnlyError, ReadOnlyStorage};

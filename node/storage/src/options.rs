@@ -81,25 +81,12 @@ pub struct BatchStats {
     pub queued: usize,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct IndexStats {
-    pub keys: usize,
-    pub took: Duration,
-}
-
 /// A receiver of metrics. Every method must return quickly, since the storage waits for it.
 pub trait Metrics: Send + Sync {
     fn batch_synced(&self, stats: &BatchStats) {
         let _ = stats;
     }
-    fn index_stepped(&self, stats: &IndexStats) {
-        let _ = stats;
-    }
-    /// Records a new segment, and the time taken to seal the previous segment and create the
-    /// new one.
-    fn segment_begun(&self, segment: u64, took: Duration) {
-        let _ = (segment, took);
-    }
+    fn segment_begun(&self) {}
 }
 
 #[derive(Debug, Clone, Copy, Default)]

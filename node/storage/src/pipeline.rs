@@ -100,11 +100,8 @@ impl Pipeline {
             return false;
         }
         match self.indexer.step(&self.partitions) {
-            Ok(None) => return false,
-            Ok(Some(stats)) => {
-                self.progress.notify();
-                self.metrics.index_stepped(&stats);
-            }
+            Ok(false) => return false,
+            Ok(true) => self.progress.notify(),
             Err(fault) => {
                 self.fail_index(fault);
             }

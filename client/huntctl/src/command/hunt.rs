@@ -33,7 +33,8 @@ pub(crate) async fn run(
             let appended = append_one(client, format, session, vec![created], expected);
             submit_definition(&file, appended).await.map_err(|failure| match failure {
                 Failure::Conflict(_) => Failure::Conflict(format!(
-                    "hunt {hunt} exists already (REVISION_MISMATCH); `hunt amend --file` changes it"
+                    "hunt {hunt} exists already (REVISION_MISMATCH); `hunt amend --file` changes it, \
+                     unless it was deleted: an id is never reused"
                 )),
                 other => other,
             })?;

@@ -45,7 +45,11 @@ async fn webhooks_and_a_groups_effects_go_on_through_an_upgrade_with_kills() {
     let worker = tokio::spawn(worker.run(|delivery: Delivery| async move {
         let echoes = delivery.events.into_iter().filter_map(|it| {
             let hunt = it.event?.hunt;
-            Some(event::announced(&hunt, "", &format!("{hunt} {}", it.offset)))
+            Some(event::announced(
+                &hunt,
+                "",
+                &format!("{hunt} {}", it.offset),
+            ))
         });
         Ok(Done::appending(echoes))
     }));

@@ -14,7 +14,6 @@ pub(crate) struct IndexWriter<'a> {
     /// The cursor and the per-segment entry counts, as they will be once `changes` are written.
     reached: Option<(Position, BTreeMap<u64, u64>)>,
     claims: BTreeMap<PartitionId, Vec<u8>>,
-    pub(crate) written: usize,
 }
 
 impl<'a> IndexWriter<'a> {
@@ -24,7 +23,6 @@ impl<'a> IndexWriter<'a> {
             changes: Changes::default(),
             reached: None,
             claims: BTreeMap::new(),
-            written: 0,
         }
     }
 
@@ -106,7 +104,6 @@ impl<'a> IndexWriter<'a> {
         if changes.len() == 0 {
             return Ok(());
         }
-        self.written += changes.len();
         self.index.apply(changes)
     }
 }

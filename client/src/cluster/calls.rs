@@ -71,7 +71,14 @@ impl Cluster {
                     }
                     Err(foreign) => *foreign,
                 },
-                Some(Err(status)) => self.refusal_of(&address, &status),
+                Some(Err(status)) => {
+                    let mut refusal = self.refusal_of(&address, &status);
+                    // A transport error does not name the address, which may be the mistake.
+                    if !refusal.has_reason() && refusal.code == tonic::Code::Unavailable {
+                        refusal.message = format!("{address}: {}", refusal.message);
+                    }
+                    refusal
+                }
                 None => {
                     self.failed(&address);
                     transport_refusal(format!("{address} did not respond in time"))

@@ -116,7 +116,10 @@ async fn a_timed_out_call_reports_a_refused_connection() {
         Err::<Response<()>, _>(Status::unavailable("connection refused"))
     });
     let error = call.await.expect_err("there is no time for more");
-    assert!(error.to_string().contains("connection refused"), "{error}");
+    assert!(
+        error.to_string().contains("a:1: connection refused"),
+        "{error}"
+    );
 }
 
 #[test]

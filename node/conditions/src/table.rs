@@ -477,8 +477,8 @@ conditions! {
             their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Keys \
-            last a day: send frequent events, such as positions, in batches or in sessions. Hunts \
-            are never deleted: add a pool for further ones.",
+            last a day: send frequent events, such as positions, in batches or in sessions. Delete \
+            old hunts, or add a pool for further ones.",
         command: "huntctl session list",
     }
 

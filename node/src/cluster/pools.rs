@@ -204,8 +204,8 @@ impl MemberChanger {
         match result {
             Ok(()) => Ok(()),
             Err(PoolRefusal::HasHunts) => {
-                // Hunts are never deleted, so no other attempt can rely on these reservations.
-                // A release is never refused.
+                // A hunt keeps its id even when deleted, so no other attempt can rely on these
+                // reservations. A release is never refused.
                 let _ = self.reserve(&pool.name, true).await.map_err(pending)?;
                 Err(MemberError::PrefixTaken(pool.name.clone()))
             }

@@ -33,8 +33,9 @@ Exit status:
   2  the command line, the configuration, a certificate or the access file is
      invalid: fix it first
   3  cannot run here: a port is taken, a listen address is still missing after 5
-     minutes, the data directory is in use or not writable, the disk is full, the
-     limit of open files is too low, or the clock is before 1970: fix it first
+     minutes, the data directory is in use or not writable, the disk is or becomes
+     full, the limit of open files is too low, or the clock is before 1970: fix
+     it first
   4  refused this data directory: it is damaged, belongs to another node or
      cluster or to a removed member, or is behind what its peers remember: an
      operator has to decide

@@ -55,7 +55,7 @@ pub(super) async fn probe_peer(
     response_in_time(client.hello(request)).await
 }
 
-/// Waits for the response to `call` for as long as for a hello's.
+/// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.
 pub(super) async fn response_in_time<T>(
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, tonic::Status> {

@@ -4,12 +4,11 @@ use derive_more::Display;
 use huntlog_json::diagnostics::most_similar;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+#[display(rename_all = "lowercase")]
 pub enum Severity {
     /// The node runs, but the operator should know.
-    #[display("warning")]
     Warning,
     /// The node does not start.
-    #[display("error")]
     Error,
 }
 

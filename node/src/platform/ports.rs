@@ -46,7 +46,7 @@ impl Port {
 #[error(
     "cannot listen on {address}: {source}; {advice} {key} (--{flag})",
     advice = advice(source),
-    key = .port.key(),
+    key = self.port.key(),
     flag = config::flag(&self.port.key()),
 )]
 pub struct BindError {

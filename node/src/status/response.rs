@@ -27,7 +27,7 @@ pub(crate) enum Operation {
     Write,
 }
 
-/// Converts the error of a write to a status.
+/// Converts the error of a write to a status, which says if the write may have been applied.
 pub(crate) fn refused(error: impl Into<ApiError>) -> Status {
     error.into().into_status(Operation::Write)
 }

@@ -185,9 +185,9 @@ fn expected_from_proto(
     if expected.is_empty() {
         return Vec::new();
     }
-    let (count, max) = (expected.len(), limits::BATCH_EXPECTED_REVISIONS_MAX);
-    faults.at_most(&expected, max, "batch.expected_revisions");
-    if count > max {
+    let max = limits::BATCH_EXPECTED_REVISIONS_MAX;
+    let allowed = faults.at_most(&expected, max, "batch.expected_revisions");
+    if allowed.len() < expected.len() {
         return Vec::new();
     }
     let mut hunts = BTreeSet::new();

@@ -86,6 +86,7 @@ pub trait Metrics: Send + Sync {
     fn batch_synced(&self, stats: &BatchStats) {
         let _ = stats;
     }
+    /// Records that a segment was sealed and the next one created.
     fn segment_begun(&self) {}
 }
 

@@ -184,6 +184,7 @@ fn totals_row(report: &NodeReport) -> Value {
     })
 }
 
+/// Returns a node's cells under the keys that the tables name. `state` fills PARTITIONS or ROLE.
 fn status_row(report: &NodeReport) -> Value {
     let address = report.address.as_str();
     let Ok(node) = &report.status else {

@@ -151,31 +151,24 @@ pub(super) fn leaders_disagree(partition: &Replicas<'_>) -> Option<String> {
     differences(knowing.map(|(node, it)| (*node, format!("leader {}", it.leader_id))))
 }
 
-/// Compares how many partitions the voters in service lead. As in the nodes' own balancing, each
-/// pool counts separately, and a leader is compared with the voters that could take its partition.
+/// Compares how many partitions the voters in service lead. As in the nodes' own balancing, all
+/// pools count together, and a leader is compared with the voters that could take its partition.
 pub(super) fn leaders_uneven(sample: &Sample) -> Option<String> {
     let is_fit = |node: &&NodeSample| {
         let wait = node.config["cluster.balance_after_seconds"].as_f64();
         node.status.partitions.iter().any(|it| it.ready)
             && node.uptime_seconds() > wait.map(|seconds| BALANCE_FACTOR * seconds)
     };
-    let pools = sample.pools();
+    let led = |node: &NodeSample| {
+        let roles = node.status.partitions.iter().map(|it| it.role());
+        roles.filter(|role| *role == proto::Role::Leader).count()
+    };
     sample.partitions().iter().find_map(|partition| {
-        let pool = pool_of(pools, partition.newest.partition);
-        let led = |node: &NodeSample| {
-            let replicas = node.status.partitions.iter();
-            let led = replicas.filter(|it| it.role() == proto::Role::Leader);
-            led.filter(|it| pool_of(pools, it.partition) == pool)
-                .count()
-        };
         let fit = || partition.voting_nodes().filter(is_fit);
         let leader = fit().find(|node| node.status.node_id == partition.newest.leader_id)?;
         let is_uneven = led(leader) > fit().map(led).min()? + 1;
         let counts = differences(fit().map(|node| (node, format!("{} led", led(node)))))?;
-        is_uneven.then(|| match pool {
-            Some(pool) => format!("in pool {pool}: {counts}"),
-            None => counts,
-        })
+        is_uneven.then_some(counts)
     })
 }
 

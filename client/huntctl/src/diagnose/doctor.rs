@@ -17,9 +17,9 @@ pub(crate) async fn run(
     format: Format,
     arguments: DoctorArguments,
 ) -> Result<(), Failure> {
-    let mut sample = sampler.answers_after(Duration::ZERO).await?;
+    let mut sample = sampler.answered_sample_after(Duration::ZERO).await?;
     if !arguments.fast {
-        sample = sampler.answers_after(arguments.interval).await?;
+        sample = sampler.answered_sample_after(arguments.interval).await?;
     }
     let mut findings = examine_sample(&sample);
     findings.retain(|Finding { condition, .. }| {

@@ -63,7 +63,9 @@ pub(crate) struct Checkup {
 impl Sampler {
     /// Examines the cluster, and fails if no node answers.
     pub(crate) async fn first_checkup(&mut self) -> Result<Checkup, Failure> {
-        Ok(Checkup::of(&self.answers_after(Duration::ZERO).await?))
+        Ok(Checkup::of(
+            &self.answered_sample_after(Duration::ZERO).await?,
+        ))
     }
 
     /// Examines the cluster, no sooner than `interval` after the last time.

@@ -81,7 +81,10 @@ impl Sampler {
     }
 
     /// Does the same as [`Self::sample_after`], but fails if no node answers.
-    pub(super) async fn answers_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
+    pub(super) async fn answered_sample_after(
+        &mut self,
+        interval: Duration,
+    ) -> Result<Sample, Failure> {
         self.sample_after(interval).await?.require_answer()
     }
 

@@ -275,6 +275,28 @@ fn placed_nodes_are_compared_only_within_their_partitions() {
     assert_eq!(found_in(&sample), [Condition::LeadersUneven]);
 }
 
+/// Balancing leaves such a cluster alone, so a finding would never clear.
+#[test]
+fn pools_that_are_each_led_by_one_node_are_even_if_the_totals_are() {
+    let mut sample = placed_sample();
+    for node in &mut sample.nodes {
+        let pool = |first_partition| proto::Pool {
+            name: format!("from-{first_partition}"),
+            first_partition,
+            partition_count: 2,
+        };
+        node.status.pools = [1, 3, 5].map(pool).into();
+        for replica in &mut node.status.partitions[1..] {
+            replica.leader_id = 4 + u64::from(replica.partition - 1) / 2;
+            replica.set_role(match node.status.node_id == replica.leader_id {
+                true => proto::Role::Leader,
+                false => proto::Role::Follower,
+            });
+        }
+    }
+    assert_eq!(found_in(&sample), []);
+}
+
 #[test]
 fn a_partition_of_which_no_replica_responds_has_no_quorum() {
     let mut sample = placed_sample();

@@ -82,7 +82,7 @@ pub(crate) async fn run(
     format: Format,
     arguments: TopArguments,
 ) -> Result<(), Failure> {
-    sampler.answers_after(Duration::ZERO).await?;
+    sampler.answered_sample_after(Duration::ZERO).await?;
     let redraws = format == Format::Table && std::io::stdout().is_terminal();
     loop {
         let sample = sampler.sample_after(arguments.interval).await?;

@@ -97,8 +97,8 @@ fn spare_voter(partition: u32, leader: u64, reports: &[NodeReport]) -> Vec<Strin
     let mut faults = Vec::new();
     if voters.len() < 3 {
         faults.push(format!(
-            "there are {} voters: stopping one loses quorum; expect an outage, or add voters first",
-            voters.len()
+            "the cluster has {}: stopping one loses quorum; expect an outage, or add voters first",
+            output::counted(voters.len(), "voter")
         ));
     }
     for voter in voters.iter().filter(|voter| voter.node_id != leader) {
@@ -179,8 +179,8 @@ pub(crate) fn check(format: Format, reports: &[NodeReport]) -> Result<(), Failur
     match faults.is_empty() {
         true => Ok(()),
         false => Err(Failure::Refused(format!(
-            "no node can be restarted safely now: {} problems",
-            faults.len()
+            "no node can be restarted safely now: {}",
+            output::counted(faults.len(), "problem")
         ))),
     }
 }

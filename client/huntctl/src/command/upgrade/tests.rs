@@ -144,7 +144,7 @@ fn the_upgrade_check_reports_each_blocking_fault() {
                 let node = r[0].status.as_mut().expect("it answers");
                 node.partitions[0].members.pop();
             },
-            "there are 2 voters",
+            "the cluster has 2 voters",
         ),
         (
             |r| {

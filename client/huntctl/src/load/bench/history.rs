@@ -23,7 +23,7 @@ const FILL_SESSIONS: usize = 2;
 const FILL_IN_FLIGHT: usize = 8;
 
 /// A partition, and the request for the events that each reader reads in it.
-type Range = (u32, proto::ReadRequest);
+type PartitionRead = (u32, proto::ReadRequest);
 
 /// Measures reads of a cluster's history. A spawned cluster is filled first.
 pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Report, Failure> {
@@ -56,7 +56,10 @@ pub(super) async fn read(target: &Target, bench: &ReadArguments) -> Result<Repor
 
 /// Plans the ranges to read, taking events from one partition after another. Fails if the cluster
 /// has too few events.
-async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range>, Failure> {
+async fn plan_ranges(
+    client: &Client,
+    bench: &ReadArguments,
+) -> Result<Vec<PartitionRead>, Failure> {
     let (mut ranges, mut left) = (Vec::new(), bench.history.events);
     for partition in 0..client.layout().await?.total() {
         let events = left.min(log_end(&client.at(partition), bench.from).await? - bench.from);
@@ -80,7 +83,11 @@ async fn plan_ranges(client: &Client, bench: &ReadArguments) -> Result<Vec<Range
 }
 
 /// Reads the ranges in turn. Fails if one is incomplete.
-async fn read_ranges(client: &Client, ranges: &[Range], bar: &ProgressBar) -> Result<(), Failure> {
+async fn read_ranges(
+    client: &Client,
+    ranges: &[PartitionRead],
+    bar: &ProgressBar,
+) -> Result<(), Failure> {
     for (partition, request) in ranges {
         let mut reader = client.at(*partition).read(request.clone());
         let mut events = 0;

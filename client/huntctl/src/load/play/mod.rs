@@ -136,6 +136,7 @@ fn setup(world: &World) -> Vec<PlannedBatch<Vec<Expected>>> {
             sequence,
             tag: vec![Expected::Accepted; events.len()],
             events,
+            // Only the first batch, which creates the hunt, has a precondition.
             expected: Vec::from_iter((sequence == 1).then(|| event::expect_no_event(hunt))),
         })
         .collect()

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::failure::Failure;
 use crate::load::bench::args::TrialArguments;
 use crate::load::bench::{Compared, Trial};
-use crate::load::plan::{Deployment, Limit, Model, Plan, Profile, Resource, Terms, Use};
+use crate::load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use crate::output::{self, bytes, counted};
 
 const DAY_SECONDS: f64 = 86_400.0;
@@ -85,26 +85,38 @@ pub(super) fn print_profile(profile: &Profile) -> Result<(), Failure> {
     ))
 }
 
-/// Returns the healthy state, and the degraded one if the cluster survives a failure.
-fn states(plan: &Plan) -> Vec<Model<'_>> {
-    let downs = std::iter::once(0).chain(Some(plan.down()).filter(|it| *it > 0));
-    downs.map(|down| plan.model(down)).collect()
+/// The uses of all resources, while some nodes are down.
+struct State {
+    down: u32,
+    average: Vec<Use>,
+    peak: Vec<Use>,
+    limits: Vec<Limit>,
+    bottleneck: Limit,
 }
 
-/// Returns each resource's average use, its use at the peak, and its limit.
-fn resources(state: &Model<'_>) -> impl Iterator<Item = ((Use, Use), Limit)> {
-    let uses = state.at_average().into_iter().zip(state.at_peak(1.0));
-    uses.zip(state.limits())
+/// Returns the healthy state, and the degraded one if the cluster survives a failure.
+fn states(plan: &Plan) -> Vec<State> {
+    let downs = std::iter::once(0).chain(Some(plan.down()).filter(|it| *it > 0));
+    Vec::from_iter(downs.map(|down| {
+        let model = plan.model(down);
+        State {
+            down,
+            average: model.at_average(),
+            peak: model.at_peak(1.0),
+            limits: model.limits(),
+            bottleneck: model.bottleneck(),
+        }
+    }))
 }
 
 pub(super) fn plan_json(plan: &Plan, is_built_in: bool) -> Value {
     let states = states(plan).into_iter().map(|state| {
-        let rows = resources(&state).map(|((average, peak), limit)| {
+        let resources = state.limits.iter().zip(state.average).zip(state.peak).map(|((limit, average), peak)| {
             let mut row = json!(limit);
             (row["capacity"], row["average_use"], row["peak_use"]) = (json!(peak.capacity), json!(average.share), json!(peak.share));
             row
         });
-        json!({"nodes_down": state.deployment.down, "resources": Vec::from_iter(rows), "bottleneck": state.bottleneck()})
+        json!({"nodes_down": state.down, "resources": Vec::from_iter(resources), "bottleneck": state.bottleneck})
     });
     let workers = plan
         .load
@@ -200,20 +212,25 @@ pub(super) fn print_plan(plan: &Plan, is_built_in: bool) -> Result<(), Failure> 
         "PEAK#",
         "FULL AT#",
     ];
-    let named = |it: &Use| vec![it.resource.to_string(), capacity(it)];
-    let mut rows = Vec::from_iter(states[0].at_peak(1.0).iter().map(named));
-    for state in &states {
-        for (row, ((average, peak), limit)) in rows.iter_mut().zip(resources(state)) {
-            row.extend([average, peak].map(|it| format!("{:.0} %", it.share * 100.0)));
-            row.push(format!("{}x", figure(limit.multiple)).replace("-x", "-"));
-        }
-    }
+    let rows = states[0].peak.iter().enumerate().map(|(row, it)| {
+        let cells = states.iter().flat_map(|state| {
+            let percent = |uses: &[Use]| format!("{:.0} %", uses[row].share * 100.0);
+            [
+                percent(&state.average),
+                percent(&state.peak),
+                format!("{}x", figure(state.limits[row].multiple)).replace("-x", "-"),
+            ]
+        });
+        [vec![it.resource.to_string(), capacity(it)], cells.collect()].concat()
+    });
     output::line("")?;
     output::table(&columns[..2 + 3 * states.len()], rows)?;
     output::line("")?;
-    for state in &states {
-        let (down, bottleneck) = (state.deployment.down, state.bottleneck());
-        let when = if down > 0 {
+    for State {
+        down, bottleneck, ..
+    } in &states
+    {
+        let when = if *down > 0 {
             format!(" with {} down", counted(down, "node"))
         } else {
             String::new()

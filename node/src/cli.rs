@@ -254,7 +254,7 @@ fn policy_faults(files: &[(PathBuf, Config)]) -> Vec<Fault> {
                 text,
             });
         };
-        let audit = &config.audit.path;
+        let audit = config.audit_path();
         if !audit.starts_with(&config.node.data_dir) && !audit.with_file_name(".").is_dir() {
             let audit = audit.display();
             report(

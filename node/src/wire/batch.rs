@@ -198,7 +198,7 @@ fn expected_from_proto(
             faults.add(path, format!("`{}` is named already", one.hunt));
         }
     }
-    let mut revisions = Vec::with_capacity(count);
+    let mut revisions = Vec::with_capacity(expected.len());
     for (position, one) in expected.into_iter().enumerate() {
         use v1::expected_revision::Expected;
         match one.expected {

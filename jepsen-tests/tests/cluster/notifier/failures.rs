@@ -298,5 +298,4 @@ pub(super) fn assert_rounds_arrived(accepted: &[Value], rounds: usize) {
     }
     let events = ROUND_EVENTS * rounds;
     assert_eq!(BTreeSet::from_iter(keys.values().flatten()).len(), events);
-    println!("{events} events, {} repeated", accepted.len() - events);
 }

@@ -539,7 +539,7 @@ groups:
           severity: warning
         annotations:
           summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, in batches or in sessions. Hunts are never deleted: add a pool for further ones."
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, in batches or in sessions. Delete old hunts, or add a pool for further ones."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure

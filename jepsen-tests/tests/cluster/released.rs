@@ -74,6 +74,14 @@ const HUNTCTL: &str = r#"
     audit tail
     play --hunt reef --teams 2 --events 20 --ledger ledger
     verify --ledger ledger
+    backup copy
+    backup generations --keep 1
+    pool add extra --partitions 1
+    pool list
+    track create extra pier --shards 2
+    track show extra pier
+    placement set --replicas 1
+    placement show --wait
     player erase pier bo --yes
     hunt delete pier --yes
     hunt delete reef --yes
@@ -294,6 +302,7 @@ async fn exit_statuses_json_fields_and_metrics_are_kept() {
     record("huntlog-notifier", "check missing.toml", "");
     record("huntlog-node", "check node1/node.toml", "");
     record("huntlog-node", "check missing.toml", "");
+    record("huntlog-node", "restore --dry-run --from copy", "-o json");
     // Its ports are in use.
     record("huntlog-node", "run --config node1/node.toml", "");
     cluster.node(1).stop().await.expect("stopped");

@@ -108,7 +108,9 @@ async fn at_rest(cluster: &Cluster) -> Option<GetPlacementResponse> {
         let own = own.filter(|it| it.partition == 0 || it.voter_ids.contains(&id));
         let served = cluster.status(id).await?.partitions;
         let ready = served.iter().map(|it| it.ready.then_some(it.partition));
-        if placement.state() != PlacementState::Done
+        // Releases before 0.11.0 report no state.
+        let done = [PlacementState::Done, PlacementState::Unspecified];
+        if !done.contains(&placement.state())
             || !placement.partitions.iter().all(is_placed)
             || !ready.eq(own.map(|it| Some(it.partition)))
             || seen

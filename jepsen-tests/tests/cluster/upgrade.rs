@@ -34,20 +34,22 @@ async fn announce(cluster: &Cluster) -> Answer {
     Answer::of(huntctl_on(cluster, "event append").arg(event)).await
 }
 
-/// Stores an idempotency key, an amendment, a new name and both kinds of erasure, in hunts whose ids
-/// begin with `prefix`.
+/// Stores an amendment, a new name and both kinds of erasure, in hunts whose ids begin with `prefix`.
+/// Idempotency keys are only in the state machine's fixture: a leader with keys logs the present
+/// time, which changes the digest.
 async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
     for line in [
         r#"event append {"hunt":"HUNT","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
         r#"event append {"hunt":"HUNT-x","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
-        r#"event append --key HUNT {"hunt":"HUNT","hunt_opened":{}}"#,
+        "hunt open HUNT",
         "player register HUNT ada --name Ada",
         "player register HUNT bo --name Bo",
         "hunt start HUNT",
         "hunt amend HUNT --accept well=rain --yes",
         "player rename HUNT ada Lovelace",
-        "player erase HUNT bo --yes",
-        "hunt delete HUNT-x --yes",
+        // The commands for these would use keys.
+        r#"event append {"hunt":"HUNT","player":"bo","player_erased":{}}"#,
+        r#"event append {"hunt":"HUNT-x","hunt_deleted":{}}"#,
     ] {
         run_text(cluster, &line.replace("HUNT", &format!("{prefix}-2"))).await;
     }

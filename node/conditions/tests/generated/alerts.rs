@@ -95,8 +95,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "1m",
             &format!("max by (job) (huntlog:leader_changes:increase10m) > {LEADER_CHANGES}"),
         ),
-        // With placement, only the voters of a partition can take it from its leader. Pools are
-        // balanced one by one, and no series names them, so only the doctor checks a cluster with pools.
+        // With placement, only the voters of a partition can take it from its leader. Only the
+        // doctor checks a cluster with pools.
         LeadersUneven => (
             "10m",
             "max by (job) (max by (job, partition) \

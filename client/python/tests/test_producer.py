@@ -1,8 +1,10 @@
 import asyncio
+import gc
 import pickle
 import signal
 import subprocess
 import threading
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -26,6 +28,18 @@ def test_outcomes(client, hunt):
     solved, again = client.producer().append(attempt, attempt)
     assert solved.has_effect("clue_solved") and solved.revision == 4 and not solved.rejection
     assert (again.accepted, again.offset, again.rejection) == (False, None, "clue_solved")
+
+
+def test_a_finished_append_is_freed_without_the_cycle_collector(client, hunt):
+    producer = client.producer()
+    gc.disable()
+    try:
+        future = weakref.ref(producer.submit(note(hunt, "first")))
+        producer.flush()
+        producer.append(note(hunt, "second"))  # The session's variables move on to this one.
+        assert future() is None
+    finally:
+        gc.enable()
 
 
 def test_threads_share_a_producer_across_partitions(client, new_hunt, payloads):

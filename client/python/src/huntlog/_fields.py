@@ -23,6 +23,8 @@ def check_zone(time: datetime) -> datetime:
 
 def _value(field: Any, value: Any) -> Any:
     kind = field.message_type and field.message_type.name
+    if value is None or not (kind or field.enum_type):
+        return value
     if isinstance(value, datetime):
         return check_zone(value)
     if kind and isinstance(value, Mapping):

@@ -88,11 +88,17 @@ class Append:
         places = ", ".join(f"{hunt!r} is in {partition}" for partition, hunt in homes.items())
         raise NotApplied(f"a batch must stay in one partition, but {places}", "SPANS_PARTITIONS")
 
-    def report(self, future: Future[list[Outcome]]) -> None:
-        """Logs a failure that no caller may be waiting for."""
-        if error := future.exception():
-            what = f"{len(self.batch.events)} events for {min(self.hunts)!r}"
-            log.warning("an append of %s has failed (%s): %s", what, type(error).__name__, error)
+    def reporter(self) -> Callable[[Future[list[Outcome]]], None]:
+        """Returns a callback that logs a failure for which no caller may be waiting."""
+        # A callback that refers to `self` forms a cycle, which keeps the batch until a collection.
+        count, hunts = len(self.batch.events), self.hunts
+
+        def report(future: Future[list[Outcome]]) -> None:
+            if error := future.exception():
+                message = "an append of %d events for %r has failed (%s): %s"
+                log.warning(message, count, min(hunts), type(error).__name__, error)
+
+        return report
 
     def resolve(self, result: list[Outcome] | Error) -> None:
         if self.timer:
@@ -144,7 +150,7 @@ class Session:
         if append.may_be_applied:
             error, future = OutcomeUnknown._from(cause), append.future
             error.pending = append.future = _new_future()
-            append.future.add_done_callback(append.report)
+            append.future.add_done_callback(append.reporter())
             future.set_exception(error)
         else:
             self._queue.remove(append)

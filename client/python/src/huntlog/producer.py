@@ -187,10 +187,11 @@ class AsyncProducer:
 
     def _watch(self, append: Append, future: Future[list[Outcome]]) -> None:
         """Logs a failure for which no caller waits, and keeps the first one for `flush`."""
+        report = append.reporter()
 
-        def note(_: object) -> None:
-            append.report(future)
-            self._unreported = self._unreported or future.exception()
+        def note(done: Future[list[Outcome]]) -> None:
+            report(done)
+            self._unreported = self._unreported or done.exception()
 
         future.add_done_callback(note)
 

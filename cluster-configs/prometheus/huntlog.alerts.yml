@@ -313,7 +313,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_changes
       - alert: HuntlogLeadersUneven
-        expr: 'max by (job) (max by (job, partition) ((huntlog:leads == 1) * on (job, instance) group_left huntlog:partitions_led) - min by (job, partition) (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1 unless on (job) huntlog_partitions > on (job, instance) huntlog_setting{key="cluster.partitions"}'
+        expr: 'max by (job) (max by (job, partition) ((huntlog:leads == 1) * on (job, instance) group_left huntlog:partitions_led) - min by (job, partition) (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1'
         for: 10m
         labels:
           severity: info

@@ -95,16 +95,13 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "1m",
             &format!("max by (job) (huntlog:leader_changes:increase10m) > {LEADER_CHANGES}"),
         ),
-        // With placement, only the voters of a partition can take it from its leader. Only the
-        // doctor checks a cluster with pools.
+        // With placement, only the voters of a partition can take it from its leader.
         LeadersUneven => (
             "10m",
             "max by (job) (max by (job, partition) \
              ((huntlog:leads == 1) * on (job, instance) group_left huntlog:partitions_led) \
              - min by (job, partition) \
-             (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1 \
-             unless on (job) huntlog_partitions \
-             > on (job, instance) huntlog_setting{key='cluster.partitions'}",
+             (0 * huntlog_failure_tolerance + on (job, instance) group_left huntlog:partitions_led)) > 1",
         ),
         PeerUnreachable => (
             "1m",

@@ -222,6 +222,7 @@ async fn common_end(client: &Client, ledger: &Ledger) -> Result<u64, Failure> {
 /// Returns the end of the client's partition, and at least `from_offset`. The read is linearizable:
 /// the leader confirms the end with a quorum. A single node's own end can be out of date.
 pub(super) async fn log_end(client: &Client, from_offset: u64) -> Result<u64, CallError> {
+    client.layout().await?; // Otherwise a node reports this client as one that misses pools.
     let mut reader = client.read(proto::ReadRequest {
         from_offset,
         max_events: 1,
@@ -245,6 +246,7 @@ pub(super) async fn read_back(
     max_events: u64,
     visit: &mut impl FnMut(&proto::CommittedEvent),
 ) -> Result<(), CallError> {
+    node.layout().await?; // As in `log_end`.
     let mut reader = node.read(proto::ReadRequest {
         from_offset: offsets.start,
         max_events,

@@ -333,3 +333,26 @@ async fn a_caller_sees_the_same_at_a_node_without_the_replica() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_and_bench_are_not_reported_as_clients_that_miss_pools() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let ledger = cluster.dir().join("ledger").display().to_string();
+    for words in [
+        "placement set --replicas 1",
+        "pool add extra --partitions 1",
+        &format!("play --hunt reef --teams 2 --events 20 --ledger {ledger}"),
+        &format!("verify --ledger {ledger}"),
+        "bench e2e --rate 10 --warm-up 10ms --duration 1s --verify",
+    ] {
+        run(&cluster, words).await.done();
+    }
+    let is_reported = async || {
+        let doctor = run(&cluster, "doctor --fast").await;
+        doctor.text().contains("old_consumers")
+    };
+    assert!(!is_reported().await);
+    let _old = events_at(&cluster, 1).await.subscribe(from_end()).await;
+    let reported = async || is_reported().await.then_some(());
+    until(&cluster, "the old subscriber", reported).await;
+}

@@ -44,7 +44,7 @@ impl Subscribers {
         window: Window,
     ) -> Result<Self, Failure> {
         let (target, _) = watch::channel(None);
-        let client = cluster.client()?;
+        let client = cluster.reader().await?;
         let partitions = (0..count).flat_map(|_| cluster.partitions.clone());
         let starting = partitions.map(async |partition| {
             let mut subscription = client.at(partition).subscribe(Start::End, filter.clone());

@@ -165,6 +165,13 @@ impl Target {
         Ok(Client::connect(&self.endpoints, self.options.clone())?)
     }
 
+    /// Creates a client whose reads of one partition no node reports as missing pools.
+    pub(super) async fn reader(&self) -> Result<Client, Failure> {
+        let client = self.client()?;
+        client.layout().await?;
+        Ok(client)
+    }
+
     /// Returns the client address of the leader of each partition of the load. The first endpoint
     /// stands in for a leader that no node reports.
     pub(super) async fn leaders(&self) -> Result<Vec<String>, Failure> {

@@ -112,7 +112,7 @@ async fn observe(
 /// Reads each log from its start, again and again, until the window's end. Returns the
 /// number of events read within the window.
 async fn read_over_and_over(target: &Target, window: Window) -> Result<u64, Failure> {
-    let (client, mut events) = (target.client()?, 0);
+    let (client, mut events) = (target.reader().await?, 0);
     for partition in target.partitions.iter().copied().cycle() {
         let mut reader = client.at(partition).read(proto::ReadRequest::default());
         while let Some(page) = reader.next_page().await? {

@@ -43,7 +43,7 @@ pub struct Amendment {
 pub enum Caveat {
     /// The definition differs in more than the rulings below feature level 11 can change.
     #[error(
-        "below feature level 11, events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
+        "below feature level 11, or with a client before 0.11.0, events can change only a clue's answers, points and attempts, and an end time that is still in the future: the rest of the hunt's definition is unchanged, and applies to later play"
     )]
     DefinitionStays,
     #[error(

@@ -1,5 +1,6 @@
 //! The released interfaces of the programs may only grow: flags, configuration keys, exit statuses,
-//! JSON fields, HTTP routes, and metrics with their labels.
+//! JSON fields, HTTP routes, and metrics with their labels. `notifier::released` checks the
+//! notifier's documents.
 //!
 //! `tests/data/released` lists them, one a line. It also has a configuration of the notifier with
 //! every key, and a released profile for `plan`. When a release is made, add what it brings:
@@ -146,7 +147,7 @@ fn list(name: &str) -> BTreeSet<String> {
 }
 
 /// Fails if `found` lacks a line of the list `name`.
-fn assert_kept(name: &str, found: BTreeSet<String>) {
+pub(crate) fn assert_kept(name: &str, found: BTreeSet<String>) {
     let (path, released) = (list_path(name), list(name));
     let gone = Vec::from_iter(released.difference(&found));
     assert!(gone.is_empty(), "released, and now gone: {gone:#?}");
@@ -201,7 +202,7 @@ fn flags_and_configuration_keys_are_kept() {
     assert_kept("keys", keys.map(|key| key.path.to_owned()).collect());
 }
 
-fn add_fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
+pub(crate) fn add_fields(path: &str, value: &Value, found: &mut BTreeSet<String>) {
     match value {
         Value::Object(fields) => {
             // The keys of a map by release are data, and change with each release.

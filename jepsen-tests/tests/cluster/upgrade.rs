@@ -15,6 +15,7 @@ use huntlog_jepsen::Cluster;
 use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
 use serde_json::{Value, json};
 
+use crate::erasure::restart_compacted;
 use crate::support::{
     Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
     fixture, huntctl_on, old_release, on_fixture, prepare, previous_release, read_json, run,
@@ -34,7 +35,7 @@ async fn announce(cluster: &Cluster) -> Answer {
     Answer::of(huntctl_on(cluster, "event append").arg(event)).await
 }
 
-/// Stores an amendment, a new name and both kinds of erasure, in hunts whose ids begin with `prefix`.
+/// Stores each ruling of level 11, in hunts whose ids begin with `prefix`.
 /// Idempotency keys are only in the state machine's fixture: a leader with keys logs the present
 /// time, which changes the digest.
 async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
@@ -48,6 +49,8 @@ async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
         "hunt amend HUNT --accept well=rain --yes",
         "player rename HUNT ada Lovelace",
         // The commands for these would use keys.
+        r#"event append {"hunt":"HUNT","hunt_finished":{}}"#,
+        r#"event append {"hunt":"HUNT","hunt_reopened":{"ends_at":"2100-01-01T00:00:00Z"}}"#,
         r#"event append {"hunt":"HUNT","player":"bo","player_erased":{}}"#,
         r#"event append {"hunt":"HUNT-x","hunt_deleted":{}}"#,
     ] {
@@ -69,6 +72,7 @@ async fn write_the_fixture() {
         amend_and_erase(&cluster, hunt).await;
         if hunt == "before" {
             take_snapshot(&cluster, 1).await;
+            restart_compacted(&mut cluster, 1, &[]).await;
         }
     }
     create_hunt(&cluster).await;

@@ -3,6 +3,7 @@
 mod deliveries;
 mod failures;
 mod pacing;
+mod released;
 mod scoreboard;
 mod sink;
 mod upgrade;

@@ -15,7 +15,7 @@ const HUNT: &str = "the reef";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 impl Stage {
-    fn site(&self) -> String {
+    pub(super) fn site(&self) -> String {
         format!("{}:7720", self.ip)
     }
 
@@ -45,7 +45,7 @@ impl Stage {
     }
 
     /// Waits until the document at `path` below the page of [`HUNT`] `is_wanted`.
-    async fn serves(&self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    pub(super) async fn serves(&self, path: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
         let path = format!("/hunts/the%20reef/{path}");
         let document = async || {
             let response = try_get(&self.site(), &path).await?;

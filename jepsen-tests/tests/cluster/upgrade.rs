@@ -9,6 +9,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use huntlog_jepsen::Cluster;
@@ -19,7 +20,7 @@ use crate::erasure::restart_compacted;
 use crate::support::{
     Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
     fixture, huntctl_on, old_release, on_fixture, prepare, previous_release, read_json, run,
-    run_text, start_nodes, take_snapshot, tar, upgrade_node,
+    run_text, start_nodes, take_snapshot, tar, until, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -39,6 +40,7 @@ async fn announce(cluster: &Cluster) -> Answer {
 /// Idempotency keys are only in the state machine's fixture: a leader with keys logs the present
 /// time, which changes the digest.
 async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
+    let hunt = format!("{prefix}-2");
     for line in [
         r#"event append {"hunt":"HUNT","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
         r#"event append {"hunt":"HUNT-x","hunt_created":{"definition":{"clues":[{"id":"well","answers":["water"]}]}}}"#,
@@ -49,13 +51,19 @@ async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
         "hunt amend HUNT --accept well=rain --yes",
         "player rename HUNT ada Lovelace",
         // The commands for these would use keys.
-        r#"event append {"hunt":"HUNT","hunt_finished":{}}"#,
-        r#"event append {"hunt":"HUNT","hunt_reopened":{"ends_at":"2100-01-01T00:00:00Z"}}"#,
         r#"event append {"hunt":"HUNT","player":"bo","player_erased":{}}"#,
         r#"event append {"hunt":"HUNT-x","hunt_deleted":{}}"#,
     ] {
-        run_text(cluster, &line.replace("HUNT", &format!("{prefix}-2"))).await;
+        run_text(cluster, &line.replace("HUNT", &hunt)).await;
     }
+    // Only a hunt that has reached its end can be reopened.
+    let end = prost_types::Timestamp::from(SystemTime::now() + Duration::from_secs(2));
+    let rescheduled = json!({"hunt": hunt, "hunt_rescheduled": {"ends_at": end.to_string()}});
+    run_text(cluster, &format!("event append {rescheduled}")).await;
+    let reopened = json!({"hunt": hunt, "hunt_reopened": {"ends_at": "2100-01-01T00:00:00Z"}});
+    let line = format!("event append {reopened}");
+    let is_accepted = async || (run(cluster, &line).await.status == 0).then_some(());
+    until(cluster, "the hunt's end", is_accepted).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

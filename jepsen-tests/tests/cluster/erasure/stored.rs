@@ -107,11 +107,15 @@ async fn logs_that_begin_after_retention_or_with_a_received_snapshot_are_compact
     assert_eq!(digests[0], digests[1]);
 }
 
-/// Starts the only node, and checks that it has its fixture's data and was never compacted.
+/// Starts the only node, and checks that it has its fixture's data and was not compacted since.
 async fn assert_unchanged(cluster: &mut Cluster, version: u32) {
+    let original = on_fixture(version);
     for name in ["compacting", "compacted", "compaction"] {
-        let path = spec_of(cluster, 1).data_dir().join(name);
-        assert!(!path.exists(), "{name}");
+        let read = |cluster: &Cluster| {
+            let path = spec_of(cluster, 1).data_dir().join(name);
+            fs::read(path).map_err(|error| error.kind())
+        };
+        assert_eq!(read(cluster), read(&original), "{name}");
     }
     let inspected = cluster.node(1).inspect().await.expect("readable");
     assert_eq!(inspected["data_version"], version);

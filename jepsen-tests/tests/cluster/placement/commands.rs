@@ -343,7 +343,7 @@ async fn verify_and_bench_are_not_reported_as_clients_that_miss_pools() {
         "pool add extra --partitions 1",
         &format!("play --hunt reef --teams 2 --events 20 --ledger {ledger}"),
         &format!("verify --ledger {ledger}"),
-        "bench e2e --rate 10 --warm-up 10ms --duration 1s --verify",
+        "bench e2e --rate 10 --batch 1 --warm-up 10ms --duration 1s --verify",
     ] {
         run(&cluster, words).await.done();
     }

@@ -109,14 +109,14 @@ async fn a_partition_without_a_leader_shows_its_copies_and_serves_stale_reads() 
         cluster.node(id).start().expect("started again");
     }
     for id in [1, 4] {
-        let shown = shown_so(&cluster, id, "a lost quorum", |it| {
+        // Node 4 responds a moment before it serves its copy.
+        let shown = shown_so(&cluster, id, "a lost quorum with all copies", |it| {
             it.partitions
                 .get(1)
-                .is_some_and(|it| it.blocked == "it has no quorum")
+                .is_some_and(|it| it.blocked == "it has no quorum" && it.voter_ids == DEDICATED)
         })
         .await;
         let pool = &shown.partitions[1];
-        assert_eq!(pool.voter_ids, DEDICATED);
         assert_eq!((pool.leader_id, pool.copied_log_index), (0, None));
     }
     let read = async || {

@@ -33,6 +33,8 @@ use crate::liveness::Graph;
 pub(super) const CLIENT_PORT: u16 = 7650;
 const PEER_PORT: u16 = 7651;
 const ADMIN_PORT: u16 = 7652;
+/// An interval between snapshots that is longer than any run.
+pub(super) const NO_TIMED_SNAPSHOTS: Duration = Duration::from_hours(24);
 
 /// The properties in which the nodes of a placed world can differ. The default is a general node
 /// that keeps everything on a large disk.

@@ -16,7 +16,7 @@ use crate::sim::compact::Compactor;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
 use crate::sim::kind::WorldKind;
-use crate::sim::node::Profile;
+use crate::sim::node::{NO_TIMED_SNAPSHOTS, Profile};
 use crate::sim::world::{Step, StepKind, World};
 
 const NODES_MAX: usize = 6;
@@ -122,9 +122,10 @@ impl Nemesis {
 
     /// Hangs a disk for good. With retention, it could have the only copy of some history, and its
     /// replicas would rightly stay. A simulated snapshot cannot wait for the disk, and completes the
-    /// queued writes itself, so frequent snapshots would hide the hang from the node.
+    /// queued writes itself, so timed snapshots would hide the hang from the node. Those by size
+    /// cease once the node has caught up.
     pub(super) fn hang_disk(&mut self, world: &World, scene: &Scene) -> Option<Hit> {
-        let is_hidden = world.setup.snapshot_every <= huntlog_raft::limits::STALL_TIMEOUT_MIN;
+        let is_hidden = world.setup.snapshot_every != NO_TIMED_SNAPSHOTS;
         if world.setup.retention_bytes.is_some() || is_hidden {
             return None;
         }

@@ -17,7 +17,7 @@ use crate::sim::invariants::{REPLICAS, Standing, calm, converged, unpinned};
 use crate::sim::kind::WorldKind;
 use crate::sim::meddler::Mischief;
 use crate::sim::nemesis::heal_after;
-use crate::sim::node::{Profile, Setup};
+use crate::sim::node::{NO_TIMED_SNAPSHOTS, Profile, Setup};
 use crate::sim::random::Random;
 use crate::sim::world::World;
 
@@ -34,6 +34,8 @@ const ROOM_KNOWN_WITHIN: Duration = Duration::from_secs(5);
 const WRITES_WITHIN: Duration = Duration::from_secs(2);
 /// The highest node id that gets a profile. Few worlds add more nodes.
 const PROFILES: u64 = 12;
+/// The median interval of timed snapshots.
+const RARE: Duration = Duration::from_secs(12);
 /// The free space of small disks: no room at all, and room for ever larger copies.
 const FREE_BYTES: [u64; 4] = [
     DISK_FREE_BYTES_WARNING - (1 << 20),
@@ -63,6 +65,10 @@ pub(super) fn draw(setup: &mut Setup, random: &mut Random) -> u64 {
     }
     setup.retention_bytes =
         (setup.kind == WorldKind::Retaining).then(|| 40_000 + random.below(80_000));
+    // Half of these worlds take snapshots by size alone, so that a disk can hang in them.
+    if setup.kind.is_placed() && setup.retention_bytes.is_none() && setup.snapshot_every >= RARE {
+        setup.snapshot_every = NO_TIMED_SNAPSHOTS;
+    }
     setup.upgraded_from = None;
     // The clients that span partitions need sessions that last.
     let usual = Limits::default();

@@ -249,6 +249,7 @@ async fn check_folder(folder: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn the_operators_commands_work() {
     check_folder("docs/operating/").await;
 }

@@ -105,6 +105,7 @@ async fn too_few_descriptors_are_reported_with_a_remedy() {
 
 /// The node's standard error is a pipe that nobody reads, and the node logs a lot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
 async fn unread_log_output_does_not_block_a_node() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let _reader = log_into_unread_pipe(&mut cluster);

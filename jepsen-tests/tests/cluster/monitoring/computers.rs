@@ -36,6 +36,7 @@ fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
 async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
     if !is_possible(LoopDisk::unavailable()) {
         return;

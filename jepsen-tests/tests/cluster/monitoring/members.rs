@@ -17,6 +17,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
 async fn a_killed_and_a_paused_node_are_detected() {
     let mut ward = Ward::start(3, CALM).await;
     let leader = ward.leader().await;

@@ -472,6 +472,9 @@ fn only_a_majority_in_one_zone_is_a_warning() {
 }
 
 proptest! {
+    // A case takes a tenth of a second in a debug build, and each run draws new ones.
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
     /// I28.
     #[test]
     fn moves_converge_with_zones_spread_and_counts_even(

@@ -86,6 +86,7 @@ struct Node {
     raft: RaftGroup,
     machine: Arc<RwLock<Machine>>,
     storage: Storage,
+    peers: Arc<Peers>,
     /// Passed after each sync of the log, before anybody learns of it.
     sync: Arc<Checkpoint>,
     /// Passed at the end of a snapshot's installation.
@@ -159,6 +160,7 @@ impl Node {
             levels: LevelRange::SUPPORTED,
         };
         let machine = Arc::new(RwLock::new(rules.empty(PARTITION)));
+        let peers = Arc::new(Peers::new(LocalIdentity::default(), Arc::new(Tcp)));
         let raft = RaftGroup::start(RaftGroupParts {
             partition: PARTITION,
             node_id: OWN,
@@ -169,7 +171,7 @@ impl Node {
                 election_max_ms: 200,
             },
             storage: storage.clone(),
-            peers: Arc::new(Peers::new(LocalIdentity::default(), Arc::new(Tcp))),
+            peers: peers.clone(),
             machine: machine.clone(),
             rules,
             loads: true,
@@ -179,6 +181,7 @@ impl Node {
             raft: raft.await.expect("it starts"),
             machine,
             storage,
+            peers,
             sync,
             restore,
             _dir: dir,
@@ -513,6 +516,36 @@ async fn a_leader_that_cannot_commit_does_not_keep_a_follower_from_voting() {
             let _ = node.respond(beat).await;
         }
         assert_eq!(node.votes(3, false).await, votes);
+    }
+}
+
+/// I33.
+#[tokio::test]
+async fn an_append_stream_is_contact_only_if_the_leaders_release_sends_heartbeats_on_it() {
+    for (level, feature_level_max, is_contact) in [
+        (3, 10, true),
+        (4, 4, true),
+        (9, 9, true),
+        (4, 10, false),
+        (11, 11, false),
+    ] {
+        let node = Node::start().await;
+        node.peers.note_level(level);
+        let beat = peer::AppendEntriesRequest {
+            header: Some(peer::Header {
+                feature_level_max,
+                ..Default::default()
+            }),
+            ..request(1, None, None)
+        };
+        let raft = node.raft.peer_raft();
+        let response = raft.append_stream(None, beat, stream::empty()).next().await;
+        response.expect("a response").expect("it is accepted");
+        assert_eq!(
+            node.raft.leader_contact_age().is_some(),
+            is_contact,
+            "level {level} of {feature_level_max}"
+        );
     }
 }
 

@@ -212,8 +212,9 @@ impl PeerRaft {
                 let request = append_from_proto(message.ok()?).map_err(invalid);
                 let checked = request.and_then(|request| {
                     this.check_term(&request.vote)?;
-                    // Below level 4, releases before 0.11.0 send their heartbeats on such streams.
-                    if !this.peers.coalesces_beats() && request.vote >= this.own_vote() {
+                    if this.peers.beats_on_append_streams(feature_level_max)
+                        && request.vote >= this.own_vote()
+                    {
                         this.following
                             .note_accepted(&Heartbeat::new(&request, 0, false));
                     }

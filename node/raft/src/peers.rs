@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, WeakShared};
 use huntlog_ids::NodeId;
-use huntlog_machine::{LEVEL_PARTITIONS, LevelRange};
+use huntlog_machine::{LEVEL_PARTITIONS, LEVEL_POOLS, LevelRange};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_proto::{keepalive, peer};
 use parking_lot::{Mutex, RwLock};
@@ -191,6 +191,13 @@ impl Peers {
     /// are ruled out, each heartbeat is a call of its own.
     pub(crate) fn coalesces_beats(&self) -> bool {
         self.all_take_beats.load(Ordering::Relaxed)
+    }
+
+    /// Whether a leader whose release reads up to `level_max` may send its heartbeats as streams of
+    /// AppendEntries. 0.10.0 does so below level 4, and earlier releases with a single partition.
+    pub(crate) fn beats_on_append_streams(&self, level_max: u32) -> bool {
+        !self.coalesces_beats()
+            || level_max < LEVEL_POOLS && !self.has_several.load(Ordering::Relaxed)
     }
 
     /// Returns the stream of heartbeats to `peer`. Opens a new one if the last has ended.

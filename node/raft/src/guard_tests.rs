@@ -522,15 +522,19 @@ async fn a_leader_that_cannot_commit_does_not_keep_a_follower_from_voting() {
 /// I33.
 #[tokio::test]
 async fn an_append_stream_is_contact_only_if_the_leaders_release_sends_heartbeats_on_it() {
-    for (level, feature_level_max, is_contact) in [
-        (3, 10, true),
-        (4, 4, true),
-        (9, 9, true),
-        (4, 10, false),
-        (11, 11, false),
+    for (level, feature_level_max, has_several, is_contact) in [
+        (3, 10, false, true),
+        (4, 4, false, true),
+        (9, 9, false, true),
+        (9, 9, true, false),
+        (4, 10, false, false),
+        (11, 11, false, false),
     ] {
         let node = Node::start().await;
         node.peers.note_level(level);
+        if has_several {
+            node.peers.note_pools();
+        }
         let beat = peer::AppendEntriesRequest {
             header: Some(peer::Header {
                 feature_level_max,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use huntlog_ids::{LogId, NodeId, PartitionId};
-use huntlog_machine::{EntryRef, LevelRange};
+use huntlog_machine::{EntryRef, LevelRange, Limits};
 use huntlog_node::cluster::load_or_mint;
 use huntlog_node::compact::{CompactError, Compaction, Verdict, ask_to_drop, check_level};
 use huntlog_raft::{MachineRules, MemberNode, Peers};
@@ -21,7 +21,6 @@ use super::clients::Shared;
 use super::disk::Disk;
 use super::faults::Fault;
 use super::invariants::markers_in;
-use super::world::World;
 use crate::history::Phase as FaultPhase;
 
 /// The time-out of the question whether a replica may be dropped. It is short, so that the node is
@@ -82,13 +81,13 @@ fn kept([old, new]: [&Storage; 2], id: PartitionId, is_dropped: bool) -> Result<
 }
 
 impl Compactor {
-    pub(super) fn new(world: &World, node: u64) -> Self {
+    pub(super) fn new(node: u64, disk: Disk, groups: Vec<Shared>, limits: Limits) -> Self {
         Self {
             node,
-            disk: world.nodes[&node].disk.clone(),
-            groups: world.all_shared(),
+            disk,
+            groups,
             rules: MachineRules {
-                limits: world.setup.limits.clone(),
+                limits,
                 ignore_digests_through: 0,
                 levels: LevelRange::SUPPORTED,
             },

@@ -12,7 +12,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
-use super::exchange::{Exchange, line};
+use super::exchange::Exchange;
+use super::json::line;
 use super::problem::Problem;
 use super::{Responded, reserve, response};
 use crate::limits::{CLIENT_MESSAGE_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX};

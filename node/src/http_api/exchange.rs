@@ -11,6 +11,7 @@ use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER};
 use serde_json::Value;
 use tonic::metadata::MetadataMap;
 
+use super::json::line;
 use super::problem::Problem;
 use super::query::Query;
 use super::{HttpApi, PortService, Responded, reserve, response};
@@ -113,12 +114,6 @@ impl Exchange {
             self.count(text.await?, false)?,
         ))
     }
-}
-
-pub(super) fn line(document: &Value) -> Vec<u8> {
-    let mut line = serde_json::to_vec(document).expect("a value is always JSON");
-    line.push(b'\n');
-    line
 }
 
 /// Adds the flags that are set to `document`. They say what is missing from it, which huntctl says

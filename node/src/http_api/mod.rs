@@ -7,9 +7,11 @@ mod append;
 mod events;
 mod exchange;
 mod hunts;
+mod json;
 mod openapi;
 mod problem;
 mod query;
+mod route;
 mod routes;
 
 use std::convert::Infallible;

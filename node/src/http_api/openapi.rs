@@ -1,31 +1,22 @@
 //! The OpenAPI document. Paths come from the table of routes, and the schemas of events from their
 //! parser. `openapi.json` has the rest, with each route's response under the route's name.
 
-use std::sync::LazyLock;
-
 use http::Method;
 use serde_json::{Value, json};
 
 use super::append::KEY_HEADER;
 use super::events::LAST_ID_HEADER;
-use super::exchange::{Exchange, line};
 use super::query::{Parameter, Type};
-use super::routes::{ROUTES, Route};
-use super::{Responded, response};
+use super::route::Route;
 
-pub(super) async fn get_document(_: Exchange) -> Responded {
-    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| line(&document()));
-    Ok(response("application/json", TEXT.as_slice()))
-}
-
-fn document() -> Value {
+pub(super) fn document(routes: &[Route]) -> Value {
     let mut document: Value =
         serde_json::from_str(include_str!("openapi.json")).expect("it is tested");
     document["info"]["version"] = env!("CARGO_PKG_VERSION").into();
     for (name, schema) in huntlog_json::event_schemas() {
         document["components"]["schemas"][name] = schema;
     }
-    for route in &ROUTES {
+    for route in routes {
         document["paths"][route.path][route.method.as_str().to_lowercase()] = operation(route);
     }
     document
@@ -66,24 +57,4 @@ fn operation(route: &Route) -> Value {
     }
     operation["parameters"] = parameters.into();
     operation
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_reference_resolves_and_every_route_has_a_rule() {
-        let document = document();
-        let text = document.to_string();
-        let references = Vec::from_iter(text.split(r##""$ref":"#"##).skip(1));
-        assert!(references.len() > 2 * ROUTES.len());
-        for rest in references {
-            let pointer = rest.split('"').next().expect("a string");
-            assert!(document.pointer(pointer).is_some(), "{pointer}");
-        }
-        for route in &ROUTES {
-            assert!(route.rpc().permission().is_some(), "{}", route.rpc);
-        }
-    }
 }

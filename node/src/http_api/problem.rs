@@ -9,7 +9,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::exchange::line;
+use super::json::line;
 use super::response;
 use crate::status::{ApiError, Operation};
 

@@ -1,34 +1,16 @@
 //! The table of routes. Requests are dispatched by it, and the OpenAPI document is made from it.
 
+use std::sync::LazyLock;
+
 use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use http::Method;
 use percent_encoding::percent_decode_str;
-use tonic::body::Body;
 
-use super::exchange::Exchange;
+use super::json::line;
 use super::query::Parameter;
 use super::query::Type::{Flag, List, Number, Text};
-use super::{Responded, append, events, hunts, openapi};
-use crate::telemetry;
-
-pub(super) struct Route {
-    pub(super) method: Method,
-    /// The path, with `{name}` for a segment that is an id.
-    pub(super) path: &'static str,
-    pub(super) name: &'static str,
-    pub(super) summary: &'static str,
-    /// The gRPC method whose rights the route needs.
-    pub(super) rpc: &'static str,
-    pub(super) parameters: &'static [Parameter],
-    pub(super) handler: fn(Exchange, &mut Body) -> BoxFuture<'_, Responded>,
-}
-
-impl Route {
-    pub(super) fn rpc(&self) -> telemetry::Method {
-        telemetry::Method::from_path(self.rpc)
-    }
-}
+use super::route::Route;
+use super::{Responded, append, events, hunts, openapi, response};
 
 /// Returns the routes that have `path`, each with the ids in it.
 pub(super) fn matching(path: &str) -> impl Iterator<Item = (&'static Route, Vec<String>)> {
@@ -167,6 +149,31 @@ pub(super) static ROUTES: [Route; 9] = [
         summary: "This document",
         rpc: "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
         parameters: &[],
-        handler: |exchange, _| openapi::get_document(exchange).boxed(),
+        handler: |_, _| get_openapi().boxed(),
     },
 ];
+
+async fn get_openapi() -> Responded {
+    static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| line(&openapi::document(&ROUTES)));
+    Ok(response("application/json", TEXT.as_slice()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_reference_resolves_and_every_route_has_a_rule() {
+        let document = openapi::document(&ROUTES);
+        let text = document.to_string();
+        let references = Vec::from_iter(text.split(r##""$ref":"#"##).skip(1));
+        assert!(references.len() > 2 * ROUTES.len());
+        for rest in references {
+            let pointer = rest.split('"').next().expect("a string");
+            assert!(document.pointer(pointer).is_some(), "{pointer}");
+        }
+        for route in &ROUTES {
+            assert!(route.rpc().permission().is_some(), "{}", route.rpc);
+        }
+    }
+}

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tracing::{info, warn};
 
+use super::error::ReadError;
 use super::history::History;
 use super::standings::{Query, Standings};
 use crate::config::View;
@@ -34,14 +35,6 @@ pub(super) struct Board {
 
 /// A hunt as it was last read. While this stays the same, its standings are not read again.
 type Version = (proto::Hunt, Option<u128>);
-
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
-    #[error(transparent)]
-    Call(#[from] CallError),
-    #[error("this node cannot confirm the public view; upgrade the nodes")]
-    NotPublic,
-}
 
 impl Board {
     pub(super) fn is_current(&self) -> bool {

@@ -9,7 +9,7 @@ use huntlog_json::time::format_time_if;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::board::ReadError;
+use super::error::ReadError;
 use super::standings::{Query, Row};
 use crate::limits;
 

@@ -1,6 +1,7 @@
 //! The public scoreboards, as pages, JSON and server-sent events. No request reaches the cluster.
 
 mod board;
+mod error;
 mod history;
 mod pages;
 mod standings;

@@ -12,7 +12,6 @@ use huntlog_storage::Crash;
 use super::{Hit, NEW, Nemesis, Scene};
 use crate::history::Phase as FaultPhase;
 use crate::sim::clients::Order;
-use crate::sim::compact::Compactor;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
 use crate::sim::kind::WorldKind;
@@ -180,7 +179,7 @@ impl Nemesis {
                 && let Some(id) = step.source
                 && let Some(process) = world.nodes.get(&id).and_then(|it| it.process.as_ref())
             {
-                process.spawn(Compactor::new(world, id).only_ask());
+                process.spawn(world.compactor(id).only_ask());
             }
         }
     }

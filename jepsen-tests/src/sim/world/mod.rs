@@ -209,7 +209,7 @@ impl World {
         );
         let drops = machine.next_compaction.take();
         let drops = drops.filter(|_| !machine.disk.is_hung());
-        let compaction = drops.map(|drops| Compactor::new(self, id).run(drops));
+        let compaction = drops.map(|drops| self.compactor(id).run(drops));
         let process = Process::start(async move {
             OptionFuture::from(compaction).await;
             main.await;
@@ -228,6 +228,11 @@ impl World {
             self.common()
                 .fault(Fault::OtherRelease, FaultPhase::Start, &[id]);
         }
+    }
+
+    pub(super) fn compactor(&self, id: u64) -> Compactor {
+        let disk = self.nodes[&id].disk.clone();
+        Compactor::new(id, disk, self.all_shared(), self.setup.limits.clone())
     }
 
     /// Kills the node's process, and for [`Crash::Power`] cuts its machine's power.

@@ -7,9 +7,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::message_budget::MessageBudget;
 use super::unsent_bytes::UnsentBytes;
+use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::AppendBudget;
-use crate::status::{ApiError, Resource};
 
 /// The budgets for appends, reads, subscriptions and their responses.
 pub(crate) struct RequestBudgets {

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use huntlog_ids::{PARTITIONS_MAX, PartitionId};
 
+use crate::errors::{ApiError, Resource};
 use crate::limits;
-use crate::status::{ApiError, Resource};
 
 /// The appends in flight of one connection, and its watchers of the cluster.
 #[derive(Debug, Clone, Default)]

@@ -15,8 +15,8 @@ use tonic::Status;
 
 use super::quota::SubscriptionPermit;
 use super::slots::Subscribed;
+use crate::errors::{ApiError, Operation};
 use crate::limits;
-use crate::status::{ApiError, Operation};
 use crate::telemetry::OldConsumer;
 
 struct Message {

@@ -18,8 +18,8 @@ use huntlog_access::{Access, Identity, Quota};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::errors::ApiError;
 use crate::limits;
-use crate::status::ApiError;
 
 /// The keys of a quota: the two rates, then the subscriptions.
 pub(crate) const LIMITS: [&str; 3] = ["events_per_second", "bytes_per_second", "subscriptions"];

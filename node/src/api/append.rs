@@ -13,10 +13,10 @@ use tokio::time::timeout_at;
 
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
+use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{AppendRoom, Committed, Partition, WriteError, WriteResult};
 use crate::routing::{Call, NodeContext, RemoteNode, Route};
-use crate::status::{ApiError, Resource};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{

@@ -11,10 +11,10 @@ use tonic::{Request, Response, Status};
 
 use super::reading::duration_to_proto;
 use crate::auth::Caller;
+use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::platform::describe_host;
 use crate::routing::{Call, NodeContext};
-use crate::status::{ApiError, Operation};
 use crate::wire::page_size_within;
 
 pub(crate) struct DebugApi {

@@ -24,10 +24,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::open_stream::OpenStream;
 use super::page_sender::Interruption;
 use crate::admission::{MessageBudget, PageQueue, PageStream, Stopped, page_queue, shrink};
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
 use crate::routing::{Call, FORWARDED_PUBLIC, Hop, NodeContext, RemoteNode, Rights, add_header};
-use crate::status::ApiError;
 use crate::wire::Visibility;
 
 const WINDOW_BYTES: usize = limits::FORWARDED_READ_WINDOW_BYTES as usize;

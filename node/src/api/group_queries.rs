@@ -12,10 +12,10 @@ use tonic::transport::Channel;
 
 use super::reading::read_view;
 use crate::consumer::{earliest_for_parked, measure_stats};
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::WriteError;
 use crate::routing::{Call, NodeContext};
-use crate::status::ApiError;
 use crate::wire::{self, foreign_token, page_size_within};
 
 pub(super) fn client(channel: Channel) -> GroupServiceClient<Channel> {

@@ -20,10 +20,10 @@ use super::work_stream::{WorkStream, start_work};
 use crate::consumer::{
     Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
 };
+use crate::errors::{ApiError, partly_done, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
-use crate::status::{ApiError, partly_done, refused};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
 pub(crate) struct GroupApi {

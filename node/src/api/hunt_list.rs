@@ -7,9 +7,9 @@ use huntlog_raft::PartitionId;
 use tonic::transport::Channel;
 
 use super::reading::read_view;
+use crate::errors::ApiError;
 use crate::limits;
 use crate::routing::{Call, NodeContext};
-use crate::status::ApiError;
 use crate::wire::{
     InvalidRequest, ReadLevel, consistency_from_proto, encode_token, fill_page, merge_by_id, page,
     summary_to_proto,

@@ -12,9 +12,9 @@ use super::hunt_list::{client, list_hunts};
 use super::past::{self, Queried};
 use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
+use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
-use crate::status::{ApiError, Operation};
 use crate::wire::{
     Visibility, clue_stats_to_proto, fill_page, find_player, frozen_hunt_to_proto, hunt_id,
     hunt_to_proto, page, page_size_within, player_id, player_to_proto, rows_to_proto,

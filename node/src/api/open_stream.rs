@@ -8,9 +8,9 @@ use tokio::time::sleep_until;
 
 use super::page_sender::Interruption;
 use crate::admission::{MessageBudget, PageQueueWatch, Stopped};
+use crate::errors::{ApiError, Operation};
 use crate::partition::Partition;
 use crate::routing::{Call, NodeContext};
-use crate::status::{ApiError, Operation};
 
 /// A stream that counts against the node's limit for its kind.
 pub(super) struct OpenStream {

@@ -13,9 +13,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{AppliedMark, EventReader, Flow, Partition, ReadEventsError};
-use crate::status::ApiError;
 use crate::wire::Visibility;
 
 /// The reason why a page queue was interrupted.

@@ -13,10 +13,10 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
 use super::reading::{check_not_pooled, read_view};
+use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
-use crate::status::{ApiError, Resource};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
     consistency_from_proto, find_hunt, timestamp_of_ms, what_if_to_proto,

@@ -15,9 +15,9 @@ use super::forward_read::{holder, relay_read, relay_subscription};
 use super::open_stream::OpenStream;
 use super::page_sender::PageSender;
 use crate::admission::{PageStream, page_queue};
+use crate::errors::{ApiError, Operation};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, NodeContext, not_hosted};
-use crate::status::{ApiError, Operation};
 use crate::wire::{
     InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto, settle_filter,
     timestamp_of_ms,

@@ -19,10 +19,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::past::{Queried, Question, as_of_fold};
+use crate::errors::{ApiError, Operation, Resource};
 use crate::limits;
 use crate::partition::{LogArchive, Work};
 use crate::routing::{Call, NodeContext, QueryError};
-use crate::status::{ApiError, Operation, Resource};
 use crate::wire::{
     Frames, HistoryRequest, InvalidRequest, find_player, history_from_proto, row_to_proto,
     timestamp_of_ms,

@@ -15,10 +15,10 @@ use tonic::{Response, Status, Streaming};
 
 use super::reading::read_view;
 use crate::consumer::{Coordinator, Coordinators, StreamHandle};
+use crate::errors::{ApiError, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, LEADER, NodeContext, RemoteNode, Rights, Route, add_header};
-use crate::status::{ApiError, refused};
 use crate::transport::named_fault;
 use crate::wire::{InvalidRequest, Visibility, attach_from_proto, worker_message};
 

@@ -19,8 +19,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
 use super::audit_file::{append_lines, last_lines};
+use crate::errors::ApiError;
 use crate::limits;
-use crate::status::ApiError;
 use crate::telemetry::{Condition, Health, LineRate, SecurityMetrics};
 
 /// The fields of a line, besides `time`, `node`, and `dropped`: the number of lines that are

@@ -15,8 +15,8 @@ use tonic_types::StatusExt as _;
 use super::audit::{Audit, AuditLine};
 use super::security::Security;
 use crate::admission::SubscriptionPermit;
+use crate::errors::{ApiError, Operation, Unauthenticated};
 use crate::partition::Partitions;
-use crate::status::{ApiError, Operation, Unauthenticated};
 use crate::telemetry::Method;
 use crate::wire::{check_scopes, describe_organiser_events};
 

@@ -10,8 +10,8 @@ use huntlog_tls::{FileError, Holder, in_utc};
 
 use super::certificates::Certificates;
 use crate::config::{Config, Member, TlsMode, is_set};
+use crate::errors::Unauthenticated;
 use crate::limits;
-use crate::status::Unauthenticated;
 
 /// A fault of a certificate or of the access file.
 #[derive(Debug, thiserror::Error)]

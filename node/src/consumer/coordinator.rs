@@ -17,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 use super::dispatch::{Dispatcher, StreamHandle};
 use super::lag::measure_stats;
 use super::source::{Source, SourceError};
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{Partition, WriteError};
 use crate::routing::NodeContext;
-use crate::status::ApiError;
 use crate::telemetry::GroupMetrics;
 use crate::wire::{Attach, Outcome, WorkerMessage};
 

@@ -13,10 +13,10 @@ use huntlog_machine::groups::{ConsumerGroup, Gap};
 use huntlog_proto::v1;
 
 use super::source::{Source, SourceError, earliest_anywhere};
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::NodeContext;
-use crate::status::ApiError;
 
 /// The figures of a group in one partition, at one log index.
 #[derive(Debug, Clone, Default)]

@@ -12,10 +12,10 @@ use huntlog_proto::v1::{self};
 use huntlog_raft::Purpose;
 use prost::Message as _;
 
+use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError};
 use crate::routing::{GROUPS_READER, NodeContext, RemoteNode, describe};
-use crate::status::ApiError;
 use crate::wire::{encode_committed, filter_to_proto};
 
 /// An event that was read.

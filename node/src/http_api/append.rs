@@ -135,7 +135,7 @@ mod tests {
     use futures::{StreamExt as _, stream};
 
     use super::*;
-    use crate::status::Operation;
+    use crate::errors::Operation;
 
     fn status_of(problem: Problem) -> StatusCode {
         problem.into_response(Operation::Write).status()

@@ -21,8 +21,8 @@ use super::exchange::{Exchange, with_flags};
 use super::problem::Problem;
 use super::query::Query;
 use super::{Responded, response};
+use crate::errors::{ApiError, Operation};
 use crate::limits;
-use crate::status::{ApiError, Operation};
 use crate::wire::{filter_from_proto, page_size_within};
 
 pub(super) const LAST_ID_HEADER: &str = "Last-Event-ID";

@@ -15,9 +15,9 @@ use super::json::line;
 use super::problem::Problem;
 use super::query::Query;
 use super::{HttpApi, PortService, Responded, reserve, response};
+use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::routing::NodeContext;
-use crate::status::{ApiError, Resource};
 use crate::transport::{ConnectionInfo, ResponsePath};
 
 pub(super) struct Exchange {

@@ -31,8 +31,8 @@ use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
 use crate::auth::AuditLine;
+use crate::errors::{ApiError, Operation, Resource, Unauthenticated};
 use crate::limits;
-use crate::status::{ApiError, Operation, Resource, Unauthenticated};
 use crate::transport::{AccessLayer, ConnectionInfo, is_foreign, is_known_host};
 use exchange::Exchange;
 use problem::Problem;

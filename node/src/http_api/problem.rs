@@ -11,7 +11,7 @@ use tonic_types::StatusExt as _;
 
 use super::json::line;
 use super::response;
-use crate::status::{ApiError, Operation};
+use crate::errors::{ApiError, Operation};
 
 pub(super) struct Problem {
     error: Box<ApiError>,

@@ -6,7 +6,7 @@ use super::write::TimeJump;
 use huntlog_raft::{NodeId, PartitionId, Stopped};
 
 /// Error of an operation on a partition. Its message says what happened. The table in
-/// `crate::status` also tells the caller whether anything has changed, and what to do.
+/// `crate::errors` also tells the caller whether anything has changed, and what to do.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AdminError {
     #[error("this node is not the leader of partition {0}")]

@@ -11,7 +11,6 @@
 
 mod activity;
 mod budgets;
-mod compaction;
 mod error;
 mod gauges;
 mod hosting;
@@ -21,6 +20,7 @@ mod quorum_contact;
 mod read;
 mod registry;
 mod replica;
+mod retention;
 mod snapshot_turns;
 mod start;
 mod write;
@@ -37,10 +37,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub(crate) use budgets::Budgets;
-pub(crate) use compaction::{
-    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, fill_records,
-    replay_stored, verify_snapshot,
-};
 pub(crate) use error::AdminError;
 pub(crate) use hosting::{Elsewhere, PartitionTotal};
 pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
@@ -50,6 +46,10 @@ pub(crate) use read::{
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
+pub(crate) use retention::{
+    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, fill_records,
+    replay_stored, verify_snapshot,
+};
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
     AppendBudget, AppendRoom, Committed, LogClock, TimeJump, WriteError, WriteResult,
@@ -226,7 +226,7 @@ impl Partition {
     /// `limit`.
     pub async fn take_snapshot(&self, limit: Duration) -> Result<SnapshotTaken, AdminError> {
         let snapshots = self.storage.snapshots();
-        compaction::take_snapshot(&self.raft, &self.replica, snapshots, limit).await
+        retention::take_snapshot(&self.raft, &self.replica, snapshots, limit).await
     }
 
     /// Compares the digest that `node` reports with this replica's digest at the same log

@@ -11,15 +11,15 @@ use huntlog_raft::{
 use huntlog_storage::Storage;
 use parking_lot::{Mutex, RwLock};
 
-use super::compaction::{RebuildRecordsError, RetentionTask};
 use super::leadership::{DigestMismatches, LeaderState};
 use super::quorum_contact::QuorumContact;
 use super::read::{Asker, ReadIndex};
 use super::replica::Replica;
+use super::retention::{RebuildRecordsError, RetentionTask};
 use super::write::{Proposer, ProposerParts};
 use super::{
-    AppendBudget, Budgets, LogClock, Partition, PartitionTotal, Retention, SnapshotEvery,
-    compaction, gauges, write,
+    AppendBudget, Budgets, LogClock, Partition, PartitionTotal, Retention, SnapshotEvery, gauges,
+    retention, write,
 };
 use crate::telemetry::{Job, Metrics};
 
@@ -97,9 +97,9 @@ impl Partition {
 
         // Before Raft starts, the newest snapshot must be undamaged, the log must follow it
         // without a gap, and the entries that it covers need their records.
-        compaction::set_damaged_snapshots_aside(parts.id, snapshots.clone()).await?;
-        compaction::rebuild_snapshot(log.clone(), snapshots.clone(), &parts.rules).await?;
-        match compaction::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
+        retention::set_damaged_snapshots_aside(parts.id, snapshots.clone()).await?;
+        retention::rebuild_snapshot(log.clone(), snapshots.clone(), &parts.rules).await?;
+        match retention::fill_missing_records(log.clone(), snapshots.clone(), &parts.rules).await {
             Err(error) if !error.is_lasting() => {
                 tracing::warn!(partition = parts.id.0, %error, "apply results could not be rebuilt; other nodes serve those reads, and the next start retries");
             }
@@ -211,7 +211,7 @@ impl Partition {
         };
         tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
         tasks.spawn(write::propose_ticks(raft(), replica()));
-        tasks.spawn(compaction::take_snapshots(
+        tasks.spawn(retention::take_snapshots(
             raft(),
             replica(),
             snapshot_every,

@@ -20,9 +20,9 @@ use crate::cluster::{
     ClusterState, reserve_pool, respond_to_comparison, respond_to_log_comparison, take_adoption,
 };
 use crate::compact::respond_to_drop;
+use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::partition::{Partition, Partitions, ReadIndexError, wall_clock_ms};
-use crate::status::{ApiError, Operation};
 
 use crate::transport::ConnectionInfo;
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use super::call::Call;
 use crate::admission::RequestBudgets;
+use crate::errors::ApiError;
 use crate::partition::{Partition, Partitions};
-use crate::status::ApiError;
 use crate::telemetry::{Condition, Health, Metrics, OldConsumer, UnreadyReason};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
 use super::call::FORWARDED_TO;
-use crate::status::{ApiError, Operation};
+use crate::errors::{ApiError, Operation};
 
 /// An interceptor of the peer port that refuses requests meant for another node.
 #[derive(Clone)]

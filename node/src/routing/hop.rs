@@ -11,8 +11,8 @@ use tonic::{Request, Response, Status};
 use super::call::{Call, LEADER, RELAYED, add_header};
 use super::remote::{DEPOSED, RemoteNode, forward_result};
 use crate::auth::Caller;
+use crate::errors::{ApiError, Operation};
 use crate::partition::Partition;
-use crate::status::{ApiError, Operation};
 
 /// The node that applies the caller's rights.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::call::Call;
 use super::context::NodeContext;
 use super::hop::{Hop, Rights};
 use super::remote::RemoteNode;
-use crate::status::ApiError;
+use crate::errors::ApiError;
 
 /// The reason why this node has no response.
 pub(crate) enum QueryError {

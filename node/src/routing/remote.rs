@@ -9,7 +9,7 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
 use super::call::{FORWARDED_BY, FORWARDED_FOR, FORWARDED_TO, add_header};
-use crate::status::{ApiError, Operation};
+use crate::errors::{ApiError, Operation};
 use crate::telemetry::ForwardResult;
 
 /// The cause given to the caller when a deposed leader has not responded.

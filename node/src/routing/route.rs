@@ -6,8 +6,8 @@ use huntlog_raft::{Leadership, PartitionId};
 
 use super::context::{NodeContext, Service};
 use super::remote::RemoteNode;
+use crate::errors::ApiError;
 use crate::partition::{Absent, Partition, WriteError};
-use crate::status::ApiError;
 
 pub(crate) enum Route {
     /// This node, which leads.

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::call::is_forwarded;
 use super::{ForwardGuard, RemoteNode};
 use crate::admission::PageStream;
-use crate::status::{ApiError, Operation};
+use crate::errors::{ApiError, Operation};
 
 /// A leader that responds to a number of batches of each stream, and then ends the stream or
 /// stays silent.

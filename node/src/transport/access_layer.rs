@@ -15,11 +15,11 @@ use tower::{Layer, Service};
 
 use super::info::ConnectionInfo;
 use crate::auth::{AuditLine, Caller, ConnectionAuth, Security};
+use crate::errors::{ApiError, Operation, Unauthenticated};
 use crate::routing::{
     FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, GROUPS_READER, NodeContext,
     RELAYED,
 };
-use crate::status::{ApiError, Operation, Unauthenticated};
 use crate::telemetry::{Method, RpcPort};
 
 /// The layer that gives each request of a port its [`Caller`], or refuses it.

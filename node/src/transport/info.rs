@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use crate::admission::{ConnectionAppends, CountedAppend, OpenRequest, Subscribed, Usage};
 use crate::auth::ConnectionAuth;
+use crate::errors::{ApiError, Resource};
 use crate::routing::NodeContext;
-use crate::status::{ApiError, Resource};
 use crate::telemetry::Metrics;
 
 /// The connection of a request. It is in the extensions of every request on the client and

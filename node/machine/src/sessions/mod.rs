@@ -9,12 +9,12 @@
 //! example `session_weight` measures it with allocator overhead). All results, except the last
 //! one of each session, share one memory budget.
 
-mod keys;
+mod idempotency;
 mod recency;
 mod results;
 
-pub use keys::key_session;
-pub(crate) use keys::{Key, KeyIndex, KeyTable, Keys, UsedKey};
+pub use idempotency::key_session;
+pub(crate) use idempotency::{Key, KeyIndex, KeyTable, Keys, UsedKey};
 pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 
 use std::ops::Bound;

@@ -13,9 +13,9 @@ use super::AdminApi;
 use super::members::{RpcResult, forward};
 use crate::api::append::committed;
 use crate::api::reading::read_mark;
+use crate::errors::{ApiError, Operation, refused};
 use crate::partition::{LogCopy, LogPart, Partition};
 use crate::routing::{Call, Route};
-use crate::status::{ApiError, Operation, refused};
 use crate::wire::{InvalidRequest, ReadLevel, consistency_from_proto, timestamp_of_ms};
 
 pub(super) type LogStream = BoxStream<'static, Result<v1::ReadLogResponse, Status>>;

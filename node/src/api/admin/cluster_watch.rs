@@ -20,8 +20,8 @@ use crate::admission::ConnectionAppends;
 use crate::cluster::ClusterState;
 use crate::limits;
 
+use crate::errors::{ApiError, Operation, Resource};
 use crate::routing::NodeContext;
-use crate::status::{ApiError, Operation, Resource};
 use crate::wire::pools_to_proto;
 
 pub(in crate::api) type ClusterReports =

@@ -11,10 +11,10 @@ use tonic::{Response, Status};
 use super::AdminApi;
 use super::status::members_to_proto;
 use crate::cluster::{Change, Initialized, MemberError};
+use crate::errors::{ApiError, Operation, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, RemoteNode, Route};
-use crate::status::{ApiError, Operation, refused};
 use crate::wire::{InvalidRequest, members_from_proto, node_from_proto};
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;

@@ -19,8 +19,8 @@ use tonic::{Request, Response, Status};
 
 use super::reading::respond;
 use crate::cluster::MemberChanger;
+use crate::errors::{ApiError, refused};
 use crate::routing::{Call, NodeContext};
-use crate::status::{ApiError, refused};
 use crate::transport::ConnectionInfo;
 use crate::wire::pools_to_proto;
 use cluster_watch::ClusterReports;

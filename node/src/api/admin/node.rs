@@ -11,8 +11,8 @@ use super::AdminApi;
 use super::members::{forward, within};
 use crate::api::reading::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
+use crate::errors::{ApiError, refused};
 use crate::routing::{Call, NodeContext, Route, not_hosted};
-use crate::status::{ApiError, refused};
 use crate::wire::{consistency_from_proto, fill_page, page, session_to_proto};
 
 impl AdminApi {

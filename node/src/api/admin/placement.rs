@@ -9,9 +9,9 @@ use tonic::Response;
 use super::AdminApi;
 use super::members::{RpcResult, forward, within};
 use crate::cluster::Change;
+use crate::errors::{ApiError, refused};
 use crate::limits;
 use crate::routing::{Call, Route};
-use crate::status::{ApiError, refused};
 use crate::wire::{check_new_pool, placement_from_proto, pool_to_proto};
 
 impl AdminApi {

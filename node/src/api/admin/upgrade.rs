@@ -9,9 +9,9 @@ use tonic::Response;
 use super::AdminApi;
 use super::members::{RpcResult, forward, within};
 use crate::cluster::{Change, MemberError};
+use crate::errors::refused;
 use crate::partition::WriteError;
 use crate::routing::{Call, Route};
-use crate::status::refused;
 use crate::wire::{time_to_accept, timestamp_of_ms};
 
 impl AdminApi {

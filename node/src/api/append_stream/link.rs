@@ -18,10 +18,10 @@ use tonic::{Response, Status, Streaming};
 
 use crate::api::forward_read::client;
 use crate::auth::Caller;
+use crate::errors::{ApiError, Operation, Resource};
 use crate::limits;
 use crate::partition::AppendRoom;
 use crate::routing::{DEPOSED, NodeContext, RemoteNode, forward_result};
-use crate::status::{ApiError, Operation, Resource};
 use crate::telemetry::{ForwardResult, PartitionMetrics};
 
 type Opening = Pin<

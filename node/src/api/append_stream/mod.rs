@@ -32,10 +32,10 @@ use super::append::{
 };
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
+use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::partition::WriteResult;
 use crate::routing::{NodeContext, Service};
-use crate::status::{ApiError, Operation};
 use crate::telemetry::{AppendTrace, Method};
 use crate::transport::{ConnectionInfo, named_fault};
 use crate::wire::session_id;

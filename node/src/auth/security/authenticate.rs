@@ -10,7 +10,7 @@ use super::Security;
 use crate::auth::connections::ConnectionAuth;
 use crate::auth::policy::Proof;
 use crate::config::ClientProof;
-use crate::status::Unauthenticated;
+use crate::errors::Unauthenticated;
 
 impl Security {
     /// Finds the identity of a request: by its token if it has one, or else by its connection.

@@ -15,7 +15,7 @@ use super::expiry::CasInUse;
 use super::policy::Policy;
 use crate::admission::Quotas;
 use crate::config::{Config, Member, TlsMode};
-use crate::status::ApiError;
+use crate::errors::ApiError;
 use crate::telemetry::{Condition, Health, SecurityMetrics, Warned};
 
 /// The state on which all access decisions are based.

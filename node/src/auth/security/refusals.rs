@@ -7,8 +7,8 @@ use huntlog_tls::Refused;
 use super::Security;
 use crate::admission::LIMITS;
 use crate::auth::audit::AuditLine;
+use crate::errors::ApiError;
 use crate::platform::Port;
-use crate::status::ApiError;
 
 impl Security {
     /// Creates each series at 0, or Prometheus's `rate` would miss its first increase.

@@ -9,8 +9,8 @@ use huntlog_proto::v1;
 use super::key_queue::{InFlightDelivery, is_small};
 use super::workers::{Stage, StreamHandle, StreamState};
 use super::{Dispatcher, Replay, ReplayStage};
+use crate::errors::ApiError;
 use crate::limits;
-use crate::status::ApiError;
 use crate::wire::{Outcome, Receipt, duration_to_proto, receipt_to_proto, stale_name};
 
 impl Dispatcher {

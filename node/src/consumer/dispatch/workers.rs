@@ -9,7 +9,7 @@ use huntlog_proto::v1;
 use tokio::sync::Notify;
 
 use super::Dispatcher;
-use crate::status::{ApiError, Resource};
+use crate::errors::{ApiError, Resource};
 use crate::wire::{Attach, Receipt, WorkerMessage};
 
 /// Identifies one stream of a worker in calls to the dispatcher.

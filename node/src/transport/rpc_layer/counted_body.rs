@@ -12,8 +12,8 @@ use tonic::body::Body;
 
 use super::errors::shorten_message;
 use crate::admission::{PageBudget, UnsentBytes, Usage};
+use crate::errors::{ApiError, Operation, Resource};
 use crate::limits;
-use crate::status::{ApiError, Operation, Resource};
 
 /// The connection and the budgets that a response's bytes count against.
 pub(crate) struct ResponsePath {

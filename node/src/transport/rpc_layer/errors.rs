@@ -4,8 +4,8 @@ use http::{HeaderMap, HeaderValue, Response};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use crate::errors::{ApiError, Operation};
 use crate::limits;
-use crate::status::{ApiError, Operation};
 use crate::wire::{FieldFault, InvalidRequest};
 
 pub(super) const GRPC_STATUS: &str = "grpc-status";

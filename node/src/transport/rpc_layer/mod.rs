@@ -17,9 +17,9 @@ use tower::{Layer, Service};
 
 use super::ConnectionInfo;
 use crate::admission::UnsentBytes;
+use crate::errors::{ApiError, Operation};
 use crate::partition::Cuts;
 use crate::routing::NodeContext;
-use crate::status::{ApiError, Operation};
 use crate::telemetry::Method;
 use huntlog_raft::{LocalIdentity, Peers};
 

@@ -13,8 +13,8 @@ use tonic::Code;
 
 use super::*;
 use crate::cluster::{InitError, MemberError, keeps_quorum};
+use crate::errors::{Resource, Unauthenticated};
 use crate::partition::{ReadEventsError, ReadIndexError, TimeJump, WriteError};
-use crate::status::{Resource, Unauthenticated};
 use crate::wire::InvalidRequest;
 
 const TWO: NodeId = NodeId(2);
@@ -172,7 +172,7 @@ fn each_error_has_its_code_reason_metadata_and_message() {
         let (reason, message) = (info.reason, status.message());
         format!("{reason} {code:?} retry={retry:?} {metadata:?} {fields:?}\n  {message}\n")
     }));
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/status/errors.golden");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/errors/errors.golden");
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(path, &text).expect("writable");
     }

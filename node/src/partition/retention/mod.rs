@@ -1,12 +1,14 @@
 //! Upkeep of the data on disk: takes snapshots, deletes the history that they cover, and
 //! rebuilds missing records from the log at a start.
 
+mod deletion;
 mod dormant_tail;
 mod rebuild_records;
 mod rebuild_snapshot;
-mod retention;
 mod snapshots;
 
+pub(crate) use deletion::Retention;
+pub(super) use deletion::RetentionTask;
 pub(crate) use rebuild_records::RebuildRecordsError;
 pub(crate) use rebuild_records::{
     apply as apply_stored, fill_gap as fill_records, replay as replay_stored,
@@ -14,7 +16,5 @@ pub(crate) use rebuild_records::{
 };
 pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_aside};
 pub(super) use rebuild_snapshot::rebuild_snapshot;
-pub(crate) use retention::Retention;
-pub(super) use retention::RetentionTask;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
 pub(super) use snapshots::{take_snapshot, take_snapshots};

@@ -574,8 +574,11 @@ mod tests {
         let address = cluster.nodes()[0].spec().peer_address();
         let _taken = TcpListener::bind(&address).expect("free");
         let error = cluster.start_all().expect_err("it is in use");
-        let said = error.to_string();
-        assert!(said.contains(&address) && said.contains("node 1"), "{said}");
+        let output = error.to_string();
+        assert!(
+            output.contains(&address) && output.contains("node 1"),
+            "{output}"
+        );
         assert!(!cluster.nodes()[0].runs(), "nothing was started");
     }
 }

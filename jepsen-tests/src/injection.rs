@@ -68,8 +68,8 @@ impl Injection {
         let mut strace = command
             .spawn()
             .map_err(|source| ProcessError::io("starting strace", source))?;
-        let said = strace.stderr.take().expect("it is piped");
-        let mut lines = BufReader::new(said).lines();
+        let stderr = strace.stderr.take().expect("it is piped");
+        let mut lines = BufReader::new(stderr).lines();
         let attached = async {
             let mut all = String::new();
             while let Ok(Some(line)) = lines.next_line().await {
@@ -142,9 +142,9 @@ fn attach_once(pid: u32) -> Result<(), String> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|_| "strace is not installed; install the package strace".to_owned())?;
-    let said = strace.stderr.take().expect("it is piped");
+    let stderr = strace.stderr.take().expect("it is piped");
     let mut all = String::new();
-    let attached = std::io::BufReader::new(said)
+    let attached = std::io::BufReader::new(stderr)
         .lines()
         .map_while(Result::ok)
         .any(|line| {

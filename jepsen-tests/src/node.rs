@@ -296,8 +296,8 @@ impl NodeProcess {
             .await
             .map_err(|source| ProcessError::io(&what, source))?;
         serde_json::from_slice(&output.stdout).map_err(|_| {
-            let said = String::from_utf8_lossy(&output.stderr).into_owned();
-            ProcessError::io(what, std::io::Error::other(said))
+            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+            ProcessError::io(what, std::io::Error::other(stderr))
         })
     }
 

@@ -210,8 +210,8 @@ async fn end_load(load: Child) -> Result<Value, UpgradeError> {
         .await
         .map_err(|source| ProcessError::io("waiting for huntctl", source))?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        return Err(wrong(format!("the load failed: {said}")));
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        return Err(wrong(format!("the load failed: {stderr}")));
     }
     serde_json::from_slice(&output.stdout)
         .map_err(|error| wrong(format!("the load's summary is no JSON: {error}")))

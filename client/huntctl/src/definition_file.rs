@@ -142,11 +142,14 @@ mod tests {
     use super::*;
 
     /// Returns all that is said about a file.
-    fn said(text: &str) -> String {
+    fn messages(text: &str) -> String {
         let file = DefinitionFile::parse("f".to_owned(), text.as_bytes());
-        let said =
+        let messages =
             |it: DefinitionFile| [it.faults(), Vec::from_iter(it.passed_end()), it.warnings()];
-        file.map_or_else(|error| error.to_string(), |it| said(it).concat().join("\n"))
+        file.map_or_else(
+            |error| error.to_string(),
+            |it| messages(it).concat().join("\n"),
+        )
     }
 
     #[test]
@@ -177,17 +180,17 @@ mod tests {
             let text = format!(
                 "[[clues]]\nid = 'a'\nanswers = ['a']\n[[clues]]\nid = 'b'\n{line}\nanswers = ['b']"
             );
-            assert_eq!(said(&text).lines().next().unwrap_or_default(), fault);
+            assert_eq!(messages(&text).lines().next().unwrap_or_default(), fault);
         }
         let json = "{\"clues\": [\n{\"id\": \"a\",\n\"answers\": [\"?\"]}]}";
-        assert!(said(json).starts_with("f: line 3: clue `a`: answers[0]: an answer needs"));
-        assert!(said("title\u{a0}= 't'").contains("U+00A0"));
+        assert!(messages(json).starts_with("f: line 3: clue `a`: answers[0]: an answer needs"));
+        assert!(messages("title\u{a0}= 't'").contains("U+00A0"));
     }
 
     #[test]
     fn a_signed_or_decimal_answer_with_normal_matching_gets_a_warning() {
         let clue = |answer: &str, rest: &str| {
-            said(&format!(
+            messages(&format!(
                 "[[clues]]\nid = 'c'\nanswers = ['a', '{answer}']\n{rest}"
             ))
         };
@@ -227,12 +230,12 @@ mod tests {
                 "line 3: clue `c`: unlock_after: the hunt ends",
             ),
         ] {
-            let said = said(&format!(
+            let messages = messages(&format!(
                 "{times}\nclues = [{{ id = 'c', answers = ['c'], unlock_after = '2d' }}]"
             ));
             assert!(
-                said.contains(words) && said.is_empty() == words.is_empty(),
-                "{times}: {said}"
+                messages.contains(words) && messages.is_empty() == words.is_empty(),
+                "{times}: {messages}"
             );
         }
     }

@@ -162,7 +162,7 @@ impl<'a> Index<'a> {
 
     fn add(&mut self, invocation: &'a Event, end: Option<&'a Event>) {
         let operation = Pair { invocation, end };
-        match operation.said() {
+        match operation.latest_op() {
             Op::Append(op) => {
                 let key = self.keys.entry(&op.key).or_default();
                 key.by_value.entry(op.v).or_insert(key.appends.len());
@@ -212,7 +212,7 @@ struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    fn said(&self) -> &'a Op {
+    fn latest_op(&self) -> &'a Op {
         match self.end {
             Some(end) if end.kind == Kind::Ok => &end.op,
             _ => &self.invocation.op,

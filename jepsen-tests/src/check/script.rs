@@ -64,11 +64,11 @@ pub(super) fn assert_valid(script: &str) {
 }
 
 fn event(index: u64, line: &str) -> Event {
-    let (said, answer) = match line.split_once(" =") {
-        Some((said, answer)) => (said, Some(answer)),
+    let (output, answer) = match line.split_once(" =") {
+        Some((output, answer)) => (output, Some(answer)),
         None => (line, None),
     };
-    let words: Vec<&str> = said.split_whitespace().collect();
+    let words: Vec<&str> = output.split_whitespace().collect();
     let kind = match words[1] {
         ">" => Kind::Invoke,
         "ok" => Kind::Ok,

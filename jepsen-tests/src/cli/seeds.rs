@@ -59,11 +59,11 @@ pub(super) enum NoOutcome {
     Io(#[from] io::Error),
     #[error("it hangs: no end after {} s", .0.as_secs())]
     Hangs(Duration),
-    #[error("its process ended with {status}: {said}")]
+    #[error("its process ended with {status}: {output}")]
     Died {
         status: ExitStatus,
         /// The last lines of standard error.
-        said: String,
+        output: String,
     },
     #[error(transparent)]
     Interrupted(#[from] Interrupted),
@@ -138,7 +138,7 @@ impl SeedRun {
     ) -> Result<Outcome, NoOutcome> {
         // Files are used instead of pipes: a run with many violations prints more than
         // a pipe holds, and would wait for a reader.
-        let said = Said::new()?;
+        let output = OutputFiles::new()?;
         let mut command = Command::new(std::env::current_exe()?);
         command
             .args(self.arguments())
@@ -148,7 +148,7 @@ impl SeedRun {
         if let Some(history) = history {
             command.arg("--history").arg(history);
         }
-        let mut process = said.taken_down_of(&mut command)?.spawn()?;
+        let mut process = output.taken_down_of(&mut command)?.spawn()?;
         let patience = PATIENCE + Duration::from_millis(self.ticks) * self.partitions.unwrap_or(1);
         let status = match end_of(&mut process, patience, interrupts) {
             Ok(status) => status,
@@ -160,11 +160,11 @@ impl SeedRun {
                 return Err(why);
             }
         };
-        let (outcome, errors) = said.read()?;
+        let (outcome, errors) = output.read()?;
         serde_json::from_str(&outcome).map_err(|_| {
             let last: Vec<&str> = errors.lines().rev().take(5).collect();
-            let said = last.join(" | ");
-            NoOutcome::Died { status, said }
+            let output = last.join(" | ");
+            NoOutcome::Died { status, output }
         })
     }
 }
@@ -187,12 +187,12 @@ fn end_of(
 }
 
 /// A process's output, in unnamed files.
-struct Said {
+struct OutputFiles {
     stdout: File,
     stderr: File,
 }
 
-impl Said {
+impl OutputFiles {
     fn new() -> io::Result<Self> {
         Ok(Self {
             stdout: tempfile::tempfile()?,
@@ -238,15 +238,15 @@ mod tests {
 
     #[test]
     fn process_output_larger_than_a_pipe_buffer_is_captured() {
-        let said = Said::new().expect("a temporary file");
+        let output = OutputFiles::new().expect("a temporary file");
         let mut command = Command::new("sh");
         command.args(["-c", "head -c 1000000 /dev/zero; echo late >&2"]);
-        let status = said
+        let status = output
             .taken_down_of(&mut command)
             .and_then(Command::status)
             .expect("it runs");
         assert!(status.success());
-        let (stdout, stderr) = said.read().expect("it was written");
+        let (stdout, stderr) = output.read().expect("it was written");
         assert_eq!((stdout.len(), stderr.as_str()), (1_000_000, "late\n"));
     }
 }

@@ -52,13 +52,13 @@ impl Tally {
                 (ending(&outcome.violations), outcome.violations)
             }
         };
-        let Some((_, said)) = NOT_VALID.iter().find(|(of, _)| *of == ending) else {
+        let Some((_, output)) = NOT_VALID.iter().find(|(of, _)| *of == ending) else {
             return;
         };
         self.not_valid.push((ending, run.seed));
         let mut stdout = io::stdout().lock();
         // An error here means that the reader of the output is gone.
-        let _ = writeln!(stdout, "seed {} {said}", run.seed);
+        let _ = writeln!(stdout, "seed {} {output}", run.seed);
         for fault in faults.iter().take(8) {
             let _ = writeln!(stdout, "  {fault}");
         }
@@ -106,11 +106,11 @@ impl Tally {
         if self.not_valid.is_empty() {
             return writeln!(to, "all valid");
         }
-        for (ending, said) in NOT_VALID {
+        for (ending, output) in NOT_VALID {
             let of_it = self.not_valid.iter().filter(|(found, _)| *found == ending);
             let seeds: Vec<u64> = of_it.map(|(_, seed)| *seed).collect();
             if !seeds.is_empty() {
-                writeln!(to, "{} {said}: {seeds:?}", seeds.len())?;
+                writeln!(to, "{} {output}: {seeds:?}", seeds.len())?;
             }
         }
         Ok(())
@@ -226,7 +226,7 @@ mod tests {
         }
     }
 
-    fn said(print: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {
+    fn output(print: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {
         let mut text = Vec::new();
         print(&mut text).expect("memory takes it");
         String::from_utf8(text).expect("text")
@@ -240,7 +240,7 @@ mod tests {
             ticks: 1,
             ..SeedRun::default()
         };
-        let text = said(|to| print_one(run, &one, to));
+        let text = output(|to| print_one(run, &one, to));
         assert!(text.contains("never happened: who, fenced\n"), "{text}");
         let columns = |line: &str| {
             line.split_whitespace()
@@ -254,7 +254,7 @@ mod tests {
         let mut tally = Tally::default();
         tally.count_run(run, Ok(one));
         tally.count_run(run, Ok(outcome(&[("fenced", 3), ("duplicates", 9)])));
-        let text = said(|to| tally.print(Duration::from_secs(1), to));
+        let text = output(|to| tally.print(Duration::from_secs(1), to));
         assert!(text.contains("never happened: who\n"), "{text}");
         assert!(
             text.lines()
@@ -285,7 +285,7 @@ mod tests {
         assert_eq!(tally.ending(), Ending::Failed);
         tally.count_run(run(4), Ok(with("I3: it was applied twice")));
         assert_eq!(tally.ending(), Ending::Invalid);
-        let text = said(|to| tally.print(Duration::from_secs(1), to));
+        let text = output(|to| tally.print(Duration::from_secs(1), to));
         for line in [
             "1 FAILED: [4]",
             "1 without a verdict: [2]",
@@ -303,10 +303,10 @@ mod tests {
             ..SeedRun::default()
         };
         let mut one = outcome(&[]);
-        let text = said(|to| print_one(run, &one, to));
+        let text = output(|to| print_one(run, &one, to));
         assert!(!text.contains("repeat it"), "{text}");
         one.violations.push("I3: it was applied twice".to_owned());
-        let text = said(|to| print_one(run, &one, to));
+        let text = output(|to| print_one(run, &one, to));
         let repeated = "repeat it: huntlog-jepsen sim --ticks 20 --seeds 7 --trace\n";
         assert!(text.contains(repeated), "{text}");
     }

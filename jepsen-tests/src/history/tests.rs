@@ -126,7 +126,7 @@ fn malformed_history_lines_are_reported() {
     let other = r#""f":"poll","value":{"key":"h","sub":"t","entries":[]}"#;
     let fault = r#""f":"kill","value":{"phase":"start","nodes":[1]}"#;
     let append = r#""f":"append","value":{"key":"h","producer":"p","seq":1,"v":7}"#;
-    for (lines, said) in [
+    for (lines, output) in [
         (
             vec!["port,state".to_owned()],
             "line 1 is no event of a history: expected value",
@@ -186,8 +186,8 @@ fn malformed_history_lines_are_reported() {
             "value 7 is appended to h twice",
         ),
     ] {
-        let error = History::read(lines.join("\n").as_bytes()).expect_err(said);
-        assert!(error.to_string().contains(said), "{error} lacks {said}");
+        let error = History::read(lines.join("\n").as_bytes()).expect_err(output);
+        assert!(error.to_string().contains(output), "{error} lacks {output}");
     }
     let early = [
         line(0, "0", "invoke", poll).replace(r#""time":0"#, r#""time":5"#),

@@ -20,12 +20,12 @@ pub(crate) struct Expected {
     /// that the harness did not send.
     pub(crate) statuses: &'static [i32],
     /// The allowed log lines at level ERROR.
-    pub(crate) errors: &'static [&'static [Said]],
+    pub(crate) errors: &'static [&'static [LogPattern]],
 }
 
 /// An expected line of a log.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Said {
+pub(crate) struct LogPattern {
     /// The beginning of the message.
     pub(crate) begins: &'static str,
     /// The possible causes. The line has to contain one of them.
@@ -76,9 +76,9 @@ impl WrongClock {
 impl Expected {
     fn explains(&self, message: &str, line: &str) -> bool {
         let mut all = self.errors.iter().copied().flatten();
-        all.any(|said| {
-            let mut causes = said.because.iter();
-            message.starts_with(said.begins) && causes.any(|cause| line.contains(cause))
+        all.any(|pattern| {
+            let mut causes = pattern.because.iter();
+            message.starts_with(pattern.begins) && causes.any(|cause| line.contains(cause))
         })
     }
 }
@@ -210,7 +210,7 @@ mod tests {
 
     static FULL: Expected = Expected {
         statuses: &[1],
-        errors: &[&[Said {
+        errors: &[&[LogPattern {
             begins: "the node stops",
             because: &["No space left on device"],
         }]],

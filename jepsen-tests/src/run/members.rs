@@ -104,11 +104,11 @@ impl Replacer {
                     false => self.replace(new).await,
                 };
                 match replaced {
-                    Ok((old, said)) => {
+                    Ok((old, log_findings)) => {
                         self.journal
                             .note(format!("node {new} has taken the place of {old}"));
                         self.record(way, Phase::Stop, vec![old, new]);
-                        findings.extend(said);
+                        findings.extend(log_findings);
                     }
                     Err(why) => {
                         self.journal.note(format!("replacing a member: {why}"));
@@ -147,7 +147,7 @@ impl Replacer {
             return Ok((old, self.retire(old, &address).await?));
         }
 
-        let said = self.retire(old, &address).await?;
+        let log_findings = self.retire(old, &address).await?;
         self.journal.note(format!("node {old} is lost for good"));
         let is_healed = |placement: &GetPlacementResponse| {
             let mut voters = placement.partitions.iter().map(|it| &it.voter_ids);
@@ -157,7 +157,7 @@ impl Replacer {
         self.await_placement(&format!("healing node {old}"), is_healed)
             .await?;
         self.persist(&removing, remove).await?;
-        Ok((old, said))
+        Ok((old, log_findings))
     }
 
     /// Returns the member with the lowest id, and excuses its exit: it may learn of its removal
@@ -183,8 +183,8 @@ impl Replacer {
         if let Some(links) = &self.links {
             links.remove_node(old);
         }
-        let said = removed.map(|mut node| loud(&mut node, &self.excuses));
-        Ok(said.unwrap_or_default())
+        let log_findings = removed.map(|mut node| loud(&mut node, &self.excuses));
+        Ok(log_findings.unwrap_or_default())
     }
 
     async fn await_placement(

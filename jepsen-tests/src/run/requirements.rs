@@ -106,9 +106,12 @@ mod tests {
     #[test]
     fn a_tool_that_is_missing_is_named_with_its_package() {
         let missing = tools_missing(&[("sh", "dash"), ("no-such-tool", "its-package")]);
-        let said = missing.expect("one is missing");
-        assert!(said.contains("no-such-tool cannot be run"), "{said}");
-        assert!(said.contains("install the package its-package"), "{said}");
+        let output = missing.expect("one is missing");
+        assert!(output.contains("no-such-tool cannot be run"), "{output}");
+        assert!(
+            output.contains("install the package its-package"),
+            "{output}"
+        );
         assert_eq!(tools_missing(&[("sh", "dash")]), None);
     }
 }

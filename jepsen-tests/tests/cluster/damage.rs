@@ -329,8 +329,8 @@ async fn inflict_all(
                 let status = ended(cluster.node(VICTIM)).await;
                 let log = cluster.node(VICTIM).log().split_off(known);
                 assert_eq!(status, REFUSED, "{damage}: {log}");
-                for said in *says {
-                    assert!(log.contains(said), "{damage}: {said:?} is not in {log}");
+                for output in *says {
+                    assert!(log.contains(output), "{damage}: {output:?} is not in {log}");
                 }
                 // Restore the directory from the copy. The other nodes accept the copy, because
                 // it has the victim's original identity.
@@ -472,17 +472,17 @@ async fn the_scrub_detects_damage_on_a_running_node() {
 
     let admin = cluster.node(VICTIM).spec().admin_address();
     let deadline = Instant::now() + Duration::from_secs(60);
-    let said = loop {
-        let said = get(&admin, "/readyz").await;
-        if said.contains("segment_damaged") {
-            break said;
+    let output = loop {
+        let output = get(&admin, "/readyz").await;
+        if output.contains("segment_damaged") {
+            break output;
         }
-        assert!(Instant::now() < deadline, "{said}");
+        assert!(Instant::now() < deadline, "{output}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     let name = oldest.file_name().expect("a file").to_string_lossy();
     for part in [&*name, "is damaged at byte", "rejoin under a new node id"] {
-        assert!(said.contains(part), "{part:?} is not in {said}");
+        assert!(output.contains(part), "{part:?} is not in {output}");
     }
     let metrics = get(&admin, "/metrics").await;
     assert_contains!(metrics, "huntlog_storage_damaged_segments 1\n");

@@ -116,7 +116,7 @@ async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
     }
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
-    for (fault, of, said) in [
+    for (fault, of, output) in [
         ("fdatasync:error=EIO:when=3", "log", "fdatasync failed on"),
         (
             "fdatasync:error=ENOSPC:when=3",
@@ -160,7 +160,7 @@ async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
         };
         assert_eq!(ended(node).await, status, "{fault}");
         let log = node.log().split_off(known);
-        assert_contains!(log, said, &named);
+        assert_contains!(log, output, &named);
         load.progress(&cluster, 50).await;
         bring_up(&mut cluster, victim).await;
     }

@@ -189,20 +189,20 @@ async fn openssl_certificates_and_handshakes_interoperate() {
     let (client, peer) = (spec.client_address(), spec.peer_address());
     for version in ["-tls1_2", "-tls1_3"] {
         let flags = format!("{version} -alpn h2 -sess_out session {AS_ROOT}");
-        let said = s_client(&dir, &client, &flags, PING).await;
+        let output = s_client(&dir, &client, &flags, PING).await;
         for part in ["depth=2", "RSA-PSS", "ALPN protocol: h2", "ping-you"] {
-            assert!(said.contains(part), "no {part} in {said}");
+            assert!(output.contains(part), "no {part} in {output}");
         }
-        assert!(!dir.join("session").exists(), "it can be resumed: {said}");
+        assert!(!dir.join("session").exists(), "it can be resumed: {output}");
     }
-    let said = s_client(&dir, &peer, "-tls1_3", PING).await;
-    assert_contains!(said, "alert certificate required");
-    let said = s_client(&dir, &peer, AS_ROOT, PING).await;
+    let output = s_client(&dir, &peer, "-tls1_3", PING).await;
+    assert_contains!(output, "alert certificate required");
+    let output = s_client(&dir, &peer, AS_ROOT, PING).await;
     assert!(
-        said.contains("depth=2") && !said.contains("ping-you"),
-        "{said}"
+        output.contains("depth=2") && !output.contains("ping-you"),
+        "{output}"
     );
     let scrape = "GET /metrics HTTP/1.0\r\n\r\n";
-    let said = s_client(&dir, &spec.admin_address(), AS_ROOT, scrape).await;
-    assert_contains!(said, r#"{port="peer",result="wrong_identity"} 1"#);
+    let output = s_client(&dir, &spec.admin_address(), AS_ROOT, scrape).await;
+    assert_contains!(output, r#"{port="peer",result="wrong_identity"} 1"#);
 }

@@ -23,9 +23,9 @@ fn refused(words: &str, last: &[&str]) -> String {
         .args(words.split(' ').chain(last.iter().copied()))
         .output()
         .expect("it starts");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(2), "{words} {last:?}: {said}");
-    said
+    let text = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(2), "{words} {last:?}: {text}");
+    text
 }
 
 fn run(out: &Path, seconds: u32, more: &[&str]) -> Command {
@@ -40,7 +40,7 @@ fn run_workload(workload: &str, out: &Path, seconds: u32, more: &[&str]) -> Comm
     command
 }
 
-fn said(output: &Output) -> String {
+fn text_of(output: &Output) -> String {
     format!(
         "{}{}",
         String::from_utf8_lossy(&output.stdout),
@@ -67,8 +67,8 @@ fn an_unknown_name_is_rejected_with_the_valid_choices() {
 
 #[test]
 fn a_matrix_with_zero_runs_is_a_usage_error() {
-    let said = refused("matrix --times 0 --out x", &[]);
-    assert!(said.contains("--times"), "{said}");
+    let text = refused("matrix --times 0 --out x", &[]);
+    assert!(text.contains("--times"), "{text}");
 }
 
 #[test]
@@ -85,10 +85,10 @@ fn network_faults_require_namespaces() {
     // namespaces.
     let code = Plan::namespaces_missing().map_or(2, |_| 4);
     assert_eq!(output.status.code(), Some(code));
-    let said = said(&output);
+    let text = text_of(&output);
     assert!(
-        said.contains("partition-leader comes between nodes"),
-        "{said}"
+        text.contains("partition-leader comes between nodes"),
+        "{text}"
     );
     assert!(
         !dir.path().join("run").exists(),
@@ -103,9 +103,9 @@ fn a_missing_requirement_exits_with_4() {
         .env("PATH", dir.path())
         .output()
         .expect("it starts");
-    assert_eq!(output.status.code(), Some(4), "{}", said(&output));
-    let said = said(&output);
-    assert!(said.contains("this machine lacks something: "), "{said}");
+    assert_eq!(output.status.code(), Some(4), "{}", text_of(&output));
+    let text = text_of(&output);
+    assert!(text.contains("this machine lacks something: "), "{text}");
 }
 
 /// Makes a non-empty directory, which a run refuses.
@@ -134,9 +134,9 @@ fn leftovers_of_a_dead_process_with_the_same_pid_are_removed() {
         .args(run.get_args())
         .output()
         .expect("it starts");
-    let said = said(&output);
-    assert!(said.contains("is not empty"), "{said}");
-    assert!(!said.contains("loopback"), "{said}");
+    let text = text_of(&output);
+    assert!(text.contains("is not empty"), "{text}");
+    assert!(!text.contains("loopback"), "{text}");
 }
 
 #[test]
@@ -147,7 +147,11 @@ fn a_non_empty_output_directory_is_left_untouched() {
         .output()
         .expect("it starts");
     assert_eq!(output.status.code(), Some(2));
-    assert!(said(&output).contains("is not empty"), "{}", said(&output));
+    assert!(
+        text_of(&output).contains("is not empty"),
+        "{}",
+        text_of(&output)
+    );
     let kept = fs::read_to_string(out.join("history.jsonl")).expect("there");
     assert_eq!(kept, "precious");
 }
@@ -159,8 +163,8 @@ fn a_malformed_history_file_is_reported_with_its_line() {
     let path = file.display().to_string();
     assert!(refused("check", &[&path]).contains(&path));
     fs::write(&file, "{\"index\":0}\n").expect("written");
-    let said = refused("check", &[&path]);
-    assert!(said.contains("line 1 is no event of a history"), "{said}");
+    let text = refused("check", &[&path]);
+    assert!(text.contains("line 1 is no event of a history"), "{text}");
 }
 
 #[test]
@@ -169,7 +173,7 @@ fn a_run_without_faults_is_valid_and_leaves_its_files() {
     let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback"])
         .output()
         .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     let out = dir.path().join("run");
     for name in [
         "history.jsonl",
@@ -189,7 +193,7 @@ fn a_run_without_faults_is_valid_and_leaves_its_files() {
         .args(["check", &history])
         .output()
         .expect("it starts");
-    assert_eq!(checked.status.code(), Some(0), "{}", said(&checked));
+    assert_eq!(checked.status.code(), Some(0), "{}", text_of(&checked));
 }
 
 #[test]
@@ -198,7 +202,7 @@ fn a_run_over_tls_is_valid_and_prints_its_reproduction_command() {
     let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback", "--tls"])
         .output()
         .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     assert!(dir.path().join("run/node1/node.pem").is_file());
     let page = fs::read_to_string(dir.path().join("run/summary.html")).expect("written");
     assert!(page.contains(" --loopback --tls --out DIR"));
@@ -211,7 +215,7 @@ fn routing_sessions_write_to_every_partition() {
     let output = run_workload("spread", dir.path(), 5, &more)
         .output()
         .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     let history = fs::read_to_string(dir.path().join("run/history.jsonl")).expect("written");
     for suffix in ["@1\"", "@2\""] {
         let mut answers = history.lines().filter(|line| line.contains("\"ok\""));
@@ -222,8 +226,8 @@ fn routing_sessions_write_to_every_partition() {
 #[test]
 fn a_single_partition_nemesis_needs_two_partitions() {
     let nemesis = "--nemesis=one-partition-quorum";
-    let said = refused("run --workload log --out x", &[nemesis]);
-    assert!(said.contains("--partitions 2 or more"), "{said}");
+    let text = refused("run --workload log --out x", &[nemesis]);
+    assert!(text.contains("--partitions 2 or more"), "{text}");
 }
 
 /// Lists what a run has left behind: namespaces, locks, mounts, data of nodes, and
@@ -285,8 +289,12 @@ fn interrupted_when(signal: Signal, begun: impl Fn(u32, &Path) -> bool) {
     }
     send(pid, signal);
     let output = running.wait_with_output().expect("a child of ours");
-    assert_eq!(output.status.code(), Some(4), "{}", said(&output));
-    assert!(said(&output).contains("interrupted"), "{}", said(&output));
+    assert_eq!(output.status.code(), Some(4), "{}", text_of(&output));
+    assert!(
+        text_of(&output).contains("interrupted"),
+        "{}",
+        text_of(&output)
+    );
     assert_eq!(left_of(pid, dir.path()), Vec::<String>::new());
     let processes = fs::read_dir("/proc").expect("readable").flatten();
     let path = dir.path().display().to_string();
@@ -331,13 +339,13 @@ fn acknowledged_writes_lost_by_a_lying_disk_are_detected() {
     let output = run(dir.path(), 20, &["--nemesis", "disk-lying", "--seed", "1"])
         .output()
         .expect("it starts");
-    let said = said(&output);
-    if said.contains("this machine lacks something") {
-        println!("skipped: {said}");
+    let text = text_of(&output);
+    if text.contains("this machine lacks something") {
+        println!("skipped: {text}");
         return;
     }
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("I2 not lost"), "{said}");
+    assert_eq!(output.status.code(), Some(1), "{text}");
+    assert!(text.contains("I2 not lost"), "{text}");
     let history = dir.path().join("run/history.jsonl").display().to_string();
     let checked = harness()
         .args(["check", &history])

@@ -7,22 +7,22 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use super::{harness, said, send};
+use super::{harness, send, text_of};
 
 #[test]
 fn an_idle_seed_has_no_verdict_and_prints_its_reproduction_command() {
     let no_time = ["sim", "--ticks", "1", "--seeds", "1"];
     let output = harness().args(no_time).output().expect("it starts");
-    let simulated = said(&output);
+    let simulated = text_of(&output);
     assert_eq!(output.status.code(), Some(3), "{simulated}");
     let traced = harness().args(no_time).arg("--trace").output();
     let traced = traced.expect("it starts");
-    assert_eq!(traced.status.code(), Some(3), "{}", said(&traced));
+    assert_eq!(traced.status.code(), Some(3), "{}", text_of(&traced));
     let repeated = "repeat it: huntlog-jepsen sim --ticks 1 --seeds 1 --trace\n";
     for part in ["no verdict: ", " a second), ", repeated] {
         assert!(simulated.contains(part), "{part} is not in {simulated}");
     }
-    assert!(said(&traced).contains(repeated), "{}", said(&traced));
+    assert!(text_of(&traced).contains(repeated), "{}", text_of(&traced));
 }
 
 /// The running processes that `pid` has started for seeds.
@@ -67,8 +67,12 @@ fn an_interrupted_simulation_stops_its_seed_processes() {
         let pid = running.id();
         send(pid, signal);
         let output = running.wait_with_output().expect("a child of ours");
-        assert_eq!(output.status.code(), Some(4), "{}", said(&output));
-        assert!(said(&output).contains("interrupted"), "{}", said(&output));
+        assert_eq!(output.status.code(), Some(4), "{}", text_of(&output));
+        assert!(
+            text_of(&output).contains("interrupted"),
+            "{}",
+            text_of(&output)
+        );
         assert_eq!(seeds_of(pid), Vec::<u32>::new(), "{signal:?}");
     }
 }
@@ -96,7 +100,7 @@ fn a_killed_seed_process_is_reported_as_unfinished() {
         send(seed, Signal::KILL);
     }
     let output = running.wait_with_output().expect("a child of ours");
-    let said = said(&output);
-    assert_eq!(output.status.code(), Some(4), "{said}");
-    assert!(said.contains("1 came to no end: [1]"), "{said}");
+    let text = text_of(&output);
+    assert_eq!(output.status.code(), Some(4), "{text}");
+    assert!(text.contains("1 came to no end: [1]"), "{text}");
 }

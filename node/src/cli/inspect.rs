@@ -386,11 +386,11 @@ mod tests {
             },
             payload: vec![1; 100].into(),
         });
-        let (said, done) = mpsc::channel();
+        let (progress, done) = mpsc::channel();
         let log = storage.partition(PartitionId(0));
         log.append(
             entries.collect(),
-            Box::new(move |done| drop(said.send(done))),
+            Box::new(move |done| drop(progress.send(done))),
         );
         done.recv().expect("answered").expect("durable");
         storage.close().expect("closed");

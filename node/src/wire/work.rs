@@ -119,7 +119,7 @@ pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, Inv
 }
 
 pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage, InvalidRequest> {
-    use v1::SettlementOutcome as Said;
+    use v1::SettlementOutcome;
     let mut faults = Faults::default();
     let settlements = faults.at_most(&request.settlements, limits::SETTLEMENTS_MAX, "settlements");
     let mut checked = Vec::with_capacity(settlements.len());
@@ -142,14 +142,14 @@ pub(crate) fn worker_message(request: &v1::WorkRequest) -> Result<WorkerMessage,
             .floor_char_boundary(limits::GROUP_REASON_BYTES_MAX);
         let reason = settlement.reason[..end].to_owned();
         let outcome = match settlement.outcome() {
-            Said::Done => Outcome::Done,
-            Said::Unavailable => Outcome::Unavailable { delay_ms, reason },
-            said @ (Said::Retry | Said::Park) => Outcome::Failed {
-                park: said == Said::Park,
+            SettlementOutcome::Done => Outcome::Done,
+            SettlementOutcome::Unavailable => Outcome::Unavailable { delay_ms, reason },
+            failure @ (SettlementOutcome::Retry | SettlementOutcome::Park) => Outcome::Failed {
+                park: failure == SettlementOutcome::Park,
                 delay_ms,
                 reason,
             },
-            Said::Unspecified => {
+            SettlementOutcome::Unspecified => {
                 faults.add(
                     format_args!("settlements[{at}].outcome"),
                     "an outcome is needed",

@@ -51,12 +51,12 @@ fn child() {
     identify(&storage);
     let log = storage.partition(PartitionId(0));
     let term = log.vote().map_or(1, |vote| vote.term + 1);
-    let (said, lines) = mpsc::channel::<String>();
+    let (output, lines) = mpsc::channel::<String>();
     let say = move |line: String| {
-        let said = said.clone();
+        let output = output.clone();
         let done: huntlog_storage::Done = Box::new(move |result| {
             if result.is_ok() {
-                drop(said.send(line));
+                drop(output.send(line));
             }
         });
         done

@@ -1,6 +1,6 @@
 //! The exit statuses and log lines that each fault explains.
 
-use super::super::excuses::{Expected, Said};
+use super::super::excuses::{Expected, LogPattern};
 use super::super::faults::Fault;
 
 /// A node's exit statuses. `FAILED` is a failure while running, `LACKING` is a missing resource
@@ -21,95 +21,95 @@ const DISK: &[&str] = &[
 const ANYTHING: &[&str] = &[""];
 
 /// The errors logged during and after a failed write to the log or the index.
-const STORAGE_FAILS: &[Said] = &[
-    said("the storage has failed and refuses everything", DISK),
-    said("the node stops", DISK),
-    said("the storage did not close cleanly", DISK),
-    said("the index did not close cleanly", DISK),
-    said("io_completed: IOFlushed error", DISK),
-    said(
+const STORAGE_FAILS: &[LogPattern] = &[
+    pattern("the storage has failed and refuses everything", DISK),
+    pattern("the node stops", DISK),
+    pattern("the storage did not close cleanly", DISK),
+    pattern("the index did not close cleanly", DISK),
+    pattern("io_completed: IOFlushed error", DISK),
+    pattern(
         "RaftCore received Notification::StorageError: when Write ",
         DISK,
     ),
-    said("RaftCore::main error: when Write ", DISK),
-    said("state machine worker failed", DISK),
+    pattern("RaftCore::main error: when Write ", DISK),
+    pattern("state machine worker failed", DISK),
     // Logged if the task that applies entries ends before Raft's core does.
-    said("the state machine worker stopped", ANYTHING),
+    pattern("the state machine worker stopped", ANYTHING),
     // After one entry fails to be written, the next is refused because it would leave a gap.
-    said(
+    pattern(
         "io_completed: IOFlushed error: refused, nothing was written",
         &["does not follow the last one"],
     ),
-    said("raft did not stop cleanly", ANYTHING),
+    pattern("raft did not stop cleanly", ANYTHING),
     // The scrubber may hit a read error before the log's writer notices the failed disk.
-    said("a segment is damaged", DISK),
-    said("a snapshot is damaged and set aside", DISK),
-    said("the snapshot's header is damaged", ANYTHING),
+    pattern("a segment is damaged", DISK),
+    pattern("a snapshot is damaged and set aside", DISK),
+    pattern("the snapshot's header is damaged", ANYTHING),
 ];
 /// The errors logged if replication reads the log from a failed disk. The node's exit also cancels
 /// a read that is under way.
-const READS_FAIL: &[Said] = &[
-    said("when Read Logs: ", READ_CAUSES),
-    said("state machine worker failed", READ_CAUSES),
-    said(
+const READS_FAIL: &[LogPattern] = &[
+    pattern("when Read Logs: ", READ_CAUSES),
+    pattern("state machine worker failed", READ_CAUSES),
+    pattern(
         "RaftCore received Notification::StorageError: when Read Logs: ",
         READ_CAUSES,
     ),
-    said("RaftCore::main error: when Read Logs: ", READ_CAUSES),
+    pattern("RaftCore::main error: when Read Logs: ", READ_CAUSES),
 ];
 const READ_CAUSES: &[&str] = &["Input/output error", "was cancelled"];
 /// openraft logs an error for each request that reaches it while it stops.
-const RAFT_STOPS: &[Said] = &[
-    said("stream_append: RaftCore stopped", ANYTHING),
-    said("failed to send RaftMsg to RaftCore", ANYTHING),
-    said("failed to receive from RaftCore", ANYTHING),
-    said("failed to report metrics, error: watch channel", ANYTHING),
+const RAFT_STOPS: &[LogPattern] = &[
+    pattern("stream_append: RaftCore stopped", ANYTHING),
+    pattern("failed to send RaftMsg to RaftCore", ANYTHING),
+    pattern("failed to receive from RaftCore", ANYTHING),
+    pattern("failed to report metrics, error: watch channel", ANYTHING),
     // Releases before 0.11.0 query its state for a stale read.
-    said("openraft::raft::Raft<_, _>::with_raft_state: ", ANYTHING),
-    said(
+    pattern("openraft::raft::Raft<_, _>::with_raft_state: ", ANYTHING),
+    pattern(
         "openraft::raft::raft_inner::RaftInner<_>::recv_msg: error",
         ANYTHING,
     ),
-    said("HeartbeatWorker(", &["failed to send HeartbeatProgress"]),
+    pattern("HeartbeatWorker(", &["failed to send HeartbeatProgress"]),
 ];
 /// The errors logged when the index has lost its unsynced data and is rebuilt.
-const INDEX_BEHIND: &[Said] = &[
-    said("the index is damaged; ", ANYTHING),
-    said("the index has blobs", ANYTHING),
+const INDEX_BEHIND: &[LogPattern] = &[
+    pattern("the index is damaged; ", ANYTHING),
+    pattern("the index has blobs", ANYTHING),
 ];
-const STARTS_FULL: &[Said] = &[said("the disk is full; starting with the ", ANYTHING)];
+const STARTS_FULL: &[LogPattern] = &[pattern("the disk is full; starting with the ", ANYTHING)];
 const DAMAGED: &[&str] = &["is damaged"];
-const DAMAGE: &[Said] = &[
-    said("the node stops", DAMAGED),
-    said("the storage has failed", DAMAGED),
-    said("a segment is damaged", DAMAGED),
-    said("RaftCore::main error: when ", DAMAGED),
-    said("state machine worker failed", DAMAGED),
-    said("RaftCore received Notification::StorageError", DAMAGED),
+const DAMAGE: &[LogPattern] = &[
+    pattern("the node stops", DAMAGED),
+    pattern("the storage has failed", DAMAGED),
+    pattern("a segment is damaged", DAMAGED),
+    pattern("RaftCore::main error: when ", DAMAGED),
+    pattern("state machine worker failed", DAMAGED),
+    pattern("RaftCore received Notification::StorageError", DAMAGED),
 ];
-const EMPTIED: &[Said] = &[
-    said("the node stops", &["it was emptied or "]),
-    said("a peer refuses this node", &["it was emptied or "]),
+const EMPTIED: &[LogPattern] = &[
+    pattern("the node stops", &["it was emptied or "]),
+    pattern("a peer refuses this node", &["it was emptied or "]),
 ];
-const CHANGE_REFUSED: &[Said] = &[
-    said("the first step error: has to forward request to", ANYTHING),
-    said("the second step error: has to forward request to", ANYTHING),
-    said(
+const CHANGE_REFUSED: &[LogPattern] = &[
+    pattern("the first step error: has to forward request to", ANYTHING),
+    pattern("the second step error: has to forward request to", ANYTHING),
+    pattern(
         "the first step error: log entry discarded on leader change",
         ANYTHING,
     ),
-    said(
+    pattern(
         "the second step error: log entry discarded on leader change",
         ANYTHING,
     ),
 ];
-const REMOVED: &[Said] = &[
-    said("the node stops", &["removed"]),
-    said("a peer refuses this node", &["removed"]),
+const REMOVED: &[LogPattern] = &[
+    pattern("the node stops", &["removed"]),
+    pattern("a peer refuses this node", &["removed"]),
 ];
 
-const fn said(begins: &'static str, because: &'static [&'static str]) -> Said {
-    Said { begins, because }
+const fn pattern(begins: &'static str, because: &'static [&'static str]) -> LogPattern {
+    LogPattern { begins, because }
 }
 
 /// The node's syncs fail. They also fail in a power cut, because the disk is shut down

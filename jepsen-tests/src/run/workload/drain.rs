@@ -147,10 +147,10 @@ mod tests {
         stuck.push(Stuck::Refused("reading h1-0: DAMAGED".to_owned()));
         let findings = findings(stuck);
         assert_eq!(findings.len(), 2, "{findings:?}");
-        let said = findings[1].to_string();
+        let output = findings[1].to_string();
         assert!(
-            said.contains("reading h0-0") && said.contains("more"),
-            "{said}"
+            output.contains("reading h0-0") && output.contains("more"),
+            "{output}"
         );
     }
 }

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared, millis};
 use crate::sim::invariants::{
-    LeadersRise, LevelsRise, NeverBack, Remembered, Said, SameState, covered,
+    LeadersRise, LevelsRise, NeverBack, NodeReport, Remembered, SameState, covered,
 };
 use crate::sim::random::Random;
 
@@ -55,7 +55,7 @@ impl Seen {
         };
         let synced = status.committed_log_index.min(status.durable_log_index);
         self.replicas.reported(node, synced);
-        let said = Said {
+        let report = NodeReport {
             node,
             term: status.term,
             leader: status.leader_id,
@@ -79,9 +79,9 @@ impl Seen {
             false => Ok(()),
         };
         let judged = [
-            self.leaders.see(&said),
-            self.states.see(&said),
-            self.levels.see(&said),
+            self.leaders.see(&report),
+            self.states.see(&report),
+            self.levels.see(&report),
             covered,
         ];
         self.violations

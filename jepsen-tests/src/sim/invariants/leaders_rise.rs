@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Said;
+use super::NodeReport;
 
 /// The leaderships seen so far.
 #[derive(Debug, Default)]
@@ -19,25 +19,25 @@ pub(in crate::sim) struct LeadersRise {
 }
 
 impl LeadersRise {
-    pub(in crate::sim) fn see(&mut self, said: &Said) -> Result<(), String> {
-        if said.leader == said.node {
-            self.led.insert((said.term, said.node));
+    pub(in crate::sim) fn see(&mut self, report: &NodeReport) -> Result<(), String> {
+        if report.leader == report.node {
+            self.led.insert((report.term, report.node));
         }
-        let (term, leadership) = self.highest.entry(said.node).or_default();
-        if said.term < *term {
+        let (term, leadership) = self.highest.entry(report.node).or_default();
+        if report.term < *term {
             return Err(format!(
                 "node {} went back from term {term} to {}",
-                said.node, said.term
+                report.node, report.term
             ));
         }
-        *term = said.term;
+        *term = report.term;
         // 0 means that the node knows of no leader, for example during an election.
-        if said.leader != 0 {
-            let follows = (said.term, said.leader);
+        if report.leader != 0 {
+            let follows = (report.term, report.leader);
             if follows < *leadership {
                 return Err(format!(
                     "node {} went back from the leader {} of term {} to {}",
-                    said.node, leadership.1, leadership.0, said.leader
+                    report.node, leadership.1, leadership.0, report.leader
                 ));
             }
             *leadership = follows;
@@ -55,29 +55,29 @@ impl LeadersRise {
 mod tests {
     use super::*;
 
-    fn said(node: u64, term: u64, leader: u64) -> Said {
-        Said {
+    fn report(node: u64, term: u64, leader: u64) -> NodeReport {
+        NodeReport {
             node,
             term,
             leader,
-            ..Said::default()
+            ..NodeReport::default()
         }
     }
 
     #[test]
     fn a_decreasing_term_is_detected() {
         let mut leaders = LeadersRise::default();
-        assert_eq!(leaders.see(&said(1, 4, 0)), Ok(()));
-        assert_eq!(leaders.see(&said(2, 3, 2)), Ok(()));
-        assert!(leaders.see(&said(1, 3, 2)).is_err());
+        assert_eq!(leaders.see(&report(1, 4, 0)), Ok(()));
+        assert_eq!(leaders.see(&report(2, 3, 2)), Ok(()));
+        assert!(leaders.see(&report(1, 3, 2)).is_err());
     }
 
     #[test]
     fn a_lower_leader_of_the_same_term_is_detected() {
         let mut leaders = LeadersRise::default();
-        assert_eq!(leaders.see(&said(1, 4, 2)), Ok(()));
-        assert_eq!(leaders.see(&said(1, 4, 0)), Ok(()));
-        assert_eq!(leaders.see(&said(1, 4, 3)), Ok(()));
-        assert!(leaders.see(&said(1, 4, 2)).is_err());
+        assert_eq!(leaders.see(&report(1, 4, 2)), Ok(()));
+        assert_eq!(leaders.see(&report(1, 4, 0)), Ok(()));
+        assert_eq!(leaders.see(&report(1, 4, 3)), Ok(()));
+        assert!(leaders.see(&report(1, 4, 2)).is_err());
     }
 }

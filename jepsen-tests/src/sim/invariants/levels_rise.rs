@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Said;
+use super::NodeReport;
 
 /// The ranges of log indexes at which nodes reported each level.
 #[derive(Debug, Default)]
@@ -17,15 +17,15 @@ pub(in crate::sim) struct LevelsRise {
 }
 
 impl LevelsRise {
-    pub(in crate::sim) fn see(&mut self, said: &Said) -> Result<(), String> {
-        if said.applied == 0 {
+    pub(in crate::sim) fn see(&mut self, report: &NodeReport) -> Result<(), String> {
+        if report.applied == 0 {
             return Ok(());
         }
-        let at = (said.applied, said.applied, said.node);
-        let (lowest, highest, node) = self.seen.entry(said.level).or_insert(at);
-        *lowest = said.applied.min(*lowest);
-        if said.applied > *highest {
-            (*highest, *node) = (said.applied, said.node);
+        let at = (report.applied, report.applied, report.node);
+        let (lowest, highest, node) = self.seen.entry(report.level).or_insert(at);
+        *lowest = report.applied.min(*lowest);
+        if report.applied > *highest {
+            (*highest, *node) = (report.applied, report.node);
         }
         let mut below = self.seen.iter().zip(self.seen.iter().skip(1));
         if let Some(((low, (_, last, node)), (high, (first, _, _)))) =
@@ -63,12 +63,12 @@ impl LevelsRise {
 mod tests {
     use super::*;
 
-    fn said(node: u64, applied: u64, level: u32) -> Said {
-        Said {
+    fn report(node: u64, applied: u64, level: u32) -> NodeReport {
+        NodeReport {
             node,
             applied,
             level,
-            ..Said::default()
+            ..NodeReport::default()
         }
     }
 
@@ -76,7 +76,7 @@ mod tests {
     fn levels_that_rise_with_the_log_are_valid() {
         let mut levels = LevelsRise::default();
         for (node, applied, level) in [(1, 0, 0), (1, 5, 1), (2, 9, 2), (3, 4, 1), (3, 8, 1)] {
-            assert_eq!(levels.see(&said(node, applied, level)), Ok(()));
+            assert_eq!(levels.see(&report(node, applied, level)), Ok(()));
         }
         assert_eq!(levels.needed(2, 9), Ok(()));
         assert!(levels.needed(2, 8).is_err(), "node 3 was at level 1 there");
@@ -86,9 +86,9 @@ mod tests {
     fn a_level_that_contradicts_the_log_is_detected() {
         for (applied, level) in [(9, 1), (5, 2), (4, 2)] {
             let mut levels = LevelsRise::default();
-            assert_eq!(levels.see(&said(1, 5, 1)), Ok(()));
-            assert_eq!(levels.see(&said(1, 9, 2)), Ok(()));
-            assert!(levels.see(&said(2, applied, level)).is_err(), "{applied}");
+            assert_eq!(levels.see(&report(1, 5, 1)), Ok(()));
+            assert_eq!(levels.see(&report(1, 9, 2)), Ok(()));
+            assert!(levels.see(&report(2, applied, level)).is_err(), "{applied}");
         }
     }
 }

@@ -46,7 +46,7 @@ pub(super) use same_state::SameState;
 
 /// A node's report of its own state.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Said {
+pub(super) struct NodeReport {
     pub(super) node: u64,
     pub(super) term: u64,
     /// The leader it knows of, perhaps itself; 0 for none.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::Said;
+use super::NodeReport;
 
 /// The digests that nodes have reported of their states.
 #[derive(Debug, Default)]
@@ -14,27 +14,27 @@ pub(in crate::sim) struct SameState {
 }
 
 impl SameState {
-    pub(in crate::sim) fn see(&mut self, said: &Said) -> Result<(), String> {
-        if said.digest.is_empty() {
-            if said.applied == 0 {
+    pub(in crate::sim) fn see(&mut self, report: &NodeReport) -> Result<(), String> {
+        if report.digest.is_empty() {
+            if report.applied == 0 {
                 return Ok(());
             }
             return Err(format!(
                 "I7: node {} has applied log index {} and no digest of it",
-                said.node, said.applied
+                report.node, report.applied
             ));
         }
         let (digest, first) = self
             .digests
-            .entry(said.applied)
-            .or_insert_with(|| (said.digest.clone(), said.node));
-        if *digest == said.digest {
-            self.compared += u64::from(*first != said.node);
+            .entry(report.applied)
+            .or_insert_with(|| (report.digest.clone(), report.node));
+        if *digest == report.digest {
+            self.compared += u64::from(*first != report.node);
             return Ok(());
         }
         Err(format!(
             "I7: at log index {} node {} has another digest than node {first} had",
-            said.applied, said.node
+            report.applied, report.node
         ))
     }
 
@@ -51,24 +51,24 @@ mod tests {
     #[test]
     fn a_missing_digest_is_detected() {
         let mut state = SameState::default();
-        let said = |applied| Said {
+        let report = |applied| NodeReport {
             node: 1,
             applied,
-            ..Said::default()
+            ..NodeReport::default()
         };
-        assert_eq!(state.see(&said(0)), Ok(()));
-        assert!(state.see(&said(7)).is_err());
+        assert_eq!(state.see(&report(0)), Ok(()));
+        assert!(state.see(&report(7)).is_err());
         assert_eq!(state.compared(), 0);
     }
 
     #[test]
     fn different_digests_at_one_index_are_detected() {
         let mut state = SameState::default();
-        let at = |node, applied, digest: &[u8]| Said {
+        let at = |node, applied, digest: &[u8]| NodeReport {
             node,
             applied,
             digest: digest.to_vec(),
-            ..Said::default()
+            ..NodeReport::default()
         };
         assert_eq!(state.see(&at(1, 7, b"a")), Ok(()));
         assert_eq!(state.see(&at(2, 8, b"b")), Ok(()));

@@ -114,7 +114,7 @@ impl World {
             match loud(&text, &self.known(host)) {
                 Ok(Explained::Disk) => {}
                 Ok(Explained::Removed) => {
-                    self.said_removed.insert(host);
+                    self.reported_removed.insert(host);
                 }
                 Err(text) => self
                     .violations
@@ -139,7 +139,10 @@ impl World {
     /// removal.
     pub(in crate::sim) fn judge_removed(&mut self) {
         let members = self.common().seen.lock().members().unwrap_or_default();
-        for id in members.iter().filter(|id| self.said_removed.contains(id)) {
+        for id in members
+            .iter()
+            .filter(|id| self.reported_removed.contains(id))
+        {
             self.violations.push(format!(
                 "I12: node {id} was told that it is no member, and it is one"
             ));

@@ -65,7 +65,7 @@ pub(super) struct World {
     /// last check of the disks.
     judged: (u64, Duration),
     /// Nodes that were told that they are no longer members.
-    said_removed: BTreeSet<u64>,
+    reported_removed: BTreeSet<u64>,
     pub(super) violations: Vec<String>,
 }
 
@@ -134,7 +134,7 @@ impl World {
             setup,
             clock,
             judged: (0, Duration::ZERO),
-            said_removed: BTreeSet::new(),
+            reported_removed: BTreeSet::new(),
             violations: Vec::new(),
         }
     }
@@ -442,7 +442,7 @@ impl World {
                 None | Some(Ok(Explained::Disk)) => {}
                 Some(Ok(Explained::Removed)) => {
                     machine.retired = true;
-                    self.said_removed.insert(id);
+                    self.reported_removed.insert(id);
                 }
                 Some(Err(unexplained)) => self
                     .violations

@@ -47,14 +47,14 @@ pub(crate) async fn compact(cluster: &Cluster, id: u64, flags: &[&str]) -> Answe
 pub(crate) async fn restart_compacted(cluster: &mut Cluster, id: u64, flags: &[&str]) -> String {
     cluster.node(id).stop().await.expect("stopped");
     let answer = compact(cluster, id, flags).await;
-    let said = answer.text();
+    let output = answer.text();
     answer.done();
     let inspected = cluster.node(id).inspect().await.expect("readable");
     for finding in inspected["findings"].as_array().expect("a list") {
         assert_eq!(finding["severity"], "note", "node {id}: {finding}");
     }
     bring_up(cluster, id).await;
-    said
+    output
 }
 
 /// Returns the nodes that the doctor names under `condition`.

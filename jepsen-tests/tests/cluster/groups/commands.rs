@@ -86,9 +86,9 @@ async fn a_commands_exit_status_settles_its_delivery() {
         "g 0 8 1 1\n"
     );
     assert_eq!(stage.count_effects().await, 1);
-    let said = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
+    let output = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
     assert_contains!(
-        said,
+        output,
         "rejected: REJECT_REASON_HUNT_UNKNOWN",
         "it is down",
         "working for group g as worker-"

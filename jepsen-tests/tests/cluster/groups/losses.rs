@@ -15,13 +15,13 @@ const LOST: &str = "retention has deleted events";
 /// Checks that a worker and every command tell of the group's loss, until it is acknowledged.
 async fn is_told_until_acknowledged(stage: &Stage) {
     let _worker = work(stage, "true", "-j 1");
-    let said = stage.cluster.dir().join("said");
-    let has_said = async || {
-        fs::read_to_string(&said)
+    let output = stage.cluster.dir().join("said");
+    let has_warned = async || {
+        fs::read_to_string(&output)
             .ok()
             .filter(|it| it.contains(LOST))
     };
-    until(&stage.cluster, "the worker's warning", has_said).await;
+    until(&stage.cluster, "the worker's warning", has_warned).await;
     // Once the group is at the end of the log, retention can take nothing more from it.
     stage.append(&["h0"], "kept").await;
     stage.lags(0).await;

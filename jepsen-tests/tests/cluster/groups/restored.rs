@@ -41,8 +41,8 @@ async fn tail_across_a_restore_offers_no_position_that_skips_events() {
 
     restore_backup(&mut stage).await;
     let ended = Answer::from(tail.wait_with_output().await.expect("it ends"));
-    let said = ended.refused("HISTORY_FORKED");
-    let offered = said.lines().find_map(|it| it.split_once("--from "));
+    let output = ended.refused("HISTORY_FORKED");
+    let offered = output.lines().find_map(|it| it.split_once("--from "));
     let (_, position) = offered.expect("a position");
     let read = ask(&endpoints, &format!("event read --from {position}")).await;
     read.refused("HISTORY_FORKED");

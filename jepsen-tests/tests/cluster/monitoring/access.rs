@@ -38,11 +38,11 @@ async fn a_node_that_refuses_the_doctor_is_not_reported_down() {
         (top, &flags[..], 0, &["partial_answer", "`ada` is unknown"]),
     ] {
         let line = format!("{command} --timeout=20s {}", flags.join(" "));
-        let (found, said) = ask_text(&endpoints, &line).await;
-        assert_eq!(found, status, "{said}");
-        assert!(reasons.iter().all(|it| said.contains(it)), "{said}");
+        let (found, output) = ask_text(&endpoints, &line).await;
+        assert_eq!(found, status, "{output}");
+        assert!(reasons.iter().all(|it| output.contains(it)), "{output}");
         for untrue in ["node_down", "no_quorum", "no node responds"] {
-            assert!(!said.contains(untrue), "{said}");
+            assert!(!output.contains(untrue), "{output}");
         }
     }
 }

@@ -93,8 +93,8 @@ async fn a_bundle_contains_no_secrets() {
     let file = cluster.dir().join("bundle.tar.gz");
     for names in ["", "--names"] {
         let words = format!("debug bundle --timeout=20s {} {names}", file.display());
-        let (status, said) = ask_text(&endpoints, &words).await;
-        assert!(status == 0 && !said.contains("warning"), "{said}");
+        let (status, output) = ask_text(&endpoints, &words).await;
+        assert!(status == 0 && !output.contains("warning"), "{output}");
         let all = unpacked(&file, "*").to_lowercase();
         assert_eq!(all.contains("sesame-session"), !names.is_empty());
         assert!(!all.contains(&hash));
@@ -131,9 +131,9 @@ async fn a_bundle_of_a_broken_cluster_lists_its_missing_parts() {
 
     assert_eq!(ask_text(&endpoints[..1], &words).await.0, 4);
     assert!(unpacked(&file, "*/doctor.txt").contains("node_down"));
-    let (status, said) = ask_text(&endpoints, "debug bundle /no/such/b.tar.gz").await;
+    let (status, output) = ask_text(&endpoints, "debug bundle /no/such/b.tar.gz").await;
     assert!(
-        status == 1 && said.contains("writing /no/such/b.tar.gz"),
-        "{said}"
+        status == 1 && output.contains("writing /no/such/b.tar.gz"),
+        "{output}"
     );
 }

@@ -74,8 +74,11 @@ async fn stalls_caused_by_hung_follower_disks_are_detected() {
     ward.cluster.disk(3).freeze().expect("frozen");
     let _thaw = Thaw(ward.cluster.disk(3));
     ward.finds(CommitStalled, "the disk of node 3").await;
-    let (status, said) = ask_text(&ward.cluster.endpoints(), "cluster health").await;
-    assert!(status != 0 && said.contains("the disk of node 3"), "{said}");
+    let (status, output) = ask_text(&ward.cluster.endpoints(), "cluster health").await;
+    assert!(
+        status != 0 && output.contains("the disk of node 3"),
+        "{output}"
+    );
 }
 
 /// Thaws a disk when dropped. A process that waits for a frozen disk cannot be killed.
@@ -123,8 +126,8 @@ async fn clock_skew_and_a_time_jump_are_detected() {
     }
     ward.cluster.start_all().expect("started");
     ward.finds(TimeJump, "accept-time").await;
-    let (_, said) = ask_text(&ward.cluster.endpoints(), "doctor --fast").await;
-    assert_contains!(said, "ahead of the machine that runs huntctl");
+    let (_, output) = ask_text(&ward.cluster.endpoints(), "doctor --fast").await;
+    assert_contains!(output, "ahead of the machine that runs huntctl");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -148,8 +148,11 @@ async fn a_port_other_than_a_client_port_gives_exit_status_4() {
         format!("{}:1", spec.ip),
     ];
     for command in ["doctor", "top"] {
-        let (status, said) = ask_text(&wrong, &format!("{command} --timeout=500ms")).await;
-        assert_eq!(status, 4, "{said}");
-        assert!(wrong.iter().all(|address| said.contains(address)), "{said}");
+        let (status, output) = ask_text(&wrong, &format!("{command} --timeout=500ms")).await;
+        assert_eq!(status, 4, "{output}");
+        assert!(
+            wrong.iter().all(|address| output.contains(address)),
+            "{output}"
+        );
     }
 }

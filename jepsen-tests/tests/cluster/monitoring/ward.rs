@@ -59,19 +59,19 @@ impl Ward {
         {
             let line = format!("doctor {pace} --timeout=1s");
             let answer = Answer::of(&mut huntctl_on(&self.cluster, &line)).await;
-            let said = answer.text();
+            let output = answer.text();
             let heading = format!("{} {}: ", row.severity.name().to_uppercase(), row.id);
-            let finding = said.split("\n\n").find(|it| it.starts_with(&heading));
+            let finding = output.split("\n\n").find(|it| it.starts_with(&heading));
             let lines = finding.unwrap_or_default().lines();
             let mut particular =
                 lines.filter(|it| it.starts_with("  evidence ") || it.starts_with("  run "));
             if particular.any(|line| line.contains(evidence)) {
-                assert_eq!(answer.status, 5, "{said}");
+                assert_eq!(answer.status, 5, "{output}");
                 break;
             }
             assert!(
                 Instant::now() < deadline,
-                "no {} with {evidence:?} in\n{said}",
+                "no {} with {evidence:?} in\n{output}",
                 row.id
             );
         }

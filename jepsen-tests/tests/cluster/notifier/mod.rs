@@ -128,21 +128,21 @@ impl Stage {
     /// Runs a command with the file of the instance [`PORT`], and expects this status and text.
     async fn expect(&self, words: &str, status: i32, text: &str) -> String {
         let answer = Answer::of(&mut self.command(PORT, words)).await;
-        let said = answer.text();
-        assert_eq!(answer.status, status, "{said}");
-        assert_contains!(said, text);
-        said
+        let output = answer.text();
+        assert_eq!(answer.status, status, "{output}");
+        assert_contains!(output, text);
+        output
     }
 
     async fn group(&self, endpoint: &str) -> String {
-        let (said, start) = (
+        let (output, start) = (
             self.expect("check", 0, "ok").await,
             format!("notify-{endpoint}-"),
         );
-        let mut words = said.split_whitespace();
+        let mut words = output.split_whitespace();
         words
             .find(|it| it.starts_with(&start))
-            .expect(&said)
+            .expect(&output)
             .to_owned()
     }
 

@@ -66,10 +66,10 @@ async fn new_or_restarted_nodes_cannot_change_the_partition_count() {
             .start_with(&[(VARIABLE, other)])
             .expect("started");
         waits(&cluster, 2).await;
-        let said = with_node(&endpoints, "member add", &new)
+        let output = with_node(&endpoints, "member add", &new)
             .await
             .refused("cluster.partitions");
-        assert!(names_both(&said, [&formed, other]), "{said}");
+        assert!(names_both(&output, [&formed, other]), "{output}");
         cluster.remove(2).await.expect("ended");
 
         let node = cluster.node(1);

@@ -270,7 +270,7 @@ async fn an_amendment_is_recomputed_after_a_conflict_and_for_each_batch() {
     let mut amend = huntctl_on(&played.cluster, line);
     let amend = amend.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut amend = amend.expect("huntctl starts");
-    let mut said = BufReader::new(amend.stderr.take().expect("piped")).lines();
+    let mut output = BufReader::new(amend.stderr.take().expect("piped")).lines();
     let producer = played.client.session("busy").await.expect("opened");
     let guess = async {
         loop {
@@ -281,7 +281,7 @@ async fn an_amendment_is_recomputed_after_a_conflict_and_for_each_batch() {
         }
     };
     let line = tokio::select! {
-        line = said.next_line() => line.expect("text").unwrap_or_default(),
+        line = output.next_line() => line.expect("text").unwrap_or_default(),
         never = guess => never,
     };
     assert_contains!(line, "computing the amendment again");

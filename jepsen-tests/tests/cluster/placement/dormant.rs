@@ -71,9 +71,9 @@ async fn replicas_that_are_dropped_after_growth_catch_up_when_they_move_back() {
     doctor_names(&cluster, PENDING, &[1, 2, 3, 4, 5, 6]).await;
 
     for id in 1..=6 {
-        let said = restart_compacted(&mut cluster, id, DROP).await;
-        assert!(id > 3 || said.contains("can be dropped"), "{said}");
-        assert!(!stores_name(&cluster, id).await, "node {id}: {said}");
+        let output = restart_compacted(&mut cluster, id, DROP).await;
+        assert!(id > 3 || output.contains("can be dropped"), "{output}");
+        assert!(!stores_name(&cluster, id).await, "node {id}: {output}");
         settled(&cluster).await;
         load.progress(&cluster, 5).await;
     }
@@ -135,8 +135,8 @@ async fn a_dormant_replica_keeps_an_erasure_pending_until_it_is_dropped_over_tls
     assert!(stores_name(&cluster, former).await);
     doctor_names(&cluster, DORMANT, &[former]).await;
 
-    let said = restart_compacted(&mut cluster, former, DROP).await;
-    assert_contains!(said, "Partition 1 is dormant here", "can be dropped");
+    let output = restart_compacted(&mut cluster, former, DROP).await;
+    assert_contains!(output, "Partition 1 is dormant here", "can be dropped");
     assert!(!stores_name(&cluster, former).await);
     doctor_names(&cluster, DORMANT, &[]).await;
     doctor_names(&cluster, PENDING, &[]).await;

@@ -147,8 +147,8 @@ async fn expiry_warnings_cover_only_certificates_and_cas_in_use() {
     command
         .args(secrets.flags("other"))
         .args(["member", "list"]);
-    let said = succeed(command).await.stderr;
-    assert!(String::from_utf8_lossy(&said).contains("other.pem is valid until"));
+    let output = succeed(command).await.stderr;
+    assert!(String::from_utf8_lossy(&output).contains("other.pem is valid until"));
     let warned = until(&cluster, "a warning", warning).await;
     assert!(
         warned.code == "certificate_expires_soon"

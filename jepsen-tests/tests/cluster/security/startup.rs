@@ -38,10 +38,10 @@ pub(crate) async fn check_says(cluster: &Cluster, status: i32, parts: &[&str]) {
         .output()
         .await
         .expect("it starts");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let stdout = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(status), "{parts:?}: {output:?}");
     assert!(
-        parts.iter().all(|part| said.contains(part)),
+        parts.iter().all(|part| stdout.contains(part)),
         "{parts:?}: {output:?}"
     );
 }

@@ -73,13 +73,13 @@ impl PeerHistory {
                 node: node.clone(),
             };
         }
-        let said: Option<Vec<u64>> = others
+        let offsets: Option<Vec<u64>> = others
             .keys()
             .map(|id| self.known.get(id).map(|known| known.earliest_offset))
             .collect();
-        said.map_or(HistoryElsewhere::Unknown, |said| {
+        offsets.map_or(HistoryElsewhere::Unknown, |offsets| {
             HistoryElsewhere::Nowhere {
-                earliest: said.into_iter().min(),
+                earliest: offsets.into_iter().min(),
             }
         })
     }

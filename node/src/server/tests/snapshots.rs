@@ -405,12 +405,12 @@ async fn without_snapshot_and_history_a_node_refuses_its_directory() {
             matches!(&error, NodeError::Partition(error) if error.is_lasting()),
             "{error}"
         );
-        for said in [
+        for output in [
             ".snapshot",
             &format!("entries 0 to {purged} of partition 0 are missing"),
             "rejoin the cluster under a new node id",
         ] {
-            assert!(error.to_string().contains(said), "{said:?}: {error}");
+            assert!(error.to_string().contains(output), "{output:?}: {error}");
         }
     }
 }

@@ -99,10 +99,10 @@ thread_local! {
 
 /// Silences the process's panic hook for panics that are caught here.
 fn quiet_hook() {
-    let said = panic::take_hook();
+    let previous_hook = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         if !CAUGHT.get() {
-            said(info);
+            previous_hook(info);
         }
     }));
 }

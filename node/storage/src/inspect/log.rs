@@ -220,12 +220,12 @@ impl Inspector<'_> {
     }
 
     fn segment_fault(&mut self, file: &str, offset: u64, reason: &str, lost: bool) {
-        let said = self
+        let is_reported = self
             .inspection
             .findings
             .iter()
             .any(|finding| finding.file == file && finding.position == Some(offset));
-        if said {
+        if is_reported {
             return;
         }
         if lost {

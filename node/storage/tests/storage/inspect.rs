@@ -651,12 +651,17 @@ fn inspect_agrees_with_open_for_any_flipped_byte() {
                 served += 1;
             } else {
                 refused += 1;
-                let said = found.findings.iter().any(|finding| {
+                let output = found.findings.iter().any(|finding| {
                     finding.severity == Severity::Refused
                         && Path::new(&finding.file) == path
                         && finding.position.is_some_and(|at| at <= position as u64)
                 });
-                assert!(said, "{} {position}: {:?}", path.display(), found.findings);
+                assert!(
+                    output,
+                    "{} {position}: {:?}",
+                    path.display(),
+                    found.findings
+                );
             }
             change(&path, |bytes| bytes[position] ^= 0x20);
         }

@@ -75,13 +75,13 @@ fn a_scrub_reports_damage_with_position_and_remedy_and_continues() {
     let damaged = storage.damaged_segments();
     assert_eq!(damaged.keys().copied().collect::<Vec<_>>(), [1, 3]);
     for (number, path) in [(1, &paths[0]), (3, &paths[2])] {
-        let said = &damaged[&number];
+        let output = &damaged[&number];
         for part in [
             &*path.display().to_string(),
             "is damaged at byte",
             "rejoin under a new node id",
         ] {
-            assert!(said.contains(part), "{part:?} is not in {said}");
+            assert!(output.contains(part), "{part:?} is not in {output}");
         }
     }
     // The storage goes on, and a second pass finds nothing new.

@@ -121,18 +121,18 @@ impl Spawned {
         let clients: Vec<Client> = clients.collect::<Result<_, _>>()?;
         let began = Instant::now();
         loop {
-            let mut said = Vec::new();
+            let mut views = Vec::new();
             for client in &clients {
                 let status = client.status().await?;
-                said.push(Vec::from_iter(
+                views.push(Vec::from_iter(
                     status.partitions.iter().map(|p| p.leader_id),
                 ));
             }
-            let agreed = said.iter().all(|leaders| *leaders == said[0]);
+            let agreed = views.iter().all(|leaders| *leaders == views[0]);
             let position = |id: &u64| self.nodes.iter().position(|node| node.id == *id);
-            let leaders: Option<Vec<usize>> = said[0].iter().map(position).collect();
-            let share = said[0].len() / clients.len()..=said[0].len().div_ceil(clients.len());
-            let led = |node: &LocalNode| said[0].iter().filter(|id| **id == node.id).count();
+            let leaders: Option<Vec<usize>> = views[0].iter().map(position).collect();
+            let share = views[0].len() / clients.len()..=views[0].len().div_ceil(clients.len());
+            let led = |node: &LocalNode| views[0].iter().filter(|id| **id == node.id).count();
             let even = self.nodes.iter().all(|node| share.contains(&led(node)));
             if let Some(leaders) = leaders.filter(|_| agreed && even) {
                 return Ok(leaders);
@@ -142,7 +142,7 @@ impl Spawned {
             }
             if began.elapsed() > PATIENCE {
                 let words =
-                    format!("the nodes do not agree on evenly spread leaders: they name {said:?}");
+                    format!("the nodes do not agree on evenly spread leaders: they name {views:?}");
                 return Err(Failure::Unavailable(words));
             }
             tokio::time::sleep(POLL).await;

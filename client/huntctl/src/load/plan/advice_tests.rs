@@ -314,9 +314,9 @@ fn a_profile_is_checked() {
         ("\"player_bytes\":", "\"player_bytes\":-", "negative"),
         ("\"costs\"", "\"cost\"", "missing field `costs`"),
     ] {
-        let said = Profile::parse(text.replace(from, to).as_bytes())
+        let output = Profile::parse(text.replace(from, to).as_bytes())
             .expect_err(to)
             .to_string();
-        assert!(said.contains(fault), "{said}");
+        assert!(output.contains(fault), "{output}");
     }
 }

@@ -382,8 +382,8 @@ mod tests {
                 "line 7: machine.cores: expected a number above zero, not nan",
             ),
         ] {
-            let said = read_load(&format!("{LEAST}{rest}")).expect_err(rest);
-            assert!(said.contains(fault), "{said}");
+            let output = read_load(&format!("{LEAST}{rest}")).expect_err(rest);
+            assert!(output.contains(fault), "{output}");
         }
         assert!(
             read_load("")

@@ -528,11 +528,11 @@ fn ports_free(spec: &NodeSpec) -> Result<(), ClusterError> {
 /// unoptimised nodes share the CPU cores. With short timers, a node that gets no CPU time for a
 /// while would be taken for dead. `huntlog-jepsen run` and `matrix` use the defaults.
 fn with_timers(extra: &str) -> String {
-    const PATIENT: &str =
+    const LONG_TIMERS: &str =
         "[raft]\nheartbeat_ms = 50\nelection_min_ms = 150\nelection_max_ms = 300\n";
     match extra.contains("[raft]") {
         true => extra.to_owned(),
-        false => format!("{extra}\n{PATIENT}"),
+        false => format!("{extra}\n{LONG_TIMERS}"),
     }
 }
 

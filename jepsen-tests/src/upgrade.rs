@@ -35,7 +35,7 @@ const STALL_MAX: Duration = Duration::from_secs(1);
 /// The stall limit for runs that kill processes. A kill costs an election and a node restart.
 const STALL_MAX_KILLED: Duration = Duration::from_secs(3);
 /// The time limit for retrying a refused command.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The time for which the nodes keep working after each step.
 const WORK: Duration = Duration::from_secs(3);
 /// Frequent snapshots, so that each release has to start from a snapshot of the other.
@@ -337,10 +337,10 @@ impl Upgrade {
         }
     }
 
-    /// Repeats a command until it succeeds, for at most [`PATIENCE`]. The cluster
+    /// Repeats a command until it succeeds, for at most [`TIMEOUT`]. The cluster
     /// refuses some commands for a while after a node has started.
-    async fn ask_patiently(&self, arguments: &[&str]) -> Result<String, UpgradeError> {
-        let deadline = Instant::now() + PATIENCE;
+    async fn ask_with_retries(&self, arguments: &[&str]) -> Result<String, UpgradeError> {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             match self.ask(arguments).await {
                 Err(_) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
@@ -398,7 +398,7 @@ impl Upgrade {
         let mut taken = Vec::new();
         while taken.len() < self.cluster.nodes().len() {
             let text = self
-                .ask_patiently(&["-o", "json", "cluster", "upgrade-check"])
+                .ask_with_retries(&["-o", "json", "cluster", "upgrade-check"])
                 .await?;
             let check: Value = serde_json::from_str(&text)
                 .map_err(|error| wrong(format!("upgrade-check is no JSON: {error}")))?;
@@ -429,7 +429,7 @@ impl Upgrade {
                 }
                 let old = self.old.clone();
                 self.swap_program(next, &old, "downgraded").await?;
-                self.ask_patiently(&["cluster", "upgrade-check"]).await?;
+                self.ask_with_retries(&["cluster", "upgrade-check"]).await?;
                 self.swap_program(next, &new, "upgraded again").await?;
             }
         }
@@ -506,11 +506,11 @@ impl Upgrade {
     /// are accepted afterwards.
     async fn finalize(&mut self) -> Result<(), UpgradeError> {
         for event in OLD_EVENTS {
-            self.ask_patiently(&["event", "append", event]).await?;
+            self.ask_with_retries(&["event", "append", event]).await?;
         }
         self.refuse_new().await?;
         let began = Instant::now();
-        self.ask_patiently(&["cluster", "finalize"]).await?;
+        self.ask_with_retries(&["cluster", "finalize"]).await?;
         let took = began.elapsed();
         self.ask(&["cluster", "finalize"]).await?;
         let told = self.ask(&["cluster", "status"]).await?;
@@ -519,7 +519,7 @@ impl Upgrade {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }
         for (_, event) in NEW_EVENTS {
-            self.ask_patiently(&append_command(event)).await?;
+            self.ask_with_retries(&append_command(event)).await?;
         }
         self.steps.push(("finalized".to_owned(), took));
         Ok(())
@@ -536,7 +536,7 @@ impl Upgrade {
         let (old, new) = (self.old.clone(), self.new.clone());
         node.set_program(&old);
         node.start()?;
-        let status = tokio::time::timeout(PATIENCE, node.wait())
+        let status = tokio::time::timeout(TIMEOUT, node.wait())
             .await
             .map_err(|_| wrong(format!("node {id} of the old release runs")))??;
         let told = node.log().split_off(before);

@@ -37,7 +37,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_OPTIONS: &[u8; 20] = b"dirty_decay_ms:3000\0";
 
 /// Longest time that background work may keep the process from ending.
-const EXIT_PATIENCE: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 fn main() -> ExitStatus {
     #[cfg(feature = "planted-bugs")]
@@ -186,7 +186,7 @@ fn run(arguments: &RunArgs) -> ExitStatus {
     }
     let status = runtime.block_on(run_node(config, metrics, signals, &logs));
     // A disk that hangs must not keep a failed process from ending.
-    runtime.shutdown_timeout(EXIT_PATIENCE);
+    runtime.shutdown_timeout(EXIT_TIMEOUT);
     logs.flush();
     status
 }

@@ -53,16 +53,16 @@ impl Activity {
         last.map_or(start, |last| last.max(start))
     }
 
-    /// Awaits `future`, but gives up after `patience` without progress. A response can be large, or
+    /// Awaits `future`, but gives up after `timeout` without progress. A response can be large, or
     /// queue behind a large one.
     pub async fn unless_silent<F: Future>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         future: F,
     ) -> Option<F::Output> {
         let (mut future, mut since) = (pin!(future), Instant::now());
         loop {
-            match tokio::time::timeout_at(since + patience, &mut future).await {
+            match tokio::time::timeout_at(since + timeout, &mut future).await {
                 Ok(output) => return Some(output),
                 Err(_) if self.progress_since(since) == since => return None,
                 Err(_) => since = self.progress_since(since),

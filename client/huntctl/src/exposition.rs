@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// The longest wait for a node's answer.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum size of an answer, in bytes.
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;
@@ -160,7 +160,7 @@ impl Scraper {
 
     /// Fetches the metrics of the node whose admin port is at `address`.
     pub(crate) async fn fetch_metrics(&self, address: &str) -> Result<Exposition, String> {
-        match tokio::time::timeout(PATIENCE, self.get(address, "/metrics")).await {
+        match tokio::time::timeout(TIMEOUT, self.get(address, "/metrics")).await {
             Ok(Ok((200, text))) => Ok(Exposition::parse(&text)),
             Ok(Ok((status, text))) => Err(format!(
                 "{address} responds with HTTP {status}: {:.200}",
@@ -173,7 +173,7 @@ impl Scraper {
 
     /// Returns whether the node whose admin port is at `address` reports that it is ready.
     pub(crate) async fn is_ready(&self, address: &str) -> bool {
-        let asked = tokio::time::timeout(PATIENCE, self.get(address, "/readyz")).await;
+        let asked = tokio::time::timeout(TIMEOUT, self.get(address, "/readyz")).await;
         matches!(asked, Ok(Ok((200, _))))
     }
 

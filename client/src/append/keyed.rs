@@ -126,8 +126,11 @@ impl Client {
         cluster.watch_leaders();
 
         // Try the shared stream.
-        let (sent_at, patience) = (Instant::now(), left().min(cluster.options.answer_timeout));
-        let streamed = self.keyed.append(cluster, partition, &batch, patience);
+        let (sent_at, attempt_timeout) =
+            (Instant::now(), left().min(cluster.options.answer_timeout));
+        let streamed = self
+            .keyed
+            .append(cluster, partition, &batch, attempt_timeout);
         if let Some(result) = streamed.await {
             attempts.sent.fetch_add(1, Relaxed);
             let refusal = match result {

@@ -40,7 +40,7 @@ impl KeyedStreams {
         cluster: &Arc<Cluster>,
         partition: u32,
         batch: &v1::Batch,
-        patience: Duration,
+        attempt_timeout: Duration,
     ) -> Streamed {
         if batch.encoded_len() > limits::STREAMED_KEYED_BATCH_BYTES {
             return None;
@@ -57,7 +57,7 @@ impl KeyedStreams {
         self.queue_of(cluster, partition)
             .try_send(submission)
             .ok()?;
-        match timeout(patience, response).await {
+        match timeout(attempt_timeout, response).await {
             Ok(Ok(streamed)) => streamed,
             _ => Some(Err(transport_refusal("the node did not respond in time"))),
         }
@@ -114,8 +114,8 @@ impl KeyedStream {
     /// Sends batches and hands out their responses, until the stream fails or is idle, or the
     /// client is gone.
     async fn serve(&mut self) -> Result<(), Refusal> {
-        let patience = self.cluster.options.answer_timeout;
-        let (mut silence, mut taken) = (pin!(sleep(patience)), Vec::new());
+        let attempt_timeout = self.cluster.options.answer_timeout;
+        let (mut silence, mut taken) = (pin!(sleep(attempt_timeout)), Vec::new());
         loop {
             self.gather().await;
             let room = limits::STREAM_QUEUE_REQUESTS - self.in_flight.len();
@@ -132,14 +132,14 @@ impl KeyedStream {
                         Err(Broken::Refused(refusal)) => return Err(Arc::unwrap_or_clone(refusal)),
                         Err(Broken::Lost(why)) => return Err(transport_refusal(why)),
                     }
-                    silence.as_mut().reset(Instant::now() + patience);
+                    silence.as_mut().reset(Instant::now() + attempt_timeout);
                 }
                 count = self.submissions.recv_many(&mut taken, room), if may_send => {
                     if count == 0 {
                         return Ok(());
                     }
                     if self.in_flight.is_empty() {
-                        silence.as_mut().reset(Instant::now() + patience);
+                        silence.as_mut().reset(Instant::now() + attempt_timeout);
                     }
                     taken.drain(..).for_each(|submission| self.send(submission));
                 }

@@ -75,7 +75,7 @@ impl Producer {
         buffer: Arc<Buffer>,
     ) -> Result<Self, CallError> {
         let opens_all = options.open_all_partitions;
-        let patience =
+        let wait_timeout =
             limits::HOME_OPENING.min(options.timeout.unwrap_or(cluster.options.timeout) / 2);
         let owner = Owner {
             name: Arc::clone(&name),
@@ -107,7 +107,7 @@ impl Producer {
         if let Some(home) = home {
             // An outage of `home` must not keep a routing producer from the pools.
             let pools_serve = async {
-                tokio::time::sleep(patience).await;
+                tokio::time::sleep(wait_timeout).await;
                 producer.shared.cluster.grown_beyond(1).await;
             };
             let opened = tokio::select! {

@@ -25,10 +25,14 @@ impl Cluster {
     /// Returns the time limit of the next attempt, after one that `began` earlier has failed. An
     /// attempt that outlasts the keepalive had a live node, which may have been receiving a large
     /// request, or relaying a large response. So the next one gets longer.
-    pub(crate) fn next_patience(&self, patience: Duration, began: Duration) -> Duration {
+    pub(crate) fn next_attempt_timeout(
+        &self,
+        attempt_timeout: Duration,
+        began: Duration,
+    ) -> Duration {
         match self.now() - began > limits::CONNECTION_SILENCE {
-            true => (2 * patience).min(limits::TIMEOUT),
-            false => patience,
+            true => (2 * attempt_timeout).min(limits::TIMEOUT),
+            false => attempt_timeout,
         }
     }
 
@@ -48,12 +52,12 @@ impl Cluster {
         let mut backoff = self.backoff();
         let mut attempts = 0;
         let mut last_reason = None;
-        let mut patience = self.options.answer_timeout;
+        let mut attempt_timeout = self.options.answer_timeout;
         loop {
             // Make one attempt, at the node that is most likely to lead.
             attempts += 1;
             let began = self.now();
-            let limit = deadline.saturating_sub(began).min(patience);
+            let limit = deadline.saturating_sub(began).min(attempt_timeout);
             let address = self.target(partition);
             let made = async {
                 self.introduce(&address, limit).await?;
@@ -85,7 +89,7 @@ impl Cluster {
                 }
             };
 
-            patience = self.next_patience(patience, began);
+            attempt_timeout = self.next_attempt_timeout(attempt_timeout, began);
 
             // Give up if the failure is final, or if no time is left.
             if !self.is_introduced() {

@@ -150,7 +150,7 @@ impl<M> Pages<M> {
                 }
                 Err(refusal) => self.recover(refusal, deadline).await?,
             }
-            wait = self.cluster.next_patience(wait, began);
+            wait = self.cluster.next_attempt_timeout(wait, began);
         }
     }
 

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 use super::handler::{Done, HandlerError, NotDone};
 
 /// Makes `call` on a thread of its own. Calls that hang can take all of the runtime's threads, which
-/// is no fault of the next event. So without a thread within `patience`, the attempt is not counted.
+/// is no fault of the next event. So without a thread within `start_timeout`, the attempt is not counted.
 pub(super) async fn call_on_thread(
-    patience: Duration,
+    start_timeout: Duration,
     call: impl FnOnce() -> Result<Done, NotDone> + Send + 'static,
 ) -> Result<Done, HandlerError> {
     let (start, started) = oneshot::channel();
@@ -20,7 +20,10 @@ pub(super) async fn call_on_thread(
         Ok(()) => call(),
         Err(()) => Err(NotDone::Unavailable(None)),
     });
-    if !matches!(tokio::time::timeout(patience, started).await, Ok(Ok(()))) {
+    if !matches!(
+        tokio::time::timeout(start_timeout, started).await,
+        Ok(Ok(()))
+    ) {
         return Err(HandlerError::Unavailable {
             reason: "no thread is free for the handler; earlier calls may hang".to_owned(),
             delay: None,

@@ -297,12 +297,12 @@ impl Worker {
         handler: impl Fn(Delivery) -> Result<Done, NotDone> + Send + Sync + 'static,
     ) -> Result<(), CallError> {
         let (handler, turns) = (Arc::new(handler), Turns::default());
-        let patience = self.options.handler_timeout / 2;
+        let start_timeout = self.options.handler_timeout / 2;
         self.run_with_reasons(move |delivery: Delivery| {
             let (handler, turn) = (handler.clone(), turns.of(&delivery.receipt));
             async move {
                 let turn = turn.lock_owned().await;
-                call_on_thread(patience, move || (handler(delivery), turn).0).await
+                call_on_thread(start_timeout, move || (handler(delivery), turn).0).await
             }
         })
         .await

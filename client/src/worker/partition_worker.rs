@@ -41,7 +41,7 @@ pub(super) struct PartitionWorker {
     attach_at: Instant,
     backoff: Backoff,
     /// The time after which a stream that another node relays is replaced by a direct one.
-    relay_patience: Duration,
+    relay_timeout: Duration,
     /// The time at which the worker gives up: until it has attached once, and while it leaves.
     deadline: Option<Instant>,
     attempts: u32,
@@ -79,7 +79,7 @@ impl PartitionWorker {
             stream: None,
             attach_at: now,
             backoff: client.cluster().backoff(),
-            relay_patience: Duration::ZERO,
+            relay_timeout: Duration::ZERO,
             deadline: Some(now + client.timeout()),
             attempts: 0,
             epoch: 0,
@@ -282,16 +282,15 @@ impl PartitionWorker {
             return;
         };
         let is_relayed = leader.is_some_and(|leader| leader != stream.address);
-        if is_relayed && stream.opened.elapsed() >= self.relay_patience && !self.has_asked_to_leave
-        {
+        if is_relayed && stream.opened.elapsed() >= self.relay_timeout && !self.has_asked_to_leave {
             // Clients may be unable to reach the leader, so each attempt comes later.
-            self.relay_patience =
-                (self.relay_patience * 2).clamp(limits::RENEWAL_INTERVAL_MAX, limits::FOREIGN);
+            self.relay_timeout =
+                (self.relay_timeout * 2).clamp(limits::RENEWAL_INTERVAL_MAX, limits::FOREIGN);
             self.stream = None;
             return;
         }
         if !is_relayed && stream.opened.elapsed() >= limits::WATCH_STABLE {
-            self.relay_patience = Duration::ZERO;
+            self.relay_timeout = Duration::ZERO;
         }
         stream.send(v1::WorkRequest {
             alive,

@@ -25,7 +25,7 @@ fn client_with(peers: &Peers, timeout_ms: u64, answer_timeout_ms: u64) -> Client
 }
 
 /// Creates a client that does not give up on a node that is slow because the computer is busy.
-fn patient(peers: &Peers) -> Client {
+fn long_timeout_client(peers: &Peers) -> Client {
     client_with(peers, 30_000, 20_000)
 }
 
@@ -56,7 +56,7 @@ fn assert_refused(error: &AppendError, reason: ErrorReason, disposition: Disposi
 #[tokio::test]
 async fn a_repeat_by_another_client_gets_the_first_outcome() {
     let peers = Peers::start(3);
-    let (one, other) = (patient(&peers), patient(&peers));
+    let (one, other) = (long_timeout_client(&peers), long_timeout_client(&peers));
     let first = one.append_keyed("k", message("a")).await.expect("applied");
     assert_eq!((first.duplicate, first.attempts), (false, 1));
     let again = other.append_keyed("k", message("a")).await.expect("known");
@@ -71,7 +71,7 @@ async fn a_repeat_by_another_client_gets_the_first_outcome() {
 #[tokio::test]
 async fn concurrent_callers_share_a_stream_and_get_their_own_outcomes() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let keys = Vec::from_iter((0..64).map(|number| number.to_string()));
     let calls = keys
         .iter()
@@ -89,7 +89,7 @@ async fn concurrent_callers_share_a_stream_and_get_their_own_outcomes() {
 #[tokio::test]
 async fn a_key_in_flight_twice_is_applied_once() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let results = join_all(["a", "b"].map(|text| client.append_keyed("k", message(text)))).await;
     let winner = results.iter().position(Result::is_ok).expect("one wins");
     let loser = results[1 - winner].as_ref().unwrap_err();
@@ -101,7 +101,7 @@ async fn a_key_in_flight_twice_is_applied_once() {
 #[tokio::test]
 async fn batches_that_do_not_fit_the_stream_are_sent_as_calls() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let large = client.append_keyed("large", message(&"x".repeat(100_000)));
     assert_eq!(large.await.expect("applied").attempts, 1);
     assert_eq!(peers.state().unary_appends, 1);
@@ -117,7 +117,9 @@ async fn batches_that_do_not_fit_the_stream_are_sent_as_calls() {
 async fn lost_responses_are_retried_and_counted() {
     let peers = Peers::start(3);
     inject(&peers, [LOST, refuse("NO_LEADER", true)]);
-    let appended = patient(&peers).append_keyed("k", message("a")).await;
+    let appended = long_timeout_client(&peers)
+        .append_keyed("k", message("a"))
+        .await;
     let appended = appended.expect("applied");
     assert_eq!((appended.duplicate, appended.attempts), (true, 3));
     assert_eq!(peers.state().log.len(), 1);
@@ -137,7 +139,7 @@ async fn a_silent_stream_is_left() {
 async fn random_faults_and_a_killed_leader_leave_each_event_once() {
     let mut peers = Peers::start(3);
     peers.state().begin_chaos(7, 0.2);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     for round in 0..8 {
         if round == 4 {
             peers.kill(0);
@@ -159,7 +161,7 @@ async fn a_batch_goes_to_the_leader_of_its_partition() {
     let peers = Peers::start(3);
     peers.state().others = vec![State::new()];
     peers.change(|state| state.at(1).leader = Some(2));
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let mut hunts = (0..).map(|number| format!("h{number}"));
     let hunt = hunts.find(|hunt| huntlog_client::partition_of(hunt, 2) == 1);
     let events = vec![event::custom(&hunt.expect("one"), "", "m", Vec::new())];
@@ -176,7 +178,9 @@ async fn a_batch_goes_to_the_leader_of_its_partition() {
 async fn a_full_table_fails_at_once() {
     let peers = Peers::start(1);
     inject(&peers, [keys_full()]);
-    let error = patient(&peers).append_keyed("k", message("a")).await;
+    let error = long_timeout_client(&peers)
+        .append_keyed("k", message("a"))
+        .await;
     let error = error.unwrap_err();
     assert_refused(&error, ErrorReason::KeysFull, Disposition::NotApplied);
 }
@@ -185,7 +189,7 @@ async fn a_full_table_fails_at_once() {
 #[tokio::test]
 async fn a_refusal_after_an_unknown_outcome_is_unknown_unless_it_decides_the_key() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     inject(&peers, [LOST, keys_full()]);
     let error = client.append_keyed("k", message("a")).await.unwrap_err();
     assert_refused(&error, ErrorReason::KeysFull, Disposition::Unknown);
@@ -219,7 +223,7 @@ async fn a_timeout_after_a_lost_response_is_unknown() {
 async fn a_node_without_keys_is_called_too_old() {
     let peers = Peers::start(1);
     peers.state().predates_keys = true;
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     for text in ["streamed".to_owned(), "unary".repeat(10_000)] {
         let error = client.append_keyed("k", message(&text)).await.unwrap_err();
         assert_refused(&error, ErrorReason::FeatureLevel, Disposition::NotApplied);
@@ -230,7 +234,7 @@ async fn a_node_without_keys_is_called_too_old() {
 #[tokio::test]
 async fn invalid_keys_and_batches_are_not_sent() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let longest = "k".repeat(limits::KEY_BYTES);
     for key in ["", "a\nb", &format!("{longest}k")] {
         let error = client.append_keyed(key, message("a")).await.unwrap_err();

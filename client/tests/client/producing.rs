@@ -23,14 +23,14 @@ fn options() -> ClientOptions {
     }
 }
 
-/// The time that a patient client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The time that [`long_timeout_client`] waits for an answer.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates a client for tests that count attempts. It waits long for answers, so that it
 /// does not give up on a node that is only slow because the computer is busy.
-fn patient(peers: &Peers) -> Client {
+fn long_timeout_client(peers: &Peers) -> Client {
     let options = ClientOptions {
-        answer_timeout: PATIENCE,
+        answer_timeout: TIMEOUT,
         ..options()
     };
     Client::connect(peers.addresses(), options).expect("valid")
@@ -127,7 +127,7 @@ async fn every_fault_leaves_each_batch_applied_once_and_in_order() {
 async fn a_lost_response_causes_a_resend_that_returns_a_duplicate() {
     let peers = Peers::start(1);
     peers.state().faults = [Some(Fault::LoseAnswer { breaks: true })].into();
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     let appended = append(&producer, 7).await.expect("acknowledged");
     assert!(appended.duplicate);
@@ -186,7 +186,7 @@ async fn a_producer_survives_a_restart_of_all_nodes() {
 async fn the_client_follows_a_leader_hint() {
     let peers = Peers::start(3);
     peers.change(|state| state.leader = Some(2));
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     append_all(&producer, 0..20).await;
     let received = peers.state().received.clone();
@@ -196,7 +196,7 @@ async fn the_client_follows_a_leader_hint() {
 #[tokio::test]
 async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
     let peers = Peers::start(3);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     append(&producer, 0).await.expect("the first leads");
     // The leader applies the batch and never answers.
@@ -209,8 +209,8 @@ async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
     let (appended, ()) = tokio::join!(append(&producer, 1), elected);
     assert!(appended.expect("answered by the new one").duplicate);
     // The client must find the new leader by asking the other nodes, before its answer time-out
-    // (`PATIENCE`) expires.
-    assert!(began.elapsed() < PATIENCE);
+    // (`TIMEOUT`) expires.
+    assert!(began.elapsed() < TIMEOUT);
     let received = peers.state().received.clone();
     assert_eq!(received, [(0, 2), (2, 1)].into());
 }
@@ -218,7 +218,7 @@ async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
 #[tokio::test]
 async fn a_slow_leader_is_not_suspected_again_immediately() {
     let peers = Peers::start(3);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     peers.state().hold = true;
     let began = tokio::time::Instant::now();
@@ -241,7 +241,7 @@ async fn a_slow_leader_is_not_suspected_again_immediately() {
 #[tokio::test]
 async fn a_misnumbered_response_on_a_draining_stream_loses_nothing() {
     let peers = Peers::start(3);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let leaver = client.session("leaver").await.expect("opens");
     let other = client.session("other").await.expect("opens");
     peers.change(|state| {
@@ -267,7 +267,7 @@ async fn a_misnumbered_response_on_a_draining_stream_loses_nothing() {
         )
     };
     // The time-out for answers would end the stream as well, but much later.
-    let both = tokio::time::timeout(PATIENCE / 2, both).await;
+    let both = tokio::time::timeout(TIMEOUT / 2, both).await;
     let (first, second) = both.expect("in time");
     assert!(!first.duplicate);
     assert!(second.duplicate, "it was applied, and not answered");
@@ -278,7 +278,7 @@ async fn a_misnumbered_response_on_a_draining_stream_loses_nothing() {
 #[tokio::test]
 async fn a_time_jump_refusal_does_not_make_the_client_change_nodes() {
     let peers = Peers::start(3);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     let refused = std::iter::repeat_n(Some(refuse("TIME_JUMP", true)), 5);
     peers.state().faults = refused.collect();
@@ -292,7 +292,7 @@ async fn a_time_jump_refusal_does_not_make_the_client_change_nodes() {
 #[tokio::test]
 async fn a_session_opened_elsewhere_fences_this_producer() {
     let peers = Peers::start(1);
-    let (old, new) = (patient(&peers), patient(&peers));
+    let (old, new) = (long_timeout_client(&peers), long_timeout_client(&peers));
     let fenced = old.session("s").await.expect("opens");
     append(&fenced, 0).await.expect("not fenced yet");
     let producer = new
@@ -369,7 +369,7 @@ async fn a_client_cannot_open_the_same_session_twice() {
 #[tokio::test]
 async fn a_batch_that_was_only_ever_refused_is_not_applied() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let options = SessionOptions {
         timeout: Some(Duration::from_secs(3)),
         ..SessionOptions::default()
@@ -486,14 +486,14 @@ async fn invalid_batches_are_refused_before_they_are_sent() {
 #[tokio::test]
 async fn fixed_sequences_detect_duplicates_and_resume_after_a_crash() {
     let peers = Peers::start(1);
-    let before = patient(&peers);
+    let before = long_timeout_client(&peers);
     let producer = before.session("s").await.expect("opens");
     for number in 1..=5 {
         append(&producer, number).await.expect("acknowledged");
     }
     // The process ends. Its successor acts as if the answers to 4 and 5 had not been seen.
     drop((producer, before));
-    let after = patient(&peers);
+    let after = long_timeout_client(&peers);
     let producer = after.session("s").await.expect("opens");
     assert_eq!((producer.last_sequence(), producer.is_fresh()), (5, false));
     let mut tickets = Vec::new();
@@ -602,7 +602,7 @@ async fn a_failed_expectation_is_not_applied_and_the_session_continues() {
 #[tokio::test]
 async fn batches_in_flight_never_exceed_the_window() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let slow = SessionOptions::default();
     let producer = client.session_with("s", slow).await.expect("opens");
     peers.state().hold = true;
@@ -632,7 +632,7 @@ async fn an_overload_refusal_halves_the_clients_window() {
         let peers = Peers::start(1);
         let options = ClientOptions {
             connections: 1,
-            answer_timeout: PATIENCE,
+            answer_timeout: TIMEOUT,
             ..options()
         };
         let client = Client::connect(peers.addresses(), options).expect("valid");
@@ -701,7 +701,7 @@ async fn a_full_buffer_makes_appending_wait() {
 #[tokio::test]
 async fn single_events_are_coalesced_into_batches() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let producer = client.session("s").await.expect("opens");
     let mut tickets = Vec::new();
     for number in 0..2_000 {
@@ -720,7 +720,7 @@ async fn single_events_are_coalesced_into_batches() {
 #[tokio::test]
 async fn thousands_of_sessions_share_a_connection() {
     let peers = Peers::start(1);
-    let client = patient(&peers);
+    let client = long_timeout_client(&peers);
     let tasks = (0..2_000_u64).map(|session| {
         let client = client.clone();
         tokio::spawn(async move {

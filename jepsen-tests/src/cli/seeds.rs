@@ -20,7 +20,7 @@ use crate::sim::{Fault, Outcome, WorldKind};
 /// The real time allowed for a seed's process, on top of the simulated duration. A process that
 /// takes longer counts as hung. A debug build needs a minute for a seed, and several next to a
 /// compiler.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// The interval between polls for a process's exit and for signals.
 const POLL: Duration = Duration::from_millis(5);
 /// The prefix of a message that is listed among the violations, but only means that too little
@@ -149,8 +149,8 @@ impl SeedRun {
             command.arg("--history").arg(history);
         }
         let mut process = output.taken_down_of(&mut command)?.spawn()?;
-        let patience = PATIENCE + Duration::from_millis(self.ticks) * self.partitions.unwrap_or(1);
-        let status = match end_of(&mut process, patience, interrupts) {
+        let timeout = TIMEOUT + Duration::from_millis(self.ticks) * self.partitions.unwrap_or(1);
+        let status = match end_of(&mut process, timeout, interrupts) {
             Ok(status) => status,
             Err(why) => {
                 // `kill` fails if the process has already ended. It has to be reaped in
@@ -169,21 +169,21 @@ impl SeedRun {
     }
 }
 
-/// Waits for the process to end, for at most `patience`.
+/// Waits for the process to end, for at most `timeout`.
 fn end_of(
     process: &mut Child,
-    patience: Duration,
+    timeout: Duration,
     interrupts: &Interrupts,
 ) -> Result<ExitStatus, NoOutcome> {
     let began = Instant::now();
-    while began.elapsed() <= patience {
+    while began.elapsed() <= timeout {
         if let Some(status) = process.try_wait()? {
             return Ok(status);
         }
         interrupts.check()?;
         std::thread::sleep(POLL);
     }
-    Err(NoOutcome::Hangs(patience))
+    Err(NoOutcome::Hangs(timeout))
 }
 
 /// A process's output, in unnamed files.

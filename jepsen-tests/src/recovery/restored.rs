@@ -22,7 +22,7 @@ use super::{Recovery, SESSION, StepError, check, refusal};
 const GROUP: &str = "recovery";
 const WORKER: &str = "worker";
 /// The time limit of a client that would otherwise wait forever.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A partition in the plan that `huntlog-node restore` prints.
 #[derive(Debug, Clone, Deserialize)]
@@ -164,7 +164,7 @@ impl Recovery {
             drop(sender.send(delivery));
             std::future::pending()
         }));
-        let Some(delivery) = timeout(PATIENCE, deliveries.recv()).await? else {
+        let Some(delivery) = timeout(TIMEOUT, deliveries.recv()).await? else {
             return Err(format!("the worker has ended: {:?}", worker.join_next().await).into());
         };
         self.note_token(delivery.fence);
@@ -276,7 +276,7 @@ impl Recovery {
                 epoch,
             };
             for is_append in [true, false] {
-                let deadline = tokio::time::Instant::now() + PATIENCE;
+                let deadline = tokio::time::Instant::now() + TIMEOUT;
                 let response = loop {
                     let response = match is_append {
                         true => events.append(append.clone()).await.map(drop),
@@ -307,12 +307,12 @@ impl Recovery {
         };
         let cut = Some(plan[0].cut());
         if let Some((worker, _)) = &mut old.worker {
-            let ended = timeout(PATIENCE, worker.join_next())
+            let ended = timeout(TIMEOUT, worker.join_next())
                 .await?
                 .expect("it has a task")?;
             self.judged(check::told("I25", "a worker", of_call(&ended, 0), cut));
         }
-        let read = timeout(PATIENCE, subscription.next()).await?;
+        let read = timeout(TIMEOUT, subscription.next()).await?;
         self.judged(check::told("I25", "a subscription", of_call(&read, 0), cut));
         for (it, producer) in plan.iter().zip(&old.producers) {
             let appended = match producer.append_batch(self.batch(it.partition, 2)).await {

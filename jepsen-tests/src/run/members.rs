@@ -33,7 +33,7 @@ const PAUSE_MS: std::ops::Range<u64> = 1_000..4_000;
 const ATTEMPTS: u32 = 6;
 /// The period in which AUDIT_UNAVAILABLE refusals do not count as attempts. A node with a full disk
 /// refuses every attempt immediately, so this period is longer than a fault.
-const AUDIT_PATIENCE: Duration = Duration::from_secs(30);
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(30);
 const HEAL_AFTER: Duration = Duration::from_secs(5);
 /// The time limit for one step in a placed cluster, once the faults are healed.
 const MOVES_LIMIT: Duration = Duration::from_secs(60);
@@ -281,7 +281,7 @@ where
             Ok(done) => return Ok(done),
             Err(CallError::Refused(refusal))
                 if refusal.reason == ErrorReason::AuditUnavailable
-                    && began.elapsed() < AUDIT_PATIENCE => {}
+                    && began.elapsed() < AUDIT_TIMEOUT => {}
             Err(error) if attempts >= ATTEMPTS => return Err(error.to_string()),
             Err(_) => attempts += 1,
         }

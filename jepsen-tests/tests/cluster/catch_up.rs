@@ -13,8 +13,9 @@ use tokio::task::JoinSet;
 
 use crate::support::{
     Acknowledged, Filler, HUNT, Load, ask, bar, bring_up, check_all_nodes, check_all_nodes_from,
-    end_offset, endpoints_of, fill, is_possible, mebibyte, patient_client, positions, run, setting,
-    start_cluster, start_nodes, start_waiting, start_waiting_with, until_within, with_node,
+    end_offset, endpoints_of, fill, is_possible, long_timeout_client, mebibyte, positions, run,
+    setting, start_cluster, start_nodes, start_waiting, start_waiting_with, until_within,
+    with_node,
 };
 
 const MIB: u64 = 1 << 20;
@@ -46,7 +47,7 @@ const SESSIONS_PER_MIB: u64 = 25;
 const RETENTION_BYTES: u64 = 128 * MIB;
 
 /// The time limit of each step, which allows for a busy computer.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[expect(clippy::print_stdout, reason = "the figures are what it is run for")]
 fn say(line: &str) {
@@ -88,7 +89,7 @@ fn check_peaks(cluster: &mut Cluster, ids: &[u64], when: &str) {
 /// Makes the state large, with players and sessions.
 async fn populate(cluster: &Cluster, players: u64, sessions: u64) {
     const BATCH: usize = 4096;
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     let progress = bar(players + sessions, "players and sessions");
     let mut filler = Filler::open(&client, "registrar").await;
     for first in (0..players).step_by(BATCH) {
@@ -133,7 +134,7 @@ async fn add_and_catch_up(cluster: &Cluster, leader: u64, id: u64) -> Duration {
     let started = Instant::now();
     with_node(&endpoints, "member add", &node).await.done();
     let progress = bar(wanted, "entries caught up");
-    until_within(cluster, PATIENCE, "catching up", async || {
+    until_within(cluster, TIMEOUT, "catching up", async || {
         let status = cluster.status(id).await?;
         let applied = status.partitions.first()?.applied_log_index;
         progress.set_position(applied);
@@ -225,7 +226,7 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
     }
     start_nodes(cluster).await;
     for id in ids {
-        until_within(cluster, PATIENCE, "a purged log", async || {
+        until_within(cluster, TIMEOUT, "a purged log", async || {
             let status = cluster.status(*id).await?;
             (status.partitions.first()?.first_log_index > 1).then_some(())
         })

@@ -17,7 +17,7 @@ use tonic::Code;
 
 use crate::support::{
     Acknowledged, accepted_offset, append_batch, assert_contains, bring_up, check_all_nodes,
-    events_at, from_offset, hunt_of, offsets_of, old_release, patient_client, player_request,
+    events_at, from_offset, hunt_of, long_timeout_client, offsets_of, old_release, player_request,
     resident_bytes, start_cluster, start_nodes, until,
 };
 
@@ -186,7 +186,7 @@ fn memory_is_bounded(cluster: &Cluster) {
 async fn unlocking_all_clues_for_all_players_does_not_affect_other_clients() {
     let config = "[snapshot]\nevery_bytes = 1048576\n";
     let mut cluster = start_cluster(3, config).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     let players = set_up(&client, PLAYERS).await;
 
     let bystander = Bystander::start(&client, "bystander").await;
@@ -228,7 +228,7 @@ async fn an_upgraded_cluster_survives_an_oversized_unlock_record() {
         node.set_program(&old);
     }
     start_nodes(&mut cluster).await;
-    let players = set_up(&patient_client(&cluster), PLAYERS).await;
+    let players = set_up(&long_timeout_client(&cluster), PLAYERS).await;
     let request = solving(&players, PLAYERS);
     let leader = cluster.leader().await.expect("a leader");
     let mut client = events_at(&cluster, leader).await;

@@ -5,8 +5,8 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use crate::support::{
-    append_batch, assert_contains, clue, hunt_of, is_possible, patient_client, recorded_hunt, run,
-    run_text,
+    append_batch, assert_contains, clue, hunt_of, is_possible, long_timeout_client, recorded_hunt,
+    run, run_text,
 };
 
 /// Replays the export of `hunt`, and compares the scoreboards. Returns the export's messages.
@@ -61,7 +61,7 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
         event::player_disqualified("h", "out", ""),
         event::hunt_created("other", definition),
     ]);
-    let producer = patient_client(&cluster)
+    let producer = long_timeout_client(&cluster)
         .session("game")
         .await
         .expect("opened");

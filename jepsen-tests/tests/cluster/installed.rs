@@ -104,8 +104,8 @@ async fn systemd_is_notified_once_the_ports_listen_without_a_quorum() {
     ];
     for (id, (name, address)) in (1..).zip(sockets) {
         let socket = UnixDatagram::bind_addr(&address.expect("valid")).expect("bound");
-        let patience = Some(Duration::from_mins(1));
-        socket.set_read_timeout(patience).expect("set");
+        let timeout = Some(Duration::from_mins(1));
+        socket.set_read_timeout(timeout).expect("set");
         let node = cluster.node(id);
         node.start_with(&[("NOTIFY_SOCKET", &name)])
             .expect("started");
@@ -136,8 +136,8 @@ async fn a_full_queue_at_systemd_only_delays_the_notification() {
     assert!(stopped.is_some_and(|status| status.success()));
 
     start_nodes(&mut cluster).await;
-    let patience = Some(Duration::from_secs(20));
-    socket.set_read_timeout(patience).expect("set");
+    let timeout = Some(Duration::from_secs(20));
+    socket.set_read_timeout(timeout).expect("set");
     let mut message = [0; 7];
     for _ in 0..=queued {
         socket.recv(&mut message).expect("notified");

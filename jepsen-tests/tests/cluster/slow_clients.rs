@@ -15,7 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{HUNT, append_batch, created, on_network, patient_client, run_text, spec_of};
+use crate::support::{
+    HUNT, append_batch, created, long_timeout_client, on_network, run_text, spec_of,
+};
 
 /// Four events of this size make nearly the largest batch.
 const EVENT_BYTES: usize = 1_040_000;
@@ -70,7 +72,7 @@ fn slow_client(address: String) -> (Client, Arc<AtomicUsize>) {
 }
 
 async fn create_hunt(cluster: &Cluster) {
-    let producer = patient_client(cluster).session("setup").await;
+    let producer = long_timeout_client(cluster).session("setup").await;
     append_batch(&producer.expect("opened"), vec![created(HUNT)]).await;
 }
 
@@ -115,7 +117,7 @@ async fn the_largest_batch_crosses_a_slow_link_once_in_each_direction() {
 async fn a_worker_receives_a_large_event_over_a_slow_link() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     create_hunt(&cluster).await;
-    let fast = patient_client(&cluster);
+    let fast = long_timeout_client(&cluster);
     let group = CreateGroupRequest {
         group: "g".to_owned(),
         ..CreateGroupRequest::default()
@@ -166,7 +168,7 @@ fn large_batches_are_forwarded_backed_up_and_replicated_over_slow_links() {
         (1..=3).for_each(throttle);
         run_text(cluster, "backup backup").await;
 
-        let appended = append(&patient_client(cluster), 2, EVENT_BYTES).await;
+        let appended = append(&long_timeout_client(cluster), 2, EVENT_BYTES).await;
         assert_eq!(appended.attempts, 1);
     });
 }

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 use crate::support::{Load, ends_saying};
 
 /// The time limit for thousands of requests, with a wide margin.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes a node with the configuration of `like`, changed by `change`, and with a
 /// directory and addresses of its own.
@@ -427,7 +427,7 @@ async fn requests_from_a_non_member_cannot_stall_a_node() {
             }
         });
     }
-    let asked = tokio::time::timeout(PATIENCE, asking.join_all()).await;
+    let asked = tokio::time::timeout(TIMEOUT, asking.join_all()).await;
     asked.expect("the node answers every question");
     load.progress(&cluster, 20).await;
     load.check(&cluster).await;

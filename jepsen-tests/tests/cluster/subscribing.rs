@@ -5,13 +5,13 @@ use std::time::Duration;
 use huntlog_client::Start;
 use huntlog_jepsen::Cluster;
 
-use crate::support::{Load, bring_up, check_all_nodes, end_offset, patient_client};
+use crate::support::{Load, bring_up, check_all_nodes, end_offset, long_timeout_client};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_subscription_continues_when_its_node_dies() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 4).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     let (seen, mut progress) = tokio::sync::watch::channel(0);
     let subscriber = tokio::spawn(async move {
         let mut subscription = client.subscribe(Start::Offset(0), None);

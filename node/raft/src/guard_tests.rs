@@ -36,7 +36,7 @@ use crate::{
 const PARTITION: PartitionId = PartitionId(0);
 const OWN: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which a test waits for something that must not happen. If it is too short, the
 /// test is weaker but does not fail.
 const MOMENT: Duration = Duration::from_millis(200);
@@ -282,7 +282,7 @@ impl Node {
                 sleep(Duration::from_millis(5)).await;
             }
         };
-        timeout(PATIENCE, applied).await.expect("it is applied");
+        timeout(TIMEOUT, applied).await.expect("it is applied");
     }
 }
 
@@ -341,7 +341,7 @@ async fn a_snapshot_is_refused_while_an_abandoned_one_is_installed() {
     // With these two requests queued between two snapshots, openraft would order an apply of
     // entries that the second snapshot has purged, and panic.
     let appends = [15, 20].map(|prev| node.append(request(2, Some(prev), None)));
-    let second = timeout(PATIENCE, node.install(2, 40)).await;
+    let second = timeout(TIMEOUT, node.install(2, 40)).await;
     let refused = second.expect("not queued").expect_err("refused");
     assert_eq!(refused.code(), tonic::Code::ResourceExhausted, "{refused}");
     drop(held);
@@ -388,7 +388,7 @@ async fn a_raft_group_continues_after_a_long_disk_hang() {
     sleep(Duration::from_secs(10 * 60)).await;
     tokio::time::resume();
     drop(held);
-    timeout(PATIENCE, appended).await.expect("no deadlock");
+    timeout(TIMEOUT, appended).await.expect("no deadlock");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -467,7 +467,7 @@ async fn a_dormant_or_drained_replica_starts_no_election() {
     node.raft.pace_timers(false);
     let mut watch = node.raft.watch();
     let leads = watch.wait_for(|state| state.leads().then_some(()));
-    timeout(PATIENCE, leads)
+    timeout(TIMEOUT, leads)
         .await
         .expect("in time")
         .expect("it runs");

@@ -55,13 +55,13 @@ async fn propose_progress(
         group: group.to_owned(),
         change: GroupChange::Settle(settle),
     };
-    let patience = if is_urgent {
+    let delay_max = if is_urgent {
         Duration::ZERO
     } else {
         limits::PROGRESS_INTERVAL
     };
     match partition
-        .write_patiently(encode_group_command(&command), patience)
+        .write_piggybacked(encode_group_command(&command), delay_max)
         .await?
         .result
     {

@@ -183,14 +183,14 @@ impl Partition {
     }
 
     /// Writes `command` with the next entry that is proposed anyway, or with one of its own once
-    /// `patience` is over.
-    pub(crate) async fn write_patiently(
+    /// `delay_max` is over.
+    pub(crate) async fn write_piggybacked(
         &self,
         command: EncodedCommand,
-        patience: Duration,
+        delay_max: Duration,
     ) -> WriteResult {
         self.check_level(command.level())?;
-        self.proposer.write_patiently(command, patience).await
+        self.proposer.write_piggybacked(command, delay_max).await
     }
 
     /// Waits until this node has applied everything that was acknowledged before the call.

@@ -38,7 +38,7 @@ mod transfer;
 mod visibility;
 
 /// A generous timeout for everything that a test waits for.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Nodes of one cluster, by id from 1.
 pub(crate) struct Nodes {
@@ -151,7 +151,7 @@ impl Nodes {
                 let partition = self.running[&id].cluster.partitions().get(PartitionId(0));
                 if let Ok(partition) = partition
                     && partition
-                        .linearizable(Instant::now() + PATIENCE)
+                        .linearizable(Instant::now() + TIMEOUT)
                         .await
                         .is_ok()
                 {
@@ -160,7 +160,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, ready).await;
+        let waited = tokio::time::timeout(TIMEOUT, ready).await;
         waited.unwrap_or_else(|_| panic!("node {id} is not ready"));
     }
 
@@ -170,7 +170,7 @@ impl Nodes {
         let founding = self.running[&id].cluster.identity().founding_level();
         let replica = self.partition(id).replica().clone();
         let level = founding.expect("it decodes");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         assert!(replica.wait_level(level, deadline).await);
         for partition in self.running[&id].cluster.partitions().all().values() {
             let mut applied = partition.replica().tail().watch();
@@ -224,7 +224,7 @@ impl Nodes {
     /// Waits until `id` fails, which it must, and returns the error.
     pub(super) async fn failure(&mut self, id: NodeId) -> NodeError {
         let node = self.running.get_mut(&id).expect("it runs");
-        tokio::time::timeout(PATIENCE, node.failed())
+        tokio::time::timeout(TIMEOUT, node.failed())
             .await
             .unwrap_or_else(|_| panic!("node {id} goes on"))
     }
@@ -232,7 +232,7 @@ impl Nodes {
     /// Submits `command` to the leader, and returns its result once it is applied.
     pub(super) async fn write(&self, command: EncodedCommand) -> Result<CommandResult, WriteError> {
         let receiver = self.partition(self.leader()).submit(command)?;
-        let written = tokio::time::timeout(PATIENCE, receiver).await;
+        let written = tokio::time::timeout(TIMEOUT, receiver).await;
         let answer = written.expect("in time").expect("an answer");
         answer.map(|committed| committed.result)
     }

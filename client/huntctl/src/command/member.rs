@@ -17,12 +17,12 @@ use crate::progress;
 /// Refusals that `--force` overrides.
 const FORCEABLE: [ErrorReason; 2] = [ErrorReason::QuorumAtRisk, ErrorReason::NodeSilent];
 
-/// Runs a command. `patience` limits the wait for replicas to move.
+/// Runs a command. `wait_timeout` limits the wait for replicas to move.
 pub(crate) async fn run(
     client: &Client,
     format: Format,
     command: MemberCommand,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
     match command {
         MemberCommand::List => list(client, format).await,
@@ -57,7 +57,7 @@ pub(crate) async fn run(
             done(format, id, response.already_done, [is, was])
         }
         MemberCommand::Remove { id, force, .. } => {
-            let already = remove(client, id, force, patience).await?;
+            let already = remove(client, id, force, wait_timeout).await?;
             let (is, was) = ("is removed", "had been removed already");
             done(format, id, already, [is, was])
         }
@@ -66,9 +66,9 @@ pub(crate) async fn run(
             let added = add(client, node, Some(old), force).await?;
             promote(client, new, false).await?;
             // With placement the addition begins the removal, which may be over by now.
-            let already = remove(client, old, false, patience).await? && added.already_done;
+            let already = remove(client, old, false, wait_timeout).await? && added.already_done;
             if is_placed(client).await {
-                follow_moves(client, patience, |it| !has_running_move(it)).await?;
+                follow_moves(client, wait_timeout, |it| !has_running_move(it)).await?;
             }
             let is = format!("has taken the place of node {old}");
             let was = format!("had taken the place of node {old} already");
@@ -140,7 +140,7 @@ async fn remove(
     client: &Client,
     id: u64,
     force: bool,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
 ) -> Result<bool, Failure> {
     let was_member = Cell::new(false);
     let leaving = async {
@@ -171,7 +171,7 @@ async fn remove(
         let node = it.nodes.iter().find(|node| node.node_id == id);
         node.is_none_or(|node| !node.leaving && is_current)
     };
-    let placement = follow_moves(client, patience, is_over).await?;
+    let placement = follow_moves(client, wait_timeout, is_over).await?;
     if placement.nodes.iter().any(|node| node.node_id == id) {
         return Err(Failure::Refused(format!(
             "node {id} stays: its removal was cancelled with `huntctl member remove {id} --cancel`"

@@ -54,12 +54,12 @@ fn parse_delay(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Runs a command. `patience` limits the wait for moves.
+/// Runs a command. `wait_timeout` limits the wait for moves.
 pub(crate) async fn run(
     client: &Client,
     format: Format,
     command: PlacementCommand,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
     match command {
         PlacementCommand::Set {
@@ -85,14 +85,14 @@ pub(crate) async fn run(
             }
         }
         PlacementCommand::Show { wait: false } => show(format, &client.placement().await?),
-        PlacementCommand::Show { wait: true } => wait_and_show(client, format, patience).await,
+        PlacementCommand::Show { wait: true } => wait_and_show(client, format, wait_timeout).await,
     }
 }
 
 async fn wait_and_show(
     client: &Client,
     format: Format,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
     let mut calm_since = Instant::now();
     let is_over = |placement: &Placement| {
@@ -110,7 +110,7 @@ async fn wait_and_show(
         }
         placement.replicas == 0 || calm_since.elapsed() >= CALM_TIME
     };
-    let placement = follow_moves(client, patience, is_over).await?;
+    let placement = follow_moves(client, wait_timeout, is_over).await?;
     let shown = show(format, &placement);
     if placement.state() != PlacementState::Blocked {
         return shown;
@@ -220,7 +220,7 @@ fn describe_state(placement: &Placement) -> Option<String> {
 /// obstacle once on standard error, and shows the copying on a terminal.
 pub(super) async fn follow_moves(
     client: &Client,
-    patience: Option<Duration>,
+    wait_timeout: Option<Duration>,
     mut is_done: impl FnMut(&Placement) -> bool,
 ) -> Result<Placement, Failure> {
     let (bar, began) = (progress::bar(0, "copying entries"), Instant::now());
@@ -249,7 +249,7 @@ pub(super) async fn follow_moves(
         told = news;
         bar.set_length(total);
         bar.set_position(copied);
-        if patience.is_some_and(|limit| began.elapsed() >= limit) {
+        if wait_timeout.is_some_and(|limit| began.elapsed() >= limit) {
             return Err(Failure::Unavailable(
                 "the moves are not finished within --timeout, and go on; see `huntctl placement show`"
                     .to_owned(),

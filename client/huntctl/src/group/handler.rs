@@ -141,8 +141,8 @@ impl Handler {
                 // Its output may go elsewhere than to these pipes.
                 group.ended().await;
             };
-            let patience = status.map_or(GRACE / 10, |_| GRACE);
-            if timeout(patience, rest).await.is_err() && status.is_some() {
+            let output_timeout = status.map_or(GRACE / 10, |_| GRACE);
+            if timeout(output_timeout, rest).await.is_err() && status.is_some() {
                 output::print_message(&format!(
                     "offset {}: processes that its command left behind are killed after {GRACE:?}",
                     delivery.receipt.first_offset

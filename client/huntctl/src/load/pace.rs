@@ -14,7 +14,7 @@ use crate::load::args::RunArguments;
 const SLOW: Duration = Duration::from_millis(20);
 
 /// The longest wait for the script.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A run's pace, shared by its sessions, which all run in one task.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ impl Pace {
     /// Starts waiting for the mark file. Called after signalling the script.
     pub(super) fn signalled(&self) {
         if self.mark_file.is_some() {
-            self.awaiting_until.set(Some(Instant::now() + PATIENCE));
+            self.awaiting_until.set(Some(Instant::now() + TIMEOUT));
         }
     }
 
@@ -124,6 +124,6 @@ mod tests {
         pace.signalled();
         let start = Instant::now();
         pace.turn(1, true).await;
-        assert!(start.elapsed() >= PATIENCE && start.elapsed() < 2 * PATIENCE);
+        assert!(start.elapsed() >= TIMEOUT && start.elapsed() < 2 * TIMEOUT);
     }
 }

@@ -29,7 +29,7 @@ const POLL: Duration = Duration::from_millis(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest wait for an election, when a command names the leader.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn run(
     name: &str,
@@ -219,7 +219,7 @@ async fn choose(cluster: &LocalCluster, which: Which) -> Result<&LocalNode, Fail
         return cluster.node(id);
     }
     let (running, _) = running_and_stopped(cluster)?;
-    let deadline = tokio::time::Instant::now() + ELECTION_PATIENCE;
+    let deadline = tokio::time::Instant::now() + LEADER_TIMEOUT;
     while !running.is_empty() && tokio::time::Instant::now() < deadline {
         for node in &running {
             let leaders = leaders_seen_by(cluster, node).await?;

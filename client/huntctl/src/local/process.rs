@@ -16,7 +16,7 @@ use crate::launch::LocalNode;
 use crate::output;
 
 /// The wait for a process to end after a signal. A node's shutdown takes at most 12 s.
-const STOP_PATIENCE: Duration = Duration::from_secs(15);
+const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running process that huntctl has started.
 pub(super) struct Process {
@@ -87,7 +87,7 @@ impl Process {
     pub(super) async fn end(&self, signal: Signal) -> Result<(), Failure> {
         let node = self.node;
         for signal in [signal, Signal::KILL] {
-            let ended = tokio::time::timeout(STOP_PATIENCE, self.signal_and_wait(signal)).await;
+            let ended = tokio::time::timeout(STOP_TIMEOUT, self.signal_and_wait(signal)).await;
             match ended {
                 Ok(ended) => return ended.map_err(Failure::io(format!("stopping node {node}"))),
                 Err(_) => output::warn(&[format!("node {node} is still running; sending SIGKILL")]),

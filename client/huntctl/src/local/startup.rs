@@ -15,9 +15,9 @@ use crate::launch::{LocalNode, node_binary};
 use crate::output;
 
 /// The default wait until nodes are ready. It allows for the recovery of a long log.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// The longest wait for a new cluster to balance its leaders. It also works without that.
-const BALANCE_PATIENCE: Duration = Duration::from_secs(20);
+const BALANCE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A start in progress. Unless it is kept, dropping it undoes it, so a failure or a Ctrl-C leaves
 /// nothing behind.
@@ -46,7 +46,7 @@ impl<'a> Startup<'a> {
             has_created: false,
             children: Vec::new(),
             began: Instant::now(),
-            timeout: timeout.unwrap_or(PATIENCE),
+            timeout: timeout.unwrap_or(TIMEOUT),
         };
         if is_new {
             cluster.create_directory()?;
@@ -92,7 +92,7 @@ impl<'a> Startup<'a> {
                     nodes.iter().map(led_by).max(),
                 );
                 self.has_created
-                    && self.began.elapsed() < BALANCE_PATIENCE.min(self.timeout / 2)
+                    && self.began.elapsed() < BALANCE_TIMEOUT.min(self.timeout / 2)
                     && most > fewest.map(|fewest| fewest + 1)
             };
             if views.len() == 1 && !views.iter().any(is_balancing) {

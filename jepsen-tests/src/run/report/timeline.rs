@@ -325,11 +325,11 @@ mod tests {
                 detail: None,
             });
         };
-        let mut patient = recorder.client();
+        let mut slow_client = recorder.client();
         let has_late = entries
             .iter()
             .any(|(_, entry)| matches!(entry, Entry::Late));
-        let mut late = has_late.then(|| patient.invoke(append()));
+        let mut late = has_late.then(|| slow_client.invoke(append()));
         let mut client = recorder.client();
         for (time, entry) in entries {
             at(*time);

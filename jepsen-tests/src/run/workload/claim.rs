@@ -18,7 +18,7 @@ use super::super::error::SetupError;
 use super::super::finding::Finding;
 use super::super::stage::{Pace, Stage};
 use super::answers::unacknowledged;
-use super::clients::{Clients, LIBRARYS, patience, workers};
+use super::clients::{Clients, LIBRARYS, random_timeout, workers};
 use crate::history::{self, Claim, Op, Who};
 use crate::values::hunts_in;
 
@@ -251,7 +251,7 @@ impl Claimant {
         if self.session().await.is_none() {
             return;
         }
-        let patience = patience(&mut self.random, LIBRARYS);
+        let call_timeout = random_timeout(&mut self.random, LIBRARYS);
         let session = self.session.as_ref().expect("just opened");
         let mut claim = Claim {
             key: format!("{hunt}/{}", treasure(number)),
@@ -261,7 +261,7 @@ impl Claimant {
         };
         let open = self.client.invoke(Op::Claim(claim.clone()));
         let appending = session.append_batch(vec![claimed]);
-        let answered = timeout(patience, async { appending.await?.await }).await;
+        let answered = timeout(call_timeout, async { appending.await?.await }).await;
         let Ok(answer) = answered else {
             open.info("given up");
             self.session = None;

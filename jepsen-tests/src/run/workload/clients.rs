@@ -23,7 +23,7 @@ pub(super) const LIBRARYS: Duration = Duration::from_secs(3_600);
 /// Picks the time-out for a write: usually `long`, but at most 3 ms for one write in thirty.
 /// This imitates a client that crashes just as the answer is due, and often leaves the outcome
 /// unknown.
-pub(super) fn patience(random: &mut SmallRng, long: Duration) -> Duration {
+pub(super) fn random_timeout(random: &mut SmallRng, long: Duration) -> Duration {
     match random.random_range(0..30) {
         0 => Duration::from_millis(random.random_range(0..=3)),
         _ => long,

@@ -6,7 +6,7 @@ use rand::RngExt as _;
 use tokio::time::timeout;
 
 use super::super::stage::{Pace, Stage};
-use super::clients::{LIBRARYS, patience};
+use super::clients::{LIBRARYS, random_timeout};
 use super::keys::Lane;
 use crate::keyed::KeyedAppender;
 
@@ -21,7 +21,7 @@ pub(super) async fn run(stage: Arc<Stage>, name: String, lane: Arc<Lane>, mut pa
         let node = stage.node(&mut random);
         let clients = [&stage.client, &node.client];
         let turn = appender.take_turn(&stage.recorder, clients, &hunt.name, || stage.value());
-        let calls = timeout(patience(&mut random, LIBRARYS), turn).await;
+        let calls = timeout(random_timeout(&mut random, LIBRARYS), turn).await;
         for call in calls.unwrap_or_default() {
             stage.note(call.violation);
             drop(stage.heard_append(call.response));

@@ -20,7 +20,7 @@ use super::super::error::SetupError;
 use super::super::plan::Workload;
 use super::super::stage::{Pace, Stage};
 use super::answers::is_not_applied;
-use super::clients::{Clients, LIBRARYS, patience, workers};
+use super::clients::{Clients, LIBRARYS, random_timeout, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::{keyed, reading};
@@ -196,7 +196,7 @@ impl Worker {
         if self.session().await.is_none() {
             return;
         }
-        let patience = patience(&mut self.random, LIBRARYS);
+        let call_timeout = random_timeout(&mut self.random, LIBRARYS);
         let session = self.session.as_mut().expect("just opened");
         let seq = session.last + 1;
         let append = |_| Append {
@@ -223,7 +223,7 @@ impl Worker {
                 }
             }
         };
-        let answered = timeout(patience, appending).await;
+        let answered = timeout(call_timeout, appending).await;
         let Ok(answer) = answered else {
             batch.unknown("given up");
             self.abandon_session().await;

@@ -16,7 +16,7 @@ use tonic_types::StatusExt as _;
 use super::super::error::SetupError;
 use super::super::stage::{Pace, Stage};
 use super::answers::accepted;
-use super::clients::{Clients, patience, workers};
+use super::clients::{Clients, random_timeout, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::reading;
@@ -27,7 +27,7 @@ const LANES: u32 = 4;
 const CONTENDERS: u32 = 2;
 const APPENDS_PER_OPENING: u32 = 40;
 /// The time for which a program retries one append or one opening.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Sessions {
@@ -129,7 +129,7 @@ impl Program {
             ..Open::default()
         };
         let invoked = self.client.invoke(Op::Open(open.clone()));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let node = self.stage.node(&mut self.random);
             let answer = node.events().open_session(request.clone()).await;
@@ -172,10 +172,10 @@ impl Program {
             events: vec![value_event(&append, PADDING_BYTES)],
             ..Batch::default()
         };
-        let patience = patience(&mut self.random, PATIENCE);
+        let call_timeout = random_timeout(&mut self.random, TIMEOUT);
         let open = self.client.invoke(Op::Append(append.clone()));
         let sent = timeout(
-            patience,
+            call_timeout,
             send(&self.stage, &mut self.random, self.partition, batch),
         );
         match sent.await {
@@ -200,9 +200,9 @@ impl Program {
     }
 }
 
-/// Sends a batch until it gets a final answer, for at most [`PATIENCE`].
+/// Sends a batch until it gets a final answer, for at most [`TIMEOUT`].
 async fn send(stage: &Stage, random: &mut SmallRng, partition: u32, batch: Batch) -> Sent {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut unknown = false;
     loop {
         let request = AppendRequest {

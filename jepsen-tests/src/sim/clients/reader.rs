@@ -26,7 +26,7 @@ pub(in crate::sim) struct Reader {
     pub(in crate::sim) pace: Duration,
     /// The time after which the reader gives up on a node. With a short time-out it tries more
     /// nodes during a fault, and is more likely to reach a deposed leader.
-    pub(in crate::sim) patience: Duration,
+    pub(in crate::sim) timeout: Duration,
     pub(in crate::sim) disk: Mutex<Disk>,
 }
 
@@ -108,11 +108,11 @@ impl Reader {
                 true => disk.starts.get(key).copied().unwrap_or_default(),
                 false => known,
             };
-            let patience = match whole {
+            let timeout = match whole {
                 Some(_) => TIMEOUT,
-                None => self.patience,
+                None => self.timeout,
             };
-            let client = shared.connect_for(patience, ip, Some(node), &mut disk.random);
+            let client = shared.connect_for(timeout, ip, Some(node), &mut disk.random);
             (client, node, known, place, given_up)
         };
         // Record the call, then make it.

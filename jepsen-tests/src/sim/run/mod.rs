@@ -589,7 +589,7 @@ impl Stages {
                 keys,
                 claims,
                 pace: Duration::from_millis(20 + self.random.below(400)),
-                patience: match self.random.one_in(3) {
+                timeout: match self.random.one_in(3) {
                     true => clients::TIMEOUT,
                     false => Duration::from_millis(100 + self.random.below(500)),
                 },

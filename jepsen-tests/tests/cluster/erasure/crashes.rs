@@ -13,7 +13,7 @@ use super::stored::events_of;
 use super::{TEAM, compact, compact_command, stores_name};
 use crate::recovery::{play, text};
 use crate::support::{
-    assert_contains, is_possible, patient_client, prepare, spec_of, start_nodes, succeed,
+    assert_contains, is_possible, long_timeout_client, prepare, spec_of, start_nodes, succeed,
     take_snapshot, term_on,
 };
 
@@ -35,7 +35,9 @@ impl Victim {
         start_nodes(&mut cluster).await;
         play(&cluster, "first").await;
         take_snapshot(&cluster, 1).await;
-        let erased = patient_client(&cluster).erase_player("first", TEAM).await;
+        let erased = long_timeout_client(&cluster)
+            .erase_player("first", TEAM)
+            .await;
         erased.expect("erased");
         let (events, term) = (events_of(&cluster).await, term_on(&cluster, 1).await);
         cluster.node(1).stop().await.expect("stopped");

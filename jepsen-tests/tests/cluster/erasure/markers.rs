@@ -15,8 +15,9 @@ use super::{PENDING, doctor_names, restart_compacted};
 use crate::http::Curl;
 use crate::recovery::{back_up, restored, verify};
 use crate::support::{
-    CALM, Load, assert_contains, channel_to, end_offset, events_at, open, patient_client, request,
-    run, run_text, scoreboard_request, spec_of, start_cluster, take_snapshot, transcript, until,
+    CALM, Load, assert_contains, channel_to, end_offset, events_at, long_timeout_client, open,
+    request, run, run_text, scoreboard_request, spec_of, start_cluster, take_snapshot, transcript,
+    until,
 };
 
 // Each `<word>` becomes a marker. Those that begin with `kept` are of `bo`, who is not erased.
@@ -124,7 +125,7 @@ async fn fail_deliveries(cluster: &Cluster) {
     let line =
         format!("group create failing --beginning {filter} --ordering player --max-deliveries 1");
     run(cluster, &line).await.done();
-    let worker = patient_client(cluster).worker("failing", WorkerOptions::default());
+    let worker = long_timeout_client(cluster).worker("failing", WorkerOptions::default());
     let work = worker.run(|delivery: Delivery| async move {
         match markers_in(&format!("{:?}", delivery.events)).contains("parked") {
             true => Err(NotDone::Park(FAILURE.to_owned())),
@@ -216,7 +217,7 @@ async fn markers_vanish(count: u64) {
     assert!(!write(&cluster, writer.epoch).await);
     let second = post(&cluster, "second", AFTER_SNAPSHOT, "accepted").await;
     post(&cluster, "rejected", REJECTED, "rejected").await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     let events = vec![event::custom("cove", "ada", "note", marked("<refused>"))];
     let outdated = vec![event::expect_revision("cove", 1)];
     let refused = client.append_keyed_expecting("refused", events, outdated);

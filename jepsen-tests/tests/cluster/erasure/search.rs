@@ -19,7 +19,7 @@ use tonic::{Code, Request, Status};
 
 use super::matches_in_files;
 use crate::http::Curl;
-use crate::support::{channel_to, patient_client, run, run_text, until};
+use crate::support::{channel_to, long_timeout_client, run, run_text, until};
 
 /// A marker is this, a word, and a digit. It has no punctuation, which a stored answer would lose.
 const PREFIX: &str = "xmark";
@@ -304,7 +304,7 @@ pub(super) async fn deliveries(cluster: &Cluster, group: &str) -> Markers {
     create_group(cluster, group).await;
     let delivered = Arc::new(Mutex::new(String::new()));
     let text = delivered.clone();
-    let worker = patient_client(cluster).worker(group, WorkerOptions::default());
+    let worker = long_timeout_client(cluster).worker(group, WorkerOptions::default());
     let work = worker.run(move |delivery: Delivery| {
         text.lock().push_str(&format!("{:?}", delivery.events));
         async { Ok(Done::default()) }

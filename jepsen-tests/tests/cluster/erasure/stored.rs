@@ -12,8 +12,8 @@ use crate::recovery::stored::{RETENTION, delete_history};
 use crate::recovery::{play, text};
 use crate::support::{
     ask, assert_contains, content, each_event, end_offset, endpoints_of, fixture,
-    no_node_logged_an_error, on_fixture, patient_client, read_json, run, spec_of, start_cluster,
-    start_nodes, start_waiting, with_node,
+    long_timeout_client, no_node_logged_an_error, on_fixture, read_json, run, spec_of,
+    start_cluster, start_nodes, start_waiting, with_node,
 };
 
 /// Returns the node's own rows of a scoreboard, without their names. `words` select it.
@@ -48,7 +48,7 @@ async fn erase_and_compact(version: u32) {
     run(&cluster, "cluster finalize").await.done();
     let (scores, end) = (fixture_scores(&cluster).await, end_offset(&cluster).await);
     for hunt in ["before", "after"] {
-        let erased = patient_client(&cluster).erase_player(hunt, TEAM).await;
+        let erased = long_timeout_client(&cluster).erase_player(hunt, TEAM).await;
         erased.expect("erased");
     }
     let events = events_of(&cluster).await;
@@ -85,7 +85,9 @@ async fn logs_that_begin_after_retention_or_with_a_received_snapshot_are_compact
     cluster.settled_digests().await.expect("caught up");
 
     let erasure = end_offset(&cluster).await;
-    let erased = patient_client(&cluster).erase_player("first", TEAM).await;
+    let erased = long_timeout_client(&cluster)
+        .erase_player("first", TEAM)
+        .await;
     erased.expect("erased");
     doctor_names(&cluster, PENDING, &[1, 2]).await;
     for id in [2, 1] {

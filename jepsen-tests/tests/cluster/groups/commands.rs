@@ -7,7 +7,7 @@ use huntlog_machine::groups::Key;
 use rustix::process::Signal;
 use tokio::process::{Child, Command};
 
-use super::{HUNTS, PATIENCE, Stage};
+use super::{HUNTS, Stage, TIMEOUT};
 use crate::support::{assert_contains, huntctl, huntctl_on, send_signal, until, wait_for_file};
 
 /// Starts a worker that runs `script` in the cluster's directory.
@@ -248,7 +248,7 @@ async fn unread_stderr_blocks_neither_timeouts_nor_signals() {
         );
     }
     send_signal(worker.id(), Signal::TERM);
-    let ended = tokio::time::timeout(PATIENCE, worker.wait()).await;
+    let ended = tokio::time::timeout(TIMEOUT, worker.wait()).await;
     assert!(ended.expect("it ends").expect("a child of ours").success());
 }
 

@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::support::{Answer, CALM, append_batch, client_of, created, prepare, run, start_nodes};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 const HUNTS: [&str; 8] = ["h0", "h1", "h2", "h3", "h4", "h5", "h6", "h7"];
 
 /// A cluster with the hunts [`HUNTS`], and the group `g`, which starts after their creation.
@@ -94,7 +94,7 @@ impl Stage {
         };
         if let Err(error) = self
             .cluster
-            .wait_within(PATIENCE, "a figure", is_reached)
+            .wait_within(TIMEOUT, "a figure", is_reached)
             .await
         {
             panic!("not {wanted}: {:#}\n{error}", self.order("get g").await);
@@ -148,7 +148,7 @@ pub(crate) struct Handler {
 
 impl Puppet {
     pub(crate) async fn next(&mut self) -> Handler {
-        let next = tokio::time::timeout(PATIENCE, self.handlers.recv()).await;
+        let next = tokio::time::timeout(TIMEOUT, self.handlers.recv()).await;
         next.expect("a delivery in time").expect("the worker runs")
     }
 
@@ -168,7 +168,7 @@ impl Puppet {
 
     /// Waits for the worker's end, and returns its error.
     async fn refusal(self) -> String {
-        let ended = tokio::time::timeout(PATIENCE, self.run)
+        let ended = tokio::time::timeout(TIMEOUT, self.run)
             .await
             .expect("it ends");
         ended.expect("no panic").expect_err("refused").to_string()

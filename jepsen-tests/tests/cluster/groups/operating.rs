@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{HUNTS, Handler, PATIENCE, Stage};
+use super::{HUNTS, Handler, Stage, TIMEOUT};
 use crate::support::{assert_contains, run, transcript, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -355,7 +355,7 @@ async fn a_key_waits_until_its_cancelled_handler_has_ended() {
             std::future::pending().await
         }
     })));
-    let mut next = async || timeout(PATIENCE, logged.recv()).await.expect("in time");
+    let mut next = async || timeout(TIMEOUT, logged.recv()).await.expect("in time");
     stage.append(&["h0"], "one").await;
     assert_eq!(next().await, Some("started"));
     stage.order("reset g --beginning").await;

@@ -42,7 +42,7 @@ fn text(value: &Value) -> &str {
 }
 
 /// Repeats a request for as long as it fails as in a failover. Expects success after that.
-async fn patiently(cluster: &Cluster, request: impl AsyncFn() -> Response) -> Value {
+async fn with_retries(cluster: &Cluster, request: impl AsyncFn() -> Response) -> Value {
     let is_final = |response: &Response| ![503, 504].contains(&response.status);
     let responded = async || Some(request().await).filter(is_final);
     until(cluster, "a response", responded).await.ok()
@@ -51,7 +51,7 @@ async fn patiently(cluster: &Cluster, request: impl AsyncFn() -> Response) -> Va
 /// Appends through the node `id`. All events must be accepted.
 async fn append(cluster: &Cluster, id: u64, key: &str, events: &Value) -> Value {
     let curl = Curl::of(cluster, id);
-    let appended = patiently(cluster, async || curl.post(key, events).await).await;
+    let appended = with_retries(cluster, async || curl.post(key, events).await).await;
     for outcome in items(&appended["outcomes"]) {
         assert!(outcome["accepted"].is_object(), "{appended}");
     }
@@ -64,7 +64,7 @@ async fn read_pages(cluster: &Cluster, id: u64, query: &str) -> Vec<Vec<Value>> 
     let (mut pages, mut from) = (Vec::new(), "earliest".to_owned());
     loop {
         let path = format!("/v1/events?from={from}&{query}");
-        let page = patiently(cluster, async || curl.get(&path).await).await;
+        let page = with_retries(cluster, async || curl.get(&path).await).await;
         pages.push(items(&page["events"]).to_vec());
         if page["at_end"] == true {
             return pages;

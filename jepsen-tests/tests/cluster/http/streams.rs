@@ -12,11 +12,11 @@ use super::{Curl, append, items, note, read_pages, running_hunt, text};
 use crate::partitions::start_three;
 use crate::recovery::{add_pool, back_up, restore};
 use crate::support::{
-    self, CALM, HUNT, hunt_of_each, patient_client, positions, prepare, start_cluster, start_nodes,
-    until,
+    self, CALM, HUNT, hunt_of_each, long_timeout_client, positions, prepare, start_cluster,
+    start_nodes, until,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 struct Stream {
     _curl: Child,
@@ -75,7 +75,7 @@ impl Stream {
                 events.extend(data.is_object().then_some(data));
             }
         };
-        let read = tokio::time::timeout(PATIENCE, reading).await;
+        let read = tokio::time::timeout(TIMEOUT, reading).await;
         assert!(read.is_ok(), "the stream stalls after {events:?}");
         events
     }
@@ -184,7 +184,7 @@ async fn after_a_restore_only_cursors_and_keys_from_before_the_cut_hold() {
 #[ignore = "scripts/test --all http"]
 async fn after_retention_an_old_cursor_is_refused_and_earliest_works() {
     let cluster = start_cluster(1, &format!("{CALM}[retention]\nmax_age_seconds = 1\n")).await;
-    let (curl, client) = (Curl::of(&cluster, 1), patient_client(&cluster));
+    let (curl, client) = (Curl::of(&cluster, 1), long_timeout_client(&cluster));
     append(&cluster, 1, "setup", &running_hunt(HUNT, &[])).await;
     while curl.get("/v1/events?from=0:0&page_size=1").await.status == 200 {
         support::append(&client, positions(4, 1_000_000)).await;

@@ -12,7 +12,7 @@ use super::prometheus::Prometheus;
 use crate::support::{Answer, huntctl_on, run, start_nodes, until_within};
 
 /// The time limit for detecting a condition. The slowest conditions take half a minute.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) struct Ward {
     /// Declared first, so that Prometheus is stopped before its directory is removed.
@@ -52,7 +52,7 @@ impl Ward {
     /// until the condition's alert is pending.
     pub(super) async fn finds(&self, condition: Condition, evidence: &str) {
         let row = condition.row();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         for pace in ["--fast"]
             .into_iter()
             .chain(std::iter::repeat("--interval=2s"))
@@ -78,7 +78,7 @@ impl Ward {
         if let Some(prometheus) = &self.prometheus {
             let alert = format!("last_over_time(ALERTS{{alertname='{}'}}[10s])", row.alert);
             let pending = async || (prometheus.series(&alert).await > 0).then_some(());
-            until_within(&self.cluster, PATIENCE, row.alert, pending).await;
+            until_within(&self.cluster, TIMEOUT, row.alert, pending).await;
             for rule in prometheus.all_rules().await {
                 assert_ne!(rule["health"], "err", "{rule}");
             }

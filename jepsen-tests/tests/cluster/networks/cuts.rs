@@ -9,7 +9,9 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{probe, ready_among, roles};
-use crate::support::{HUNT, assert_contains, on_network, open_hunt, patient_client, run, until};
+use crate::support::{
+    HUNT, assert_contains, long_timeout_client, on_network, open_hunt, run, until,
+};
 
 /// The time for which progress is required.
 const CUT_LASTS: Duration = Duration::from_secs(2);
@@ -85,7 +87,7 @@ async fn doctor(cluster: &Cluster) -> Vec<Value> {
 #[ignore = "scripts/test --all networks"]
 fn health_and_the_doctor_name_the_followers_that_get_heartbeats_but_no_entries() {
     on_network(3, "", async |network, cluster| {
-        let client = patient_client(cluster);
+        let client = long_timeout_client(cluster);
         open_hunt(&client).await;
         let producer = client.session("large").await.expect("a session");
         let usual = doctor(cluster).await;
@@ -135,7 +137,7 @@ fn health_and_the_doctor_name_the_followers_that_get_heartbeats_but_no_entries()
 #[ignore = "scripts/test --all networks"]
 fn a_wrong_mtu_stalls_one_replica_and_on_both_links_moves_the_leader() {
     on_network(3, "", async |network, cluster| {
-        let client = patient_client(cluster);
+        let client = long_timeout_client(cluster);
         open_hunt(&client).await;
         let producer = client.session("large").await.expect("a session");
         let (leader, followers) = roles(cluster).await;

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{probe, ready_among, roles};
 use crate::support::{
-    HUNT, append_batch, ask, on_network, open_hunt, patient_client, run, until_within,
+    HUNT, append_batch, ask, long_timeout_client, on_network, open_hunt, run, until_within,
 };
 
 const BITS_PER_SECOND: u64 = 2_000_000;
@@ -66,7 +66,7 @@ fn the_largest_batch_commits_on_slow_links_while_the_cluster_stays_healthy() {
 
 /// Stops a follower. Returns the leader, that follower, and a session that may append to [`HUNT`].
 async fn stop_a_follower(cluster: &mut Cluster) -> (u64, u64, Producer) {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     open_hunt(&client).await;
     let producer = client.session("writer").await.expect("a session");
     let (leader, followers) = roles(cluster).await;

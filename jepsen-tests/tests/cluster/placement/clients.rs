@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
 use super::{start_placed, start_unplaced};
-use crate::support::{created, no_node_panicked, patient_client, run, run_text, succeed};
+use crate::support::{created, long_timeout_client, no_node_panicked, run, run_text, succeed};
 
 async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_mins(2), future)
@@ -73,7 +73,7 @@ async fn consumers_see_a_new_pool(cluster: Cluster, follow_leader: bool) {
         ..ClientOptions::default()
     };
     let connect = || Client::connect(cluster.endpoints(), options.clone()).expect("addresses");
-    let operator = patient_client(&cluster);
+    let operator = long_timeout_client(&cluster);
     let group = proto::CreateGroupRequest {
         group: "all".to_owned(),
         policy: Some(proto::GroupPolicy::default()),
@@ -141,7 +141,7 @@ async fn running_consumers_see_a_pool_of_a_placed_cluster() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_track_keeps_each_player_s_order_and_can_be_measured() {
     let cluster = start_unplaced(1, 1, &[]).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     let producer = client.session("game").await.expect("opened");
     create_hunt(&producer, "pier").await;
     client.add_pool("gps", 3, false).await.expect("added");
@@ -157,7 +157,7 @@ async fn a_track_keeps_each_player_s_order_and_can_be_measured() {
         sent.entry(player).or_default().push(fix);
     }
 
-    let reader = patient_client(&cluster);
+    let reader = long_timeout_client(&cluster);
     let hunts = reader
         .track("gps", "pier")
         .await
@@ -200,7 +200,7 @@ async fn a_track_keeps_each_player_s_order_and_can_be_measured() {
 #[ignore = "scripts/test --all placement"]
 async fn a_played_hunt_is_verified_on_its_replicas() {
     let cluster = start_placed(4, 2, &[]).await;
-    patient_client(&cluster)
+    long_timeout_client(&cluster)
         .add_pool("next", 2, false)
         .await
         .expect("added");

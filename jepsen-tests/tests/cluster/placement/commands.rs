@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::{ZONE, settled, settled_so, start_unplaced};
-use crate::security::callers::{Callers, PATIENCE, running_hunt};
+use crate::security::callers::{Callers, TIMEOUT, running_hunt};
 use crate::support::{
     CALM, ask, assert_contains, events_at, from_end, hunt_request, huntctl, run,
     scoreboard_request, start_waiting_with, transcript, until, with_node,
@@ -25,7 +25,7 @@ async fn create_hunt(endpoints: &[String], hunt: &str) {
 
 /// Runs a command that prints events, and returns their hunts.
 async fn hunts_printed(endpoints: &[String], words: &str) -> Vec<String> {
-    let answer = tokio::time::timeout(PATIENCE, ask(endpoints, words)).await;
+    let answer = tokio::time::timeout(TIMEOUT, ask(endpoints, words)).await;
     let answer = answer.expect("in time");
     let events = answer.documents();
     answer.done();
@@ -118,7 +118,7 @@ async fn a_tail_and_an_old_cursor_cover_a_pool_that_is_added_later() {
         .expect("started");
     let mut lines = BufReader::new(tail.stdout.take().expect("piped")).lines();
     let mut next_line = async || {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await;
+        let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await;
         line.expect("in time").expect("text").expect("an event")
     };
     assert!(next_line().await.contains("pier"));
@@ -248,7 +248,7 @@ async fn sight(callers: &Callers, node: u64, name: &str, hunt: &str) -> Vec<Stri
         }
         Ok(events)
     };
-    let subscribed = tokio::time::timeout(PATIENCE, subscribed).await;
+    let subscribed = tokio::time::timeout(TIMEOUT, subscribed).await;
     let get = hunt_request(&hunt);
     let board = scoreboard_request(&hunt);
     let group = proto::GetGroupRequest {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::observe::{decided_since, decisions, direct_moves, share, shown_so, voters};
 use super::{HEAL_AFTER, POOLS, Settings, ZONE, place, settled_so, start_placed};
-use crate::support::{ask, each_event, no_node_panicked, open_hunts, patient_client};
+use crate::support::{ask, each_event, long_timeout_client, no_node_panicked, open_hunts};
 
 const GENERAL: [u64; 3] = [1, 2, 3];
 const DEDICATED: [u64; 3] = [4, 5, 6];
@@ -25,7 +25,9 @@ async fn replicas_use_another_kind_of_node_only_while_their_own_is_dead() {
     let dedicated: Settings<'_> = &[(POOLS, "pos")];
     let settings: [Settings<'_>; 6] = [&[], &[], &[], dedicated, dedicated, dedicated];
     let mut cluster = start_placed(6, 1, &settings).await;
-    let added = patient_client(&cluster).add_pool("pos", 3, false).await;
+    let added = long_timeout_client(&cluster)
+        .add_pool("pos", 3, false)
+        .await;
     added.expect("added");
     let before = settled_so(&cluster, |it| it.partitions.len() == 4).await;
     assert_eq!(voters(&before), [GENERAL, DEDICATED, DEDICATED, DEDICATED]);
@@ -73,11 +75,11 @@ async fn a_single_zone_pool_warns_and_accepts_appends_without_partition_0() {
         ask(&all, words).await.done_saying("zone");
     }
 
-    open_hunts(&patient_client(&cluster), &["@pos/a".to_owned()]).await;
+    open_hunts(&long_timeout_client(&cluster), &["@pos/a".to_owned()]).await;
     kill(&mut cluster, &[1, 2]).await;
     let fix = json!({"hunt": "@pos/a", "custom": {"type": "fix", "text": "x"}});
     ask(&all, &format!("event append {fix}")).await.done();
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     let appended = async {
         let producer = client.session("game").await.expect("a session");
         let ticket = producer
@@ -93,7 +95,7 @@ async fn a_single_zone_pool_warns_and_accepts_appends_without_partition_0() {
 #[ignore = "scripts/test --all placement"]
 async fn a_partition_without_a_leader_shows_its_copies_and_serves_stale_reads() {
     let mut cluster = start_with_dedicated_zone().await;
-    let (client, all) = (patient_client(&cluster), cluster.endpoints());
+    let (client, all) = (long_timeout_client(&cluster), cluster.endpoints());
     client.add_pool("pos", 1, false).await.expect("added");
     settled_so(&cluster, |it| voters(it) == [GENERAL, DEDICATED]).await;
     open_hunts(&client, &["@pos/a".to_owned()]).await;

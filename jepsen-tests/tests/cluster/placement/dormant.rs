@@ -10,8 +10,8 @@ use crate::erasure::{
 };
 use crate::recovery::{play, play_in_each};
 use crate::support::{
-    CALM, Load, assert_contains, hunt_in, metric_of, patient_client, prepare, run, start_nodes,
-    until, until_within,
+    CALM, Load, assert_contains, hunt_in, long_timeout_client, metric_of, prepare, run,
+    start_nodes, until, until_within,
 };
 
 const DORMANT: &str = "dormant_replicas";
@@ -63,7 +63,7 @@ async fn replicas_that_are_dropped_after_growth_catch_up_when_they_move_back() {
         add_node(&mut cluster, id, &[]).await;
     }
     settled(&cluster).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     for partition in 0..6 {
         let hunt = hunt_in("cove", partition, 6);
         client.erase_player(&hunt, TEAM).await.expect("erased");

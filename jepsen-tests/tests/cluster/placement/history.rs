@@ -8,7 +8,7 @@ use super::{
     fill_hunts, persist, place, settled_so, start_node, start_placed, start_remove_command,
 };
 use crate::support::{
-    address_of, ask, hunt_of_each, no_node_panicked, patient_client, run, until_within,
+    address_of, ask, hunt_of_each, long_timeout_client, no_node_panicked, run, until_within,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +25,7 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
     }
     ask(&all, wait).await.failed(3, "dedicated");
     removal.abort();
-    let cancelled = patient_client(&cluster).cancel_removal(3).await;
+    let cancelled = long_timeout_client(&cluster).cancel_removal(3).await;
     assert!(!cancelled.expect("cancelled").already_done);
     settled_so(&cluster, |it| voters(it) == [[1, 2, 3]; 2]).await;
 
@@ -53,7 +53,7 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
 async fn the_only_complete_history_survives_the_replacement_of_its_node() {
     let short = [RETENTION, &[BALANCE_OFF]].concat();
     let mut cluster = start_placed(3, 2, &[&[BALANCE_OFF], &short, &short]).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     run(&cluster, "leader transfer --to 2").await.done();
     fill_hunts(&cluster, &hunt_of_each(2), 72).await;
     for (id, partition) in [(2, 0), (2, 1), (3, 0), (3, 1)] {

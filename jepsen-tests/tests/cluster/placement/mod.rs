@@ -26,7 +26,8 @@ use tokio::task::JoinHandle;
 
 use crate::support::{
     Answer, CALM, Load, address_of, append_batch, ask, check_all_nodes, ends_removed,
-    no_node_logged_an_error, open_hunts, patient_client, prepare, relay, start_nodes, until, waits,
+    long_timeout_client, no_node_logged_an_error, open_hunts, prepare, relay, start_nodes, until,
+    waits,
 };
 use observe::shown_so;
 pub(crate) use observe::{settled, settled_so};
@@ -112,7 +113,7 @@ async fn start_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) -> N
 
 /// Does the same as [`start_node`], and adds the node to the cluster. It does not wait for moves.
 pub(crate) async fn add_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     let address = address_of(&start_node(cluster, id, settings).await);
     let added = persist(|| client.add_member(address.clone(), false)).await;
     added.expect("added");
@@ -125,7 +126,7 @@ async fn add_node_behind_relay(
     settings: Settings<'_>,
     delay: watch::Receiver<Duration>,
 ) {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     let node = start_node(cluster, id, settings).await;
     let address = NodeAddress {
         peer_address: format!("{}:7654", node.ip),
@@ -162,7 +163,7 @@ where
 
 /// Starts a task that ends once the node `id` is removed.
 fn start_removal(cluster: &Cluster, id: u64) -> JoinHandle<()> {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     tokio::spawn(async move {
         let removed = persist(|| client.remove_member(id, false)).await;
         removed.expect("removed in time");
@@ -189,7 +190,7 @@ async fn start_remove_command(cluster: &Cluster, id: u64) -> JoinHandle<Answer> 
 
 /// Opens `hunts`, and appends this many megabytes to them, one to each in turn.
 async fn fill_hunts(cluster: &Cluster, hunts: &[String], megabytes: usize) {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     open_hunts(&client, hunts).await;
     let producer = client.session("filler").await.expect("a session");
     for hunt in hunts.iter().cycle().take(megabytes) {

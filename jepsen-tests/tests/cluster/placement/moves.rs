@@ -23,7 +23,7 @@ use super::{
 };
 use crate::support::{
     CALM, HUNT, Load, bring_up, channel_to, check_all_nodes_from_each, end_offset_of, fill,
-    hunt_of_each, is_possible, no_node_logged_an_error, open_hunts, patient_client,
+    hunt_of_each, is_possible, long_timeout_client, no_node_logged_an_error, open_hunts,
     start_waiting_with, until_within, with_node,
 };
 
@@ -41,7 +41,7 @@ async fn even_among(cluster: &Cluster, ids: &[u64]) -> GetPlacementResponse {
 #[ignore = "scripts/test --all placement"]
 async fn a_cluster_grows_and_shrinks_with_all_retained_history() {
     let mut cluster = start_placed(3, 4, &[RETENTION; 3]).await;
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
 
     // Retention deletes the first segment. All that follows stays in the open one.
     open_hunts(&client, &hunt_of_each(4)).await;
@@ -348,7 +348,7 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
     const PARTITION: u32 = 1;
     let cluster = start_placed(4, 2, &[]).await;
     let hunt = hunt_of_each(2).swap_remove(1);
-    open_hunts(&patient_client(&cluster), std::slice::from_ref(&hunt)).await;
+    open_hunts(&long_timeout_client(&cluster), std::slice::from_ref(&hunt)).await;
     let placement = settled(&cluster).await;
     let other = (1..=4).find(|id| !voters(&placement)[1].contains(id));
     let channel = channel_to(&cluster, other.expect("a fourth node")).await;

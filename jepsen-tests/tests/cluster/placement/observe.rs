@@ -12,7 +12,7 @@ use huntlog_jepsen::Cluster;
 use serde_json::Value;
 
 use super::SETTLES_WITHIN;
-use crate::support::{get, patient_client, until};
+use crate::support::{get, long_timeout_client, until};
 
 /// Returns the number of replicas on the node `id`.
 pub(super) fn share(placement: &GetPlacementResponse, id: u64) -> usize {
@@ -84,7 +84,10 @@ pub(crate) async fn settled_so(
         .await
     {
         Ok(placement) => placement,
-        Err(error) => panic!("{error}\n{:#?}", patient_client(cluster).placement().await),
+        Err(error) => panic!(
+            "{error}\n{:#?}",
+            long_timeout_client(cluster).placement().await
+        ),
     }
 }
 

@@ -14,7 +14,8 @@ use super::{
     start_unplaced,
 };
 use crate::support::{
-    CALM, Load, ask, ends_removed, hunt_of_each, no_node_panicked, patient_client, until, with_node,
+    CALM, Load, ask, ends_removed, hunt_of_each, long_timeout_client, no_node_panicked, until,
+    with_node,
 };
 
 /// Replaces node 3 with node 6, and checks that each replica has moved once, and to that node.
@@ -63,7 +64,7 @@ async fn member_replace_moves_each_replica_once_and_keeps_the_zones_spread() {
 #[ignore = "scripts/test --all placement"]
 async fn a_removal_needs_live_nodes_yields_to_healing_and_can_be_cancelled() {
     let mut cluster = start_placed(4, 4, &[]).await;
-    let (client, all) = (patient_client(&cluster), cluster.endpoints());
+    let (client, all) = (long_timeout_client(&cluster), cluster.endpoints());
 
     // The healing delay is far from over.
     cluster.node(4).kill().await.expect("killed");
@@ -141,7 +142,7 @@ async fn replace_lost_disk(mut cluster: Cluster) {
     )
     .await
     .done();
-    let members = patient_client(&cluster)
+    let members = long_timeout_client(&cluster)
         .members()
         .await
         .expect("listed")

@@ -6,7 +6,7 @@ use super::observe::{blocked_by, reports_under_replication, share, shown_so, vot
 use super::{BALANCE_OFF, HEAL_AFTER, add_node, place, settled, settled_so, start_placed};
 use crate::support::{
     Acknowledged, CALM, ask, check_all_nodes, each_event, hunt_of_each, is_possible,
-    make_node_3_differ, no_node_panicked, open_hunts, patient_client, prepare, start_nodes,
+    long_timeout_client, make_node_3_differ, no_node_panicked, open_hunts, prepare, start_nodes,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -24,7 +24,7 @@ async fn a_node_whose_disk_hangs_is_reported_and_healed_once_there_is_a_spare() 
 
     // Only partition 1 is written to, so partition 2 shows no lag.
     cluster.disk(3).freeze().expect("frozen");
-    open_hunts(&patient_client(&cluster), &hunt_of_each(3)[1..2]).await;
+    open_hunts(&long_timeout_client(&cluster), &hunt_of_each(3)[1..2]).await;
     for partition in 0..3 {
         let shown = blocked_by(&cluster, partition, "disk").await;
         assert!(
@@ -53,7 +53,7 @@ async fn a_node_whose_disk_hangs_is_reported_and_healed_once_there_is_a_spare() 
 #[ignore = "scripts/test --all placement"]
 async fn a_quarantined_replica_is_reported_and_healed_once_there_is_a_spare() {
     let mut cluster = start_placed(3, 2, &[&[BALANCE_OFF][..]; 3]).await;
-    open_hunts(&patient_client(&cluster), &hunt_of_each(2)).await;
+    open_hunts(&long_timeout_client(&cluster), &hunt_of_each(2)).await;
     make_node_3_differ(&mut cluster, 1).await;
     place(&cluster, Some(HEAL_AFTER)).await;
     let shown = blocked_by(&cluster, 1, "quarantine").await;

@@ -15,8 +15,8 @@ use crate::recovery::{
     verify,
 };
 use crate::support::{
-    ask, bring_up, copy_dir, ends_saying, no_node_panicked, patient_client, read_json, start_nodes,
-    until,
+    ask, bring_up, copy_dir, ends_saying, long_timeout_client, no_node_panicked, read_json,
+    start_nodes, until,
 };
 
 /// Plays a hunt in each partition of the pool.
@@ -36,7 +36,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
     let mut cluster = start_unplaced(5, 2, &[]).await;
     let endpoints = cluster.endpoints();
     let (backup, partial) = (cluster.dir().join("backup"), cluster.dir().join("partial"));
-    let client = patient_client(&cluster);
+    let client = long_timeout_client(&cluster);
     ask(&endpoints, "group create mailer").await.done();
     play_in_each(&cluster, "early").await;
 
@@ -124,7 +124,7 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         }
         let plan = restore(&mut cluster, 1, source, flags).await.done();
         start_nodes(&mut cluster).await;
-        let client = patient_client(&cluster);
+        let client = long_timeout_client(&cluster);
         for (partition, after) in events(&cluster).await.iter().enumerate() {
             let is_lost = *source == partial && is_lost(partition);
             assert_eq!(lost(&plan).contains(&partition), is_lost, "{plan:#}");

@@ -10,7 +10,7 @@ use super::{
     add_pool, back_up, cut_offsets, dry_run, ends_of, events, flip, lost, now, play, play_in_each,
     restored, source_of, verify,
 };
-use crate::support::{copy_dir, patient_client, start_nodes};
+use crate::support::{copy_dir, long_timeout_client, start_nodes};
 
 /// Starts a node with two partitions and a pool of one, and returns a path for its backup.
 async fn start_with_pool() -> (Cluster, PathBuf) {
@@ -118,7 +118,7 @@ async fn a_directory_with_a_damaged_segment_is_kept_up_to_the_damage() {
         play(&cluster, hunt).await;
         logs.push(events(&cluster).await.remove(0));
         // The second snapshot is from after the damage, and must not take the events' place.
-        let taken = patient_client(&cluster).take_snapshot().await;
+        let taken = long_timeout_client(&cluster).take_snapshot().await;
         taken.expect("a snapshot");
         cluster.node(1).stop().await.expect("stopped");
     }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::stored::{RETENTION, delete_history};
 use super::{back_up, dry_run, flip, node_command, now, restore_from, source_of, text, verify};
 use crate::support::{
-    append, assert_contains, created, offsets_of, patient_client, prepare, start_cluster,
+    append, assert_contains, created, long_timeout_client, offsets_of, prepare, start_cluster,
 };
 
 const NAME: &str = "Marker Name";
@@ -26,7 +26,7 @@ async fn register(cluster: &Cluster) -> String {
         event::player_registered("pier", "o'hara", NAME),
         created("trial"),
     ];
-    offsets_of(&append(&patient_client(cluster), events).await);
+    offsets_of(&append(&long_timeout_client(cluster), events).await);
     let time = now();
     // The log's time has whole milliseconds.
     tokio::time::sleep(Duration::from_millis(2)).await;
@@ -38,7 +38,7 @@ async fn erase(cluster: &Cluster) {
         event::of_kind("pier", "o'hara", Kind::PlayerErased(proto::PlayerErased {})),
         event::of_kind("trial", "", Kind::HuntDeleted(proto::HuntDeleted {})),
     ];
-    offsets_of(&append(&patient_client(cluster), events).await);
+    offsets_of(&append(&long_timeout_client(cluster), events).await);
 }
 
 #[track_caller]

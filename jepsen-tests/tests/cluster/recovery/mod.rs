@@ -28,8 +28,8 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::support::{
-    Answer, ask, end_offset, ended, hunt_in, huntctl_on, metric_of, no_node_panicked,
-    patient_client, prepare, run, spec_of, start_nodes, until,
+    Answer, ask, end_offset, ended, hunt_in, huntctl_on, long_timeout_client, metric_of,
+    no_node_panicked, prepare, run, spec_of, start_nodes, until,
 };
 
 pub(crate) fn text(path: &Path) -> &str {
@@ -201,7 +201,7 @@ async fn two_of_three_disks_are_destroyed_under_load() {
             .channel(&cluster.endpoints()[2])
             .await
             .expect("it listens");
-        let client = patient_client(&cluster);
+        let client = long_timeout_client(&cluster);
         let judged =
             recovery.judge_restored(&mut old, (&plan, to_time_ms), &before, &client, channel);
         let judged = judged.await;
@@ -248,7 +248,7 @@ pub(crate) async fn add_pool(cluster: &Cluster, partitions: &str) {
 
 /// Reads the events of all partitions, those of pools included.
 pub(crate) async fn events(cluster: &Cluster) -> Vec<Vec<CommittedEvent>> {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     let partitions = client.placement().await.expect("known").partitions.len();
     let recovery = Recovery::new(partitions.try_into().expect("a few"));
     recovery.read(&client).await.expect("read")

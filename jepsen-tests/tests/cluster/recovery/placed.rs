@@ -11,7 +11,8 @@ use huntlog_jepsen::Cluster;
 use super::{add_pool, back_up, destroy, events, play, play_in_each, restore, restore_from, text};
 use crate::placement::{persist, place, settled};
 use crate::support::{
-    CALM, copy_dir, edit_file, ends_removed, no_node_panicked, patient_client, prepare, start_nodes,
+    CALM, copy_dir, edit_file, ends_removed, long_timeout_client, no_node_panicked, prepare,
+    start_nodes,
 };
 
 const ZONES: [&str; 5] = ["a", "a", "b", "b", "c"];
@@ -66,7 +67,7 @@ async fn nodes_that_restore_their_shares_form_a_placed_cluster() {
     let backup = cluster.dir().join("backup");
     back_up(&cluster, &backup, &[]).await.done();
     let before = events(&cluster).await;
-    let old_client = patient_client(&cluster);
+    let old_client = long_timeout_client(&cluster);
     old_client.cluster_id().await.expect("an id");
     for id in 1..=5 {
         destroy(&mut cluster, id).await;
@@ -116,7 +117,7 @@ async fn nodes_that_restore_their_shares_form_a_placed_cluster() {
     }
 
     // The restored replicas can move.
-    let (before, client) = (events(&cluster).await, patient_client(&cluster));
+    let (before, client) = (events(&cluster).await, long_timeout_client(&cluster));
     let removed = persist(|| client.remove_member(4, false)).await;
     removed.expect("removed");
     ends_removed(&mut cluster, 4).await;

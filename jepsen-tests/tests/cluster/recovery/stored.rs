@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 
 use super::{back_up, cut_offset, play, restore, verify};
 use crate::support::{
-    append_batch, ask, content, fixture, init_line, on_fixture, patient_client, prepare, read_json,
-    run, start_nodes, tar, waits,
+    append_batch, ask, content, fixture, init_line, long_timeout_client, on_fixture, prepare,
+    read_json, run, start_nodes, tar, waits,
 };
 
 pub(crate) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
@@ -79,7 +79,7 @@ pub(crate) async fn delete_history(cluster: &Cluster) {
 /// Does the same as [`delete_history`], and calls `before_snapshot` whenever retention is about to
 /// be allowed to delete more.
 pub(super) async fn delete_history_with(cluster: &Cluster, before_snapshot: impl AsyncFn()) {
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     let producer = client.session("filler").await.expect("a session");
     let home = client.at(client.locate("first").await.expect("a partition"));
     for round in 0.. {

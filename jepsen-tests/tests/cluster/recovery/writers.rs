@@ -7,7 +7,7 @@ use huntlog_jepsen::Cluster;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use crate::support::{hunt_of_each, offsets_of, open_hunts, patient_client, until};
+use crate::support::{hunt_of_each, long_timeout_client, offsets_of, open_hunts, until};
 
 /// One producer for each partition. They end when this is dropped.
 pub(super) struct Writers {
@@ -17,7 +17,7 @@ pub(super) struct Writers {
 
 impl Writers {
     pub(super) async fn start(cluster: &Cluster) -> Self {
-        let client = patient_client(cluster);
+        let client = long_timeout_client(cluster);
         let hunts = hunt_of_each(cluster.partitions());
         open_hunts(&client, &hunts).await;
         let ends = Arc::new(Mutex::new(vec![0; hunts.len()]));

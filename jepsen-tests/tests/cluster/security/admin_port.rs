@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::connections::{PATIENCE, any_port_config, cramped_node, reader_with_token, shake_hands};
+use super::connections::{TIMEOUT, any_port_config, cramped_node, reader_with_token, shake_hands};
 use crate::support::{get, is_possible, prepare_on, start_cluster, start_nodes};
 
 /// Sends a request of this method and `target`, with these `headers`. Returns the whole answer.
@@ -78,7 +78,7 @@ async fn may_stay(stream: &mut TcpStream, path: &str) -> bool {
     stream.write_all(request.as_bytes()).await.expect("sent");
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
-        let byte = timeout(PATIENCE, stream.read_u8()).await.expect("a slot");
+        let byte = timeout(TIMEOUT, stream.read_u8()).await.expect("a slot");
         head.push(byte.expect("an answer").into());
     }
     !head.contains("connection: close")

@@ -16,7 +16,7 @@ use crate::support::{
     append_batch, clue, hunt_of, offsets_of, prepare, spec_of, start_nodes, until,
 };
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The right answer to the clue `c` of every hunt.
 pub(super) const SOLUTION: &str = "lighthouse";
 /// Raft timeouts that are long enough to avoid spurious elections on a busy machine. Raw gRPC calls
@@ -78,12 +78,12 @@ impl Callers {
         spec_of(&self.cluster, node)
     }
 
-    /// Returns a patient client of `node` alone, with the certificate `name`.
+    /// Returns a client of `node` alone, with a long timeout and the certificate `name`.
     pub(crate) fn client(&self, node: u64, name: &str) -> Client {
         let options = ClientOptions {
             tls: Some(self.secrets.tls(Some(name))),
             follow_leader: false,
-            timeout: PATIENCE,
+            timeout: TIMEOUT,
             ..ClientOptions::default()
         };
         Client::connect([self.spec(node).client_address()], options).expect("a client")
@@ -190,7 +190,7 @@ pub(super) async fn subscribed_events(client: &Client, count: usize) -> Vec<v1::
     let mut subscription = client.subscribe(Start::Offset(0), None);
     let mut events = Vec::new();
     while events.len() < count {
-        let next = tokio::time::timeout(PATIENCE, subscription.next()).await;
+        let next = tokio::time::timeout(TIMEOUT, subscription.next()).await;
         events.push(next.expect("in time").expect("delivered"));
     }
     events

@@ -19,7 +19,7 @@ use super::client_at;
 use crate::support::{from_end, limit_descriptors, start_nodes, until};
 
 /// The time limit for anything that a node does at once, or after a timeout of a few seconds.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns the access file's table for a reader whose token is `token`.
 pub(super) fn reader_with_token(name: &str, token: &str) -> String {
@@ -57,7 +57,7 @@ pub(super) async fn shake_hands(address: &str, config: Arc<ClientConfig>) -> Tls
     stream.set_nodelay(true).expect("connected");
     let host = stream.peer_addr().expect("connected").ip();
     let connecting = TlsConnector::from(config).connect(host.into(), stream);
-    timeout(PATIENCE, connecting)
+    timeout(TIMEOUT, connecting)
         .await
         .expect("a slot")
         .expect("a handshake")
@@ -101,7 +101,7 @@ pub(super) async fn open_subscription(
 pub(super) async fn wait_for_end(mut subscription: Streaming<SubscribeResponse>, why: &str) {
     let ending = async { while let Ok(Some(_)) = subscription.message().await {} };
     assert!(
-        timeout(PATIENCE, ending).await.is_ok(),
+        timeout(TIMEOUT, ending).await.is_ok(),
         "a subscription goes on although {why}"
     );
 }

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::connections::{PATIENCE, any_port_config, cramped_node, shake_hands};
+use super::connections::{TIMEOUT, any_port_config, cramped_node, shake_hands};
 use super::secure_cluster;
 use crate::support::{create_hunt, get, metric, no_node_panicked, until};
 
@@ -31,14 +31,14 @@ fn client_hello(secrets: &Secrets) -> Vec<u8> {
 async fn half_handshake(address: &str, hello: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     stream.write_all(hello).await.expect("sent");
-    let first = timeout(PATIENCE, stream.read_u8()).await.expect("a slot");
+    let first = timeout(TIMEOUT, stream.read_u8()).await.expect("a slot");
     assert_eq!(first.expect("an answer"), 0x16, "a handshake record");
     stream
 }
 
 async fn wait_for_close(mut stream: impl AsyncRead + Unpin) {
     // A reset also ends the connection.
-    let _ = timeout(PATIENCE, stream.read_to_end(&mut Vec::new()))
+    let _ = timeout(TIMEOUT, stream.read_to_end(&mut Vec::new()))
         .await
         .expect("the node gives up");
 }

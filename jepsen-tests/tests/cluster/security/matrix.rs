@@ -16,7 +16,7 @@ use prost_types::FileDescriptorSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::callers::{Callers, Headers, PATIENCE, call_method, running_hunt};
+use super::callers::{Callers, Headers, TIMEOUT, call_method, running_hunt};
 use super::connections::wait_for_end;
 use super::routes::{ROUTES, assert_every_route_has_a_row, call_route};
 use crate::support::{assert_refusal, from_end, until};
@@ -520,7 +520,7 @@ async fn a_peer_cannot_send_messages_as_another_node() {
             ..Default::default()
         };
         requests.unbounded_send(heartbeat).expect("open");
-        let answer = tokio::time::timeout(PATIENCE, answers.message())
+        let answer = tokio::time::timeout(TIMEOUT, answers.message())
             .await
             .expect("in time");
         assert_eq!(matches!(answer, Ok(Some(_))), node == own, "{answer:?}");

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tonic::Streaming;
 
 use super::connections::{
-    PATIENCE, open_subscription, presented_chain, reader_with_token, reload_sound_files,
+    TIMEOUT, open_subscription, presented_chain, reader_with_token, reload_sound_files,
     wait_for_end, wait_for_renewal,
 };
 use super::{client_at, secure_cluster};
@@ -23,7 +23,7 @@ async fn wait_for_event(mut subscription: Streaming<SubscribeResponse>) {
         let mut next = async || subscription.message().await.expect("still open");
         while next().await.expect("a page").events.is_empty() {}
     };
-    timeout(PATIENCE, arriving).await.expect("an event");
+    timeout(TIMEOUT, arriving).await.expect("an event");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -54,7 +54,7 @@ struct PacedLoad {
     began: Instant,
 }
 
-fn patient_client(cluster: &Cluster, tls: Option<Tls>) -> Client {
+fn long_timeout_client(cluster: &Cluster, tls: Option<Tls>) -> Client {
     let options = ClientOptions {
         timeout: Duration::from_secs(60),
         tls,
@@ -160,7 +160,7 @@ async fn roll_to_mode(cluster: &mut Cluster, load: &PacedLoad, mode: &str) {
 #[ignore = "20,000 events a second need release nodes"]
 async fn tls_is_turned_on_and_off_under_heavy_load() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
-    let mut client = patient_client(&cluster, None);
+    let mut client = long_timeout_client(&cluster, None);
     let mut load = PacedLoad::start(&cluster, &client, HEAVY).await;
     let tls = Some(cluster.secure("").tls(Some("root")));
     for (mode, old, new, refusal) in [
@@ -168,12 +168,12 @@ async fn tls_is_turned_on_and_off_under_heavy_load() {
         ("off", tls, None, "speaks no TLS"),
     ] {
         roll_to_mode(&mut cluster, &load, "permissive").await;
-        let next = patient_client(&cluster, new);
+        let next = long_timeout_client(&cluster, new);
         load.move_to_client(&next).await;
         client = next;
         roll_to_mode(&mut cluster, &load, mode).await;
         client.status().await.expect("served");
-        let error = patient_client(&cluster, old)
+        let error = long_timeout_client(&cluster, old)
             .status()
             .await
             .expect_err("left behind");
@@ -192,7 +192,7 @@ fn replace_file(file: &Path, content: &[u8]) {
 async fn rotate_leaves_and_ca(pace: Pace) {
     let (cluster, secrets) = secure_cluster(3, "").await;
     let specs = Vec::from_iter(cluster.nodes().iter().map(|node| node.spec()));
-    let client = patient_client(&cluster, Some(secrets.tls(Some("root"))));
+    let client = long_timeout_client(&cluster, Some(secrets.tls(Some("root"))));
     let load = PacedLoad::start(&cluster, &client, pace).await;
     let read = |owner: &Secrets, name| fs::read(owner.file(name)).expect("readable");
     let renew_leaves = async |issuer: &Secrets| {

@@ -107,7 +107,7 @@ pub(crate) fn client_of(cluster: &Cluster) -> Client {
 }
 
 /// Connects with a timeout that outlasts failovers and catching up.
-pub(crate) fn patient_client(cluster: &Cluster) -> Client {
+pub(crate) fn long_timeout_client(cluster: &Cluster) -> Client {
     let options = ClientOptions {
         timeout: Duration::from_secs(120),
         ..ClientOptions::default()

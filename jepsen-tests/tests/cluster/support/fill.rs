@@ -8,7 +8,7 @@ use huntlog_jepsen::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::task::JoinSet;
 
-use super::{Acknowledged, HUNT, offsets_of, open_hunt, patient_client};
+use super::{Acknowledged, HUNT, long_timeout_client, offsets_of, open_hunt};
 
 pub(crate) fn bar(total: u64, what: &'static str) -> ProgressBar {
     let style = "{prefix} {bar:40} {pos}/{len}, {eta} to go";
@@ -78,7 +78,7 @@ pub(crate) async fn fill(
     make: fn(u64) -> Vec<Event>,
 ) -> Acknowledged {
     const FILLERS: u64 = 4;
-    let client = patient_client(cluster);
+    let client = long_timeout_client(cluster);
     open_hunt(&client).await;
     let progress = bar(batches, "batches written");
     let mut tasks = JoinSet::new();

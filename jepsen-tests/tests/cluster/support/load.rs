@@ -11,7 +11,8 @@ use huntlog_jepsen::history::producer_name;
 use tokio::task::JoinSet;
 
 use super::{
-    check_all_nodes, hunt_of_each, no_node_panicked, offsets_of, open_hunts, patient_client, until,
+    check_all_nodes, hunt_of_each, long_timeout_client, no_node_panicked, offsets_of, open_hunts,
+    until,
 };
 
 pub(crate) type Acknowledged = BTreeMap<(String, u64), Vec<u64>>;
@@ -33,7 +34,7 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) async fn start(cluster: &Cluster, sessions: u32) -> Self {
-        let client = patient_client(cluster);
+        let client = long_timeout_client(cluster);
         let hunts = hunt_of_each(cluster.partitions());
         open_hunts(&client, &hunts).await;
         let stop = Arc::new(AtomicBool::new(false));

@@ -400,11 +400,11 @@ impl MemberChanger {
             }
         };
         // With placement, the planner's changes come first, which the operator cannot foresee.
-        let patience = match partition.raft().state().members().is_placed() {
+        let timeout = match partition.raft().state().members().is_placed() {
             true => limits::MEMBER_CHANGE_TIMEOUT / 2,
             false => limits::HELLO_TIMEOUT,
         };
-        match tokio::time::timeout(patience, begun).await {
+        match tokio::time::timeout(timeout, begun).await {
             Ok(begun) => begun.map_err(|_: Stopped| MemberError::NotLeader(partition.id())),
             Err(_) => Err(MemberError::InProgress),
         }

@@ -86,7 +86,7 @@ impl Firewall {
     async fn attempted(&self) {
         let mut attempts = self.attempts.subscribe();
         let enough = *attempts.borrow() + 3;
-        let waited = tokio::time::timeout(PATIENCE, attempts.wait_for(|it| *it >= enough)).await;
+        let waited = tokio::time::timeout(TIMEOUT, attempts.wait_for(|it| *it >= enough)).await;
         waited.expect("attempts").expect("a sender");
     }
 }
@@ -138,7 +138,7 @@ impl Nodes {
     async fn leader_after(&self, old: NodeId, witness: NodeId) -> NodeId {
         let mut raft = self.partition(witness).raft().watch();
         let elected = raft.wait_for(|it| it.leader.filter(|id| *id != old));
-        let elected = tokio::time::timeout(PATIENCE, elected).await;
+        let elected = tokio::time::timeout(TIMEOUT, elected).await;
         elected.expect("a new leader").expect("it runs")
     }
 
@@ -162,7 +162,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, asked).await;
+        let waited = tokio::time::timeout(TIMEOUT, asked).await;
         waited.unwrap_or_else(|_| panic!("node {id} does not ask for votes"));
     }
 }

@@ -104,7 +104,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, reached).await;
+        let waited = tokio::time::timeout(TIMEOUT, reached).await;
         waited.unwrap_or_else(|_| panic!("level {level} is not in force everywhere"));
     }
 

@@ -104,7 +104,7 @@ async fn a_removed_member_is_refused_and_notified() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, written)
+    tokio::time::timeout(TIMEOUT, written)
         .await
         .expect("the identity follows the membership");
     nodes.stop_all().await;

@@ -36,7 +36,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let led = tokio::time::timeout(PATIENCE, led).await;
+        let led = tokio::time::timeout(TIMEOUT, led).await;
         led.unwrap_or_else(|_| panic!("node {to} does not lead partition {number}"));
     }
 
@@ -54,7 +54,7 @@ impl Nodes {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        let agreed = tokio::time::timeout(PATIENCE, agreed).await;
+        let agreed = tokio::time::timeout(TIMEOUT, agreed).await;
         agreed.unwrap_or_else(|_| panic!("partition {number}: {:?}", digests()));
         assert!(
             digests().iter().all(Option::is_some),
@@ -71,7 +71,7 @@ async fn goes_on(answers: &Responses, more: u64) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    let going = tokio::time::timeout(PATIENCE, going).await;
+    let going = tokio::time::timeout(TIMEOUT, going).await;
     going.expect("appends go on");
 }
 
@@ -194,7 +194,7 @@ async fn a_node_exits_only_when_its_last_partition_diverges() {
     nodes.partition(wrong).replica().replace_machine(diverged);
     let partitions = nodes.running[&wrong].cluster.partitions().clone();
     let quarantined = partitions.until_quarantined(PartitionId(0));
-    tokio::time::timeout(PATIENCE, quarantined)
+    tokio::time::timeout(TIMEOUT, quarantined)
         .await
         .expect("it is noticed");
 

@@ -6,9 +6,11 @@ use super::*;
 async fn a_deferred_command_joins_the_next_entry_or_is_written_on_timeout() {
     let nodes = Nodes::start(1).await;
     let partition = nodes.partition(nodes.leader());
-    let write = async |name, patience| {
-        let written =
-            tokio::time::timeout(PATIENCE, partition.write_patiently(opening(name), patience));
+    let write = async |name, delay_max| {
+        let written = tokio::time::timeout(
+            TIMEOUT,
+            partition.write_piggybacked(opening(name), delay_max),
+        );
         written.await.expect("in time").expect("applied").log_index
     };
 
@@ -18,7 +20,7 @@ async fn a_deferred_command_joins_the_next_entry_or_is_written_on_timeout() {
         tokio::time::sleep(limits::PROGRESS_INTERVAL).await;
         write("carrier", Duration::ZERO).await
     };
-    let indexes = tokio::join!(write("rider", 2 * PATIENCE), carrier);
+    let indexes = tokio::join!(write("rider", 2 * TIMEOUT), carrier);
     assert_eq!(indexes, (alone + 1, alone + 1));
     nodes.stop_all().await;
 }

@@ -15,7 +15,7 @@ use super::*;
 pub(super) async fn eventually<T, E: std::fmt::Debug>(
     mut attempt: impl AsyncFnMut() -> Result<T, E>,
 ) -> T {
-    let deadline = Instant::now() + 3 * PATIENCE;
+    let deadline = Instant::now() + 3 * TIMEOUT;
     loop {
         match attempt().await {
             Ok(value) => return value,

@@ -160,7 +160,7 @@ async fn hundreds_of_relayed_subscriptions_all_deliver() {
 async fn relayed_queries_over_the_limit_wait_for_a_permit() {
     let placed = Placed::start().await;
     let context = placed.nodes.context(placed.relay);
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let reserve = |_| context.budgets().reserve_relayed_query(deadline);
     let taken = try_join_all((0..limits::RELAYED_QUERIES_MAX).map(reserve)).await;
     let mut taken = taken.expect("they are free");

@@ -20,7 +20,7 @@ async fn earliest_offset(nodes: &Nodes, id: NodeId) -> u64 {
 
 /// Repeats a change of the members while the leader is not ready for it.
 async fn until_done<T>(mut change: impl AsyncFnMut() -> Result<T, tonic::Status>) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while let Err(status) = change().await {
         assert!(Instant::now() < deadline, "{status}");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -76,7 +76,7 @@ async fn the_retained_history_outlives_the_replacement_of_every_node() {
         producer.reports(&nodes, 6, 1_000).await;
         for id in (1..=3).map(NodeId) {
             nodes.ready(id).await;
-            let taken = nodes.partition(id).take_snapshot(PATIENCE).await;
+            let taken = nodes.partition(id).take_snapshot(TIMEOUT).await;
             taken.expect("taken");
         }
     }
@@ -87,7 +87,7 @@ async fn the_retained_history_outlives_the_replacement_of_every_node() {
         .mark()
         .end_offset;
     for id in (1..=3).map(NodeId) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while earliest_offset(&nodes, id).await == 0 {
             assert!(Instant::now() < deadline, "the retention is applied");
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -140,7 +140,7 @@ async fn a_newer_snapshot_is_sent_if_the_base_is_damaged() {
     producer.reports(&nodes, 5, 100).await;
     for id in &staying {
         nodes.ready(*id).await;
-        let taken = nodes.partition(*id).take_snapshot(PATIENCE).await;
+        let taken = nodes.partition(*id).take_snapshot(TIMEOUT).await;
         taken.expect("taken");
         let snapshots = nodes.running[id].storage.snapshots().list(PartitionId(0));
         damage_snapshot(&snapshots[0].path);

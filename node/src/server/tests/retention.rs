@@ -25,7 +25,7 @@ impl Platform for SmallSegments {
 /// Waits until `id` has caught up in all partitions.
 async fn all_ready(nodes: &Nodes, id: NodeId) {
     let mut health = nodes.running[&id].health.watch();
-    let ready = tokio::time::timeout(PATIENCE, health.wait_for(|state| state.is_ready()));
+    let ready = tokio::time::timeout(TIMEOUT, health.wait_for(|state| state.is_ready()));
     ready.await.expect("in time").expect("it runs");
 }
 
@@ -52,7 +52,7 @@ async fn write_until_idle_entries_are_gone(nodes: &Nodes) {
             }
         }
     };
-    let gone = tokio::time::timeout(3 * PATIENCE, writing).await;
+    let gone = tokio::time::timeout(3 * TIMEOUT, writing).await;
     gone.expect("idle partitions let go of their segments");
 }
 

@@ -105,9 +105,7 @@ pub(super) async fn find_message<T>(
             }
         }
     };
-    tokio::time::timeout(PATIENCE, found)
-        .await
-        .expect("in time")
+    tokio::time::timeout(TIMEOUT, found).await.expect("in time")
 }
 
 /// Returns the next answer's partition and sequence, and its reason if it is a failure.

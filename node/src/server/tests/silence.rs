@@ -29,7 +29,7 @@ async fn a_leader_without_a_quorum_fails_pending_and_new_appends() {
     for id in nodes.followers() {
         nodes.stop(id).await;
     }
-    let lost = tokio::time::timeout(PATIENCE, caller).await;
+    let lost = tokio::time::timeout(TIMEOUT, caller).await;
     let lost = lost.expect("in time").expect("an answer");
     assert!(matches!(lost, WriteError::LeadershipLost), "{lost}");
     let refused = leader.submit(opening("next")).expect("queued").await;
@@ -61,7 +61,7 @@ async fn a_follower_without_a_leader_ends_its_subscriptions() {
 
     nodes.stop(followers[1]).await;
     nodes.stop(leader).await;
-    let status = tokio::time::timeout(PATIENCE, until_error()).await;
+    let status = tokio::time::timeout(TIMEOUT, until_error()).await;
     let info = status.expect("in time").get_details_error_info();
     assert_eq!(info.expect("a reason").reason, "NO_LEADER");
     nodes.stop_all().await;
@@ -90,7 +90,7 @@ async fn a_stale_read_after_a_restart_without_a_leader_has_no_age() {
             }
         }
     };
-    let listed = tokio::time::timeout(PATIENCE, listed).await;
+    let listed = tokio::time::timeout(TIMEOUT, listed).await;
     let staleness = listed.expect("in time").as_of.expect("it is set").staleness;
     assert_eq!(staleness.expect("it is stale").since_leader_contact, None);
     nodes.stop_all().await;
@@ -102,7 +102,7 @@ async fn a_single_voter_stays_ready_and_its_held_appends_are_not_refused() {
     let partition = nodes.partition(NodeId(1));
     let mut health = nodes.running[&NodeId(1)].health.watch();
     let ready = health.wait_for(HealthState::is_ready);
-    let ready = tokio::time::timeout(PATIENCE, ready).await;
+    let ready = tokio::time::timeout(TIMEOUT, ready).await;
     drop(ready.expect("in time").expect("it runs"));
     let silence = 2 * partition.lead().quorum().silence_max();
     let unready = health.wait_for(|state| !state.is_ready());
@@ -119,7 +119,7 @@ async fn a_single_voter_stays_ready_and_its_held_appends_are_not_refused() {
     let early = tokio::time::timeout(3 * limits::QUORUM_CHECK_INTERVAL, &mut answer).await;
     assert!(early.is_err(), "it is held");
     drop(held);
-    let answer = tokio::time::timeout(PATIENCE, answer).await;
+    let answer = tokio::time::timeout(TIMEOUT, answer).await;
     answer
         .expect("in time")
         .expect("an answer")

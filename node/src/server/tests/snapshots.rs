@@ -92,7 +92,7 @@ fn digest(nodes: &Nodes, id: NodeId) -> huntlog_machine::DigestCheck {
 /// Makes `id` take a snapshot and purge the log that the snapshot covers.
 pub(super) async fn purge(nodes: &Nodes, id: NodeId) {
     let partition = nodes.partition(id);
-    let taken = partition.take_snapshot(PATIENCE).await.expect("taken");
+    let taken = partition.take_snapshot(TIMEOUT).await.expect("taken");
     partition
         .raft()
         .purge(taken.log_index)
@@ -103,7 +103,7 @@ pub(super) async fn purge(nodes: &Nodes, id: NodeId) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, purged)
+    tokio::time::timeout(TIMEOUT, purged)
         .await
         .expect("the log is purged");
 }
@@ -121,7 +121,7 @@ pub(super) async fn read(
     id: NodeId,
     from_offset: u64,
 ) -> Result<Vec<u64>, tonic::Status> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let answer = read_once(nodes, id, from_offset).await;
         match &answer {
@@ -180,7 +180,7 @@ async fn a_follower_that_was_away_for_long_is_sent_a_snapshot() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, began)
+    tokio::time::timeout(TIMEOUT, began)
         .await
         .expect("it began with the snapshot");
 
@@ -249,7 +249,7 @@ async fn events_before_the_snapshot_come_from_another_node() {
         .into_inner();
     let mut offsets = Vec::new();
     while offsets.len() < all.len() {
-        let message = tokio::time::timeout(PATIENCE, messages.message()).await;
+        let message = tokio::time::timeout(TIMEOUT, messages.message()).await;
         let message = message.expect("in time").expect("it goes on");
         let events = message.expect("it does not end").events;
         offsets.extend(events.iter().map(|event| event.offset));
@@ -287,7 +287,7 @@ async fn retention_deletes_the_oldest_segments() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, based)
+        tokio::time::timeout(TIMEOUT, based)
             .await
             .expect("a snapshot is taken");
     }
@@ -307,7 +307,7 @@ async fn retention_deletes_the_oldest_segments() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let offset = tokio::time::timeout(PATIENCE, given_up)
+        let offset = tokio::time::timeout(TIMEOUT, given_up)
             .await
             .expect("the retention is applied");
         earliest = earliest.min(offset);
@@ -428,7 +428,7 @@ async fn events_deleted_on_every_node_are_out_of_range() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, purging)
+        tokio::time::timeout(TIMEOUT, purging)
             .await
             .expect("openraft purges what the snapshot covers");
         let purged = log.last_purged().expect("it is purged").index;
@@ -460,7 +460,7 @@ async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
     let nodes = Nodes::start(1).await;
     let mut producer = Producer::open(&nodes).await;
     let partition = nodes.partition(NodeId(1));
-    let first = partition.take_snapshot(PATIENCE).await.expect("taken");
+    let first = partition.take_snapshot(TIMEOUT).await.expect("taken");
     producer.reports(&nodes, 5, 100).await;
     let dir = nodes.dir.path().join("node1/data/snapshots");
     let away = dir.with_extension("away");
@@ -468,7 +468,7 @@ async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
     std::fs::write(&dir, "").expect("written");
 
     let mut failure = partition.replica().snapshot_failure();
-    let refused = partition.take_snapshot(PATIENCE).await;
+    let refused = partition.take_snapshot(TIMEOUT).await;
     assert!(
         matches!(refused, Err(AdminError::Snapshot(_))),
         "{refused:?}"
@@ -476,10 +476,10 @@ async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
     failure.borrow_and_update();
     let mut health = nodes.running[&NodeId(1)].health.watch();
     let warned = health.wait_for(|state| state.warnings.contains_key(&Condition::SnapshotFailed));
-    let warned = tokio::time::timeout(PATIENCE, warned).await;
+    let warned = tokio::time::timeout(TIMEOUT, warned).await;
     assert!(warned.expect("in time").expect("it runs").is_live());
     // The node also retries by itself, and then backs off.
-    let again = tokio::time::timeout(PATIENCE, failure.changed()).await;
+    let again = tokio::time::timeout(TIMEOUT, failure.changed()).await;
     again.expect("in time").expect("it runs");
     producer.reports(&nodes, 5, 100).await;
     let newest = partition.raft().progress().snapshot_log_index;
@@ -487,10 +487,10 @@ async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
 
     std::fs::remove_file(&dir).expect("removed");
     std::fs::rename(&away, &dir).expect("moved back");
-    let taken = partition.take_snapshot(PATIENCE).await;
+    let taken = partition.take_snapshot(TIMEOUT).await;
     assert!(taken.expect("there is a place again").log_index > first.log_index);
     let calm = health.wait_for(|state| state.warnings.is_empty());
-    let calm = tokio::time::timeout(PATIENCE, calm).await;
+    let calm = tokio::time::timeout(TIMEOUT, calm).await;
     calm.expect("in time").expect("it runs");
     nodes.stop_all().await;
 }

@@ -80,7 +80,7 @@ async fn a_transfer_under_load_leaves_no_outcome_unknown() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, goes_on)
+        tokio::time::timeout(TIMEOUT, goes_on)
             .await
             .expect("appends go on");
     }
@@ -112,7 +112,7 @@ async fn held_appends_resume_when_released() {
     let early = tokio::time::timeout(2 * limits::QUORUM_CHECK_INTERVAL, &mut answer).await;
     assert!(early.is_err(), "it is held");
     drop(held);
-    let answer = tokio::time::timeout(PATIENCE, answer).await;
+    let answer = tokio::time::timeout(TIMEOUT, answer).await;
     answer
         .expect("in time")
         .expect("an answer")
@@ -129,7 +129,7 @@ async fn a_follower_sees_that_its_leader_was_deposed() {
     let early = tokio::time::timeout(2 * limits::DEPOSED_RESPONSE_GRACE, &mut deposed).await;
     assert!(early.is_err(), "it leads");
     nodes.stop(leader).await;
-    let seen = tokio::time::timeout(PATIENCE, deposed).await;
+    let seen = tokio::time::timeout(TIMEOUT, deposed).await;
     seen.expect("another one leads");
     nodes.stop_all().await;
 }

@@ -28,7 +28,7 @@ fn add_identities(config: &mut Config) {
 
 fn request_by<Q>(name: Option<&str>, message: Q) -> Request<Q> {
     let mut request = Request::new(message);
-    request.set_timeout(PATIENCE);
+    request.set_timeout(TIMEOUT);
     if let Some(name) = name {
         let token = format!("Bearer {name}").parse().expect("ASCII");
         request.metadata_mut().insert("authorization", token);

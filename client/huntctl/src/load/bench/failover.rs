@@ -24,7 +24,7 @@ use crate::nodes::only;
 use crate::progress;
 
 /// The longest wait for the next acknowledgement.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between the recovery of all nodes and the next kill: long enough to write
 /// some events. Its length is random, so that kills come at any point between heartbeats.
@@ -192,7 +192,7 @@ async fn fail_over(
 async fn await_acknowledgements(writers: &[&Writer]) -> Result<Instant, Failure> {
     let now = Instant::now();
     let next = try_join_all(writers.iter().map(|writer| writer.watch.arm(now)));
-    let Ok(Ok(times)) = tokio::time::timeout(PATIENCE, next).await else {
+    let Ok(Ok(times)) = tokio::time::timeout(TIMEOUT, next).await else {
         let words = "nothing was acknowledged within 30 s after the leader was killed";
         return Err(Failure::Unavailable(words.to_owned()));
     };

@@ -22,7 +22,7 @@ use crate::load::lock::lock;
 /// The events in a request of the load.
 const BATCH: u16 = 128;
 /// The longest time without progress.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// A shorter wait for the next handler is not taken for a pause.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
@@ -86,7 +86,7 @@ impl Tally {
         while self.confirmed.load(Relaxed) < count {
             let stuck =
                 |_| Failure::Unavailable("the workers have settled nothing for 30 s".to_owned());
-            tokio::time::timeout(PATIENCE, self.progress.notified())
+            tokio::time::timeout(TIMEOUT, self.progress.notified())
                 .await
                 .map_err(stuck)?;
         }

@@ -18,7 +18,7 @@ use crate::launch::{LocalNode, node_binary, write_files};
 use crate::nodes::only;
 
 /// The longest wait until nodes are ready, and until they agree on a leader.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The interval at which a node's state is polled, because there is no event to wait for.
 const POLL: Duration = Duration::from_millis(5);
@@ -101,7 +101,7 @@ impl Spawned {
         for (node, process) in self.nodes.iter().zip(&mut self.processes) {
             while !node.is_ready().await {
                 must_run(node, process)?;
-                if began.elapsed() > PATIENCE {
+                if began.elapsed() > TIMEOUT {
                     let id = node.id;
                     return Err(node.failed(&format!("node {id} is not ready after 2 minutes")));
                 }
@@ -140,7 +140,7 @@ impl Spawned {
             for (node, process) in self.nodes.iter().zip(&mut self.processes) {
                 must_run(node, process)?;
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 let words =
                     format!("the nodes do not agree on evenly spread leaders: they name {views:?}");
                 return Err(Failure::Unavailable(words));

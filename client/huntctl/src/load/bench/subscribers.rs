@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::load::latency::Latencies;
 
 /// The longest wait for a subscriber's missing events after the last acknowledgement.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Subscribers that follow the log, starting before the run. Each has a subscription in every
 /// partition of the load.
@@ -63,7 +63,7 @@ impl Subscribers {
         })
     }
 
-    /// Waits until each subscriber has everything below `end_offsets`, for [`PATIENCE`] at
+    /// Waits until each subscriber has everything below `end_offsets`, for [`TIMEOUT`] at
     /// most, and adds the subscribers' figures.
     pub(super) async fn finish(
         mut self,
@@ -100,7 +100,7 @@ async fn receive(
         let own = |offsets: &Offsets| offsets.get(&partition).copied().unwrap_or_default();
         let wanted = target.borrow_and_update().as_ref().map(own);
         if let Some(wanted) = wanted {
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + PATIENCE);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + TIMEOUT);
             if reached >= wanted || Instant::now() >= deadline {
                 received.undelivered = wanted.saturating_sub(reached);
                 return Ok(received);

@@ -180,15 +180,15 @@ impl Proposer {
     }
 
     /// Writes `command` with the next entry that is proposed anyway, or with one of its own once
-    /// `patience` is over.
-    pub(in crate::partition) async fn write_patiently(
+    /// `delay_max` is over.
+    pub(in crate::partition) async fn write_piggybacked(
         &self,
         command: EncodedCommand,
-        patience: Duration,
+        delay_max: Duration,
     ) -> WriteResult {
         let mut response = self.enqueue(command, None)?;
-        if !patience.is_zero()
-            && let Ok(response) = tokio::time::timeout(patience, &mut response).await
+        if !delay_max.is_zero()
+            && let Ok(response) = tokio::time::timeout(delay_max, &mut response).await
         {
             return response.unwrap_or(Err(WriteError::NodeFailed));
         }

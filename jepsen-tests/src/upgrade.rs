@@ -24,7 +24,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::config::specs;
 use crate::node::{ProcessError, binary};
 use crate::run::RESTARTED;
-use crate::run::excuses::Excuses;
+use crate::run::expected_failures::ExpectedFailures;
 
 /// The number of events that the load appends per second.
 const RATE: u64 = 20_000;
@@ -565,17 +565,17 @@ impl Upgrade {
         if digests.iter().any(|digest| *digest != digests[0]) {
             return Err(wrong(format!("the digests differ at log index {index}")));
         }
-        let excuses = Excuses::default();
+        let expected_failures = ExpectedFailures::default();
         let ids: Vec<u64> = self
             .cluster
             .nodes()
             .iter()
             .map(|node| node.spec().id)
             .collect();
-        excuses.begin(&ids, &RESTARTED, SystemTime::UNIX_EPOCH);
+        expected_failures.begin(&ids, &RESTARTED, SystemTime::UNIX_EPOCH);
         for node in self.cluster.nodes() {
             let (id, log) = (node.spec().id, node.log());
-            let unexplained = excuses.of_log(id);
+            let unexplained = expected_failures.of_log(id);
             if let Some(line) = log.lines().find(|line| unexplained.is_unexpected(line)) {
                 return Err(wrong(format!("node {id} has logged: {line}")));
             }

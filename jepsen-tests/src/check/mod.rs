@@ -7,10 +7,10 @@
 mod atomic;
 mod counts;
 mod fenced;
-mod honest;
 mod index;
 mod invariant;
 mod linearizable;
+mod no_aborted_reads;
 mod not_duplicated;
 mod not_lost;
 mod one_winner;
@@ -90,7 +90,7 @@ pub fn judge(history: &History, minimum: Minimum) -> Judgement {
     linearizable::check(&index, &mut violations);
     one_winner::check(&index, &mut violations, &mut insufficient);
     atomic::check(&index, &mut violations);
-    honest::check(&index, &mut violations);
+    no_aborted_reads::check(&index, &mut violations);
     violations.sort_by_key(|violation| (violation.invariant, violation.events.clone()));
     Judgement {
         counts,

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn values_deleted_by_retention_are_excused_but_no_others() {
+    fn only_values_deleted_by_retention_may_be_missing() {
         let script = |late: &str| {
             format!(
                 "0 > append h p0 1 17

@@ -174,10 +174,10 @@ proptest! {
         events in valid_history(),
         at in any::<prop::sample::Index>(),
         how in any::<u8>(),
-        honest in any::<bool>(),
+        is_unchanged in any::<bool>(),
     ) {
         let mut events = appends_and_reads(events);
-        if !honest {
+        if !is_unchanged {
             events = changed(events, at, how);
         }
         let history = History::new(events).expect("sound");

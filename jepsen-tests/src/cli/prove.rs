@@ -75,7 +75,7 @@ struct Row {
     /// The kinds of violations found, by seed.
     noticed: BTreeMap<u64, Vec<String>>,
     /// Seeds without an outcome, and seeds that fail without the bug too.
-    void: u64,
+    inconclusive: u64,
 }
 
 impl std::fmt::Display for Row {
@@ -98,8 +98,8 @@ impl std::fmt::Display for Row {
             .map_or_else(|| "-".to_owned(), u64::to_string);
         let name = self.bug.name();
         write!(f, "{name:27} {share:>9} {first:>6}  {}", by.join(", "))?;
-        if self.void > 0 {
-            write!(f, " (void seeds: {})", self.void)?;
+        if self.inconclusive > 0 {
+            write!(f, " (void seeds: {})", self.inconclusive)?;
         }
         Ok(())
     }
@@ -162,7 +162,7 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
         bug,
         seeds: 0,
         noticed: BTreeMap::new(),
-        void: 0,
+        inconclusive: 0,
     });
     let work = || {
         while !enough.load(Ordering::Relaxed) && interrupts.check().is_ok() {
@@ -188,8 +188,8 @@ fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Inte
                     row.noticed.insert(seed, kinds);
                     enough.fetch_or(!arguments.all, Ordering::Relaxed);
                 }
-                Ok(_) => row.void += u64::from(noticed),
-                Err(_) => row.void += 1,
+                Ok(_) => row.inconclusive += u64::from(noticed),
+                Err(_) => row.inconclusive += 1,
             }
         }
     };

@@ -74,7 +74,7 @@ pub(super) enum Note {
 
 /// The end of a run.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Finale {
+pub(super) struct FinalState {
     /// The events of the group's hunts, up to the point at which nothing was left to do.
     pub(super) log: Vec<proto::CommittedEvent>,
     /// The partition and the offset of each event that a filter on an effect has returned.

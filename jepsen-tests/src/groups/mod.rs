@@ -24,7 +24,7 @@ pub(crate) use check::{COUNTS, Findings};
 
 use crate::history::Recorder;
 use crate::values::{definition, hunts_by};
-use journal::{Finale, Note, Noted};
+use journal::{FinalState, Note, Noted};
 
 const GROUP: &str = "jobs";
 /// The shortest lease there is, so that leases end within a run.
@@ -102,7 +102,7 @@ pub(crate) struct Scenario {
     journal: Mutex<Vec<Noted>>,
     is_created: watch::Sender<bool>,
     is_healed: AtomicBool,
-    finale: watch::Sender<Option<Finale>>,
+    final_state: watch::Sender<Option<FinalState>>,
 }
 
 impl std::fmt::Debug for Scenario {
@@ -148,7 +148,7 @@ impl Scenario {
             journal: Mutex::default(),
             is_created: watch::Sender::new(false),
             is_healed: AtomicBool::new(false),
-            finale: watch::Sender::new(None),
+            final_state: watch::Sender::new(None),
         })
     }
 
@@ -173,11 +173,11 @@ impl Scenario {
 
     /// Whether the group has nothing left to do, and the log has been read.
     pub(crate) fn is_finished(&self) -> bool {
-        self.finale.borrow().is_some()
+        self.final_state.borrow().is_some()
     }
 
     async fn finished(&self) {
-        let _ = self.finale.subscribe().wait_for(Option::is_some).await;
+        let _ = self.final_state.subscribe().wait_for(Option::is_some).await;
     }
 
     async fn created(&self) {
@@ -277,7 +277,7 @@ impl Scenario {
     pub(crate) fn judge(&self) -> Findings {
         check::judge(
             &self.journal.lock(),
-            self.finale.borrow().as_ref(),
+            self.final_state.borrow().as_ref(),
             self.policy.ordering(),
         )
     }

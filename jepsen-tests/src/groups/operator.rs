@@ -8,7 +8,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use super::journal::{Finale, Note};
+use super::journal::{FinalState, Note};
 use super::{GROUP, PLAYERS, Scenario};
 
 const PAUSE: Duration = Duration::from_millis(300);
@@ -42,7 +42,7 @@ impl Scenario {
                 state.parked_events == 0 && state.lag.is_some_and(|lag| lag.events == 0)
             };
             if is_healed && is_whole && states.iter().all(is_idle) {
-                self.finale
+                self.final_state
                     .send_replace(self.read_log(&client, &states).await);
             } else if is_healed || random.random_ratio(1, 2) {
                 self.clear_up(&client, &states).await;
@@ -111,7 +111,11 @@ impl Scenario {
         Some(())
     }
 
-    async fn read_log(&self, client: &Client, states: &[proto::GroupPartition]) -> Option<Finale> {
+    async fn read_log(
+        &self,
+        client: &Client,
+        states: &[proto::GroupPartition],
+    ) -> Option<FinalState> {
         let whole = proto::Filter {
             hunts: self.hunts.clone(),
             ..Default::default()
@@ -120,7 +124,7 @@ impl Scenario {
             effects: vec![proto::EffectType::AnswerWrong.into()],
             ..whole.clone()
         };
-        let mut finale = Finale::default();
+        let mut final_state = FinalState::default();
         for as_of in states.iter().filter_map(|state| state.as_of) {
             for filter in [&whole, &indexed] {
                 let request = proto::ReadRequest {
@@ -135,13 +139,13 @@ impl Scenario {
                     .filter(|event| event.offset < as_of.offset)
                 {
                     match filter.effects.is_empty() {
-                        true => finale.log.push(event),
-                        false => finale.by_index.push((event.partition, event.offset)),
+                        true => final_state.log.push(event),
+                        false => final_state.by_index.push((event.partition, event.offset)),
                     }
                 }
             }
         }
-        Some(finale)
+        Some(final_state)
     }
 }
 

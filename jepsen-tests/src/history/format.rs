@@ -18,7 +18,7 @@ pub enum HistoryError {
     Line {
         /// The line's number, from 1.
         line: u64,
-        fault: LineFault,
+        fault: LineError,
     },
     #[error("it is empty; a history has one JSON object a line")]
     Empty,
@@ -27,7 +27,7 @@ pub enum HistoryError {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum LineFault {
+pub enum LineError {
     /// The JSON does not follow the format.
     #[error("{0}")]
     Json(String),
@@ -54,7 +54,7 @@ pub enum LineFault {
     NotOfNemesis,
 }
 
-impl LineFault {
+impl LineError {
     pub(super) fn at(self, line: u64) -> HistoryError {
         HistoryError::Line { line, fault: self }
     }
@@ -126,12 +126,12 @@ impl History {
     }
 }
 
-fn parse(text: &str) -> Result<Event, LineFault> {
+fn parse(text: &str) -> Result<Event, LineError> {
     let line: Line = from_json(serde_json::from_str(text))?;
     let process = match &line.process {
         Value::String(name) if name == "nemesis" => Process::Nemesis,
         number => Process::Client(number.as_u64().ok_or_else(|| {
-            LineFault::Json(format!(
+            LineError::Json(format!(
                 "process {number} is neither a number nor \"nemesis\""
             ))
         })?),
@@ -159,7 +159,7 @@ fn parse(text: &str) -> Result<Event, LineFault> {
     })
 }
 
-fn client_op(f: &str, json: Value) -> Result<Op, LineFault> {
+fn client_op(f: &str, json: Value) -> Result<Op, LineError> {
     Ok(match f {
         "append" => Op::Append(value(json)?),
         "resend" => Op::Resend(value(json)?),
@@ -177,14 +177,14 @@ fn client_op(f: &str, json: Value) -> Result<Op, LineFault> {
                 None | Some(Value::Null) => None,
                 Some(Value::String(winner)) => Some(winner),
                 Some(other) => {
-                    return Err(LineFault::Json(format!("winner {other} is no player")));
+                    return Err(LineError::Json(format!("winner {other} is no player")));
                 }
             };
             let winners = who
                 .winners
                 .unwrap_or_else(|| winner.clone().into_iter().collect());
             if winners.first() != winner.as_ref() {
-                return Err(LineFault::Json(
+                return Err(LineError::Json(
                     "winner is not the first of winners".to_owned(),
                 ));
             }
@@ -193,21 +193,21 @@ fn client_op(f: &str, json: Value) -> Result<Op, LineFault> {
                 winners: answered.then_some(winners),
             })
         }
-        other => return Err(LineFault::UnknownOperation(other.to_owned())),
+        other => return Err(LineError::UnknownOperation(other.to_owned())),
     })
 }
 
-fn value<T: DeserializeOwned>(json: Value) -> Result<T, LineFault> {
+fn value<T: DeserializeOwned>(json: Value) -> Result<T, LineError> {
     from_json(serde_json::from_value(json))
 }
 
-fn from_json<T>(parsed: serde_json::Result<T>) -> Result<T, LineFault> {
+fn from_json<T>(parsed: serde_json::Result<T>) -> Result<T, LineError> {
     // Strip the position from the message. Each line is parsed separately, so serde_json always
     // reports line 1.
     parsed.map_err(|error| {
         let text = error.to_string();
         let words = text.split(" at line ").next().unwrap_or(&text);
-        LineFault::Json(words.to_owned())
+        LineError::Json(words.to_owned())
     })
 }
 
@@ -298,15 +298,15 @@ enum State {
 }
 
 impl Order {
-    pub(super) fn admit(&mut self, event: &Event) -> Result<(), LineFault> {
+    pub(super) fn admit(&mut self, event: &Event) -> Result<(), LineError> {
         if event.index != self.next_index {
-            return Err(LineFault::Index {
+            return Err(LineError::Index {
                 expected: self.next_index,
                 found: event.index,
             });
         }
         if event.time_ns < self.last_time_ns {
-            return Err(LineFault::Time {
+            return Err(LineError::Time {
                 last: self.last_time_ns,
                 found: event.time_ns,
             });
@@ -317,27 +317,27 @@ impl Order {
         match event.process {
             Process::Nemesis if is_fault && event.kind == Kind::Info => Ok(()),
             Process::Client(number) if !is_fault => self.step(number, event),
-            _ => Err(LineFault::NotOfNemesis),
+            _ => Err(LineError::NotOfNemesis),
         }
     }
 
-    fn step(&mut self, number: u64, event: &Event) -> Result<(), LineFault> {
+    fn step(&mut self, number: u64, event: &Event) -> Result<(), LineError> {
         let state = self.processes.entry(number).or_insert(State::Idle);
         match (&*state, event.kind) {
-            (State::Retired, _) => return Err(LineFault::Retired(number)),
-            (State::Open(_), Kind::Invoke) => return Err(LineFault::StillOpen(number)),
+            (State::Retired, _) => return Err(LineError::Retired(number)),
+            (State::Open(_), Kind::Invoke) => return Err(LineError::StillOpen(number)),
             (State::Idle, Kind::Invoke) => {
                 *state = State::Open(event.op.clone());
                 return self.appended_once(&event.op);
             }
-            (State::Idle, _) => return Err(LineFault::NotOpen(number)),
+            (State::Idle, _) => return Err(LineError::NotOpen(number)),
             (State::Open(op), _) if event.op.invocation() != *op => {
-                return Err(LineFault::OtherOperation(number));
+                return Err(LineError::OtherOperation(number));
             }
             (State::Open(_), Kind::Ok) => {
                 if let Some(field) = event.op.missing_answer() {
                     let f = event.op.f().to_owned();
-                    return Err(LineFault::MissingAnswer { f, field });
+                    return Err(LineError::MissingAnswer { f, field });
                 }
             }
             (State::Open(_), _) => {}
@@ -349,7 +349,7 @@ impl Order {
         Ok(())
     }
 
-    fn appended_once(&mut self, op: &Op) -> Result<(), LineFault> {
+    fn appended_once(&mut self, op: &Op) -> Result<(), LineError> {
         let Op::Append(Append { key, v, .. }) = op else {
             return Ok(());
         };
@@ -358,6 +358,6 @@ impl Order {
             return Ok(());
         }
         let key = key.clone();
-        Err(LineFault::ValueTwice { key, v: *v })
+        Err(LineError::ValueTwice { key, v: *v })
     }
 }

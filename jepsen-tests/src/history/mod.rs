@@ -10,7 +10,7 @@ mod recorder;
 mod tests;
 
 pub use edn::EdnForm;
-pub use format::{HistoryError, LineFault};
+pub use format::{HistoryError, LineError};
 pub use op::{
     Append, Claim, Fault, KEYED_PREFIX, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name,
 };

@@ -12,8 +12,8 @@ use rand::rngs::SmallRng;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::excuses::Excuses;
-use super::finale::loud;
+use super::expected_failures::ExpectedFailures;
+use super::final_checks::unexpected_failures;
 use super::finding::Finding;
 use super::journal::Journal;
 use super::links::Links;
@@ -49,7 +49,7 @@ pub(super) struct Replacer {
     pub(super) network: Option<Arc<std::sync::Mutex<Network>>>,
     /// The links between the nodes, if the nemesis needs them.
     pub(super) links: Option<Arc<Links>>,
-    pub(super) excuses: Arc<Excuses>,
+    pub(super) expected_failures: Arc<ExpectedFailures>,
     pub(super) journal: Arc<Journal>,
     pub(super) random: SmallRng,
     pub(super) next_id: u64,
@@ -69,8 +69,8 @@ impl Replacer {
 
     /// Turns placement on, replaces members, and waits until the planner is done.
     async fn run_placed(&mut self) -> Result<Vec<Finding>, String> {
-        // Replicas can move at any time, so this excuse never ends.
-        self.excuses
+        // Replicas can move at any time, so this period never ends.
+        self.expected_failures
             .begin(&self.everybody().await, &MEMBERS_CHANGE, SystemTime::now());
         let set = || self.client.set_placement(REPLICAS, Some(HEAL_AFTER));
         self.persist("turning placement on", set).await?;
@@ -97,7 +97,8 @@ impl Replacer {
                 let mut everybody = self.everybody().await;
                 everybody.push(new);
                 let since = SystemTime::now();
-                self.excuses.begin(&everybody, &MEMBERS_CHANGE, since);
+                self.expected_failures
+                    .begin(&everybody, &MEMBERS_CHANGE, since);
                 self.record(way, Phase::Start, vec![new]);
                 let replaced = match is_placed {
                     true => self.replace_placed(new, *way == HEALED).await,
@@ -116,7 +117,7 @@ impl Replacer {
                     }
                 }
                 if !is_placed {
-                    self.excuses.end(&everybody, &MEMBERS_CHANGE);
+                    self.expected_failures.end(&everybody, &MEMBERS_CHANGE);
                 }
             }
         }
@@ -160,12 +161,12 @@ impl Replacer {
         Ok((old, log_findings))
     }
 
-    /// Returns the member with the lowest id, and excuses its exit: it may learn of its removal
+    /// Returns the member with the lowest id, and expects its exit: it may learn of its removal
     /// and exit before `remove_member` returns.
     async fn choose_leaver(&self) -> Result<u64, String> {
         let old = self.everybody().await.into_iter().min();
         let old = old.ok_or("there are no members")?;
-        self.excuses
+        self.expected_failures
             .begin(&[old], &MEMBER_LEAVES, SystemTime::now());
         Ok(old)
     }
@@ -183,7 +184,8 @@ impl Replacer {
         if let Some(links) = &self.links {
             links.remove_node(old);
         }
-        let log_findings = removed.map(|mut node| loud(&mut node, &self.excuses));
+        let log_findings =
+            removed.map(|mut node| unexpected_failures(&mut node, &self.expected_failures));
         Ok(log_findings.unwrap_or_default())
     }
 

@@ -2,9 +2,9 @@
 
 mod data;
 mod error;
-pub(crate) mod excuses;
+pub(crate) mod expected_failures;
 mod faults;
-mod finale;
+mod final_checks;
 mod finding;
 mod journal;
 mod links;
@@ -39,8 +39,8 @@ use crate::disk::LoopDisk;
 use crate::interrupt::Interrupts;
 use crate::network::Network;
 use data::NodeData;
-use excuses::Excuses;
-use finale::Deadlines;
+use expected_failures::ExpectedFailures;
+use final_checks::Deadlines;
 use journal::Journal;
 use members::Replacer;
 use nemesis::Injector;
@@ -130,7 +130,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
     let stage = Stage::new(plan.clone(), &nodes, cluster.secrets(), started)?;
     let mut load = Load::start(&stage).await?;
     let cluster = Arc::new(Mutex::new(cluster));
-    let excuses = Arc::new(Excuses::default());
+    let expected_failures = Arc::new(ExpectedFailures::default());
     let injector = Injector {
         stage: Arc::clone(&stage),
         cluster: Arc::clone(&cluster),
@@ -138,7 +138,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
         // Keep the links alive until the run ends: they carry the connections even when no
         // fault is active.
         links: links.clone(),
-        excuses: Arc::clone(&excuses),
+        expected_failures: Arc::clone(&expected_failures),
         journal: Arc::clone(&journal),
         random: stage.random("nemesis"),
         partition: 0,
@@ -166,15 +166,15 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
         let mut cluster = cluster.lock().await;
         let (of_clients, of_nodes) = tokio::join!(
             load.finish(&stage, deadlines.live),
-            finale::live(&stage, &cluster, deadlines.live)
+            final_checks::live(&stage, &cluster, deadlines.live)
         );
         findings.extend(of_clients);
         findings.extend(of_nodes);
         journal.note("reading everything");
         findings.extend(load.drain(&stage, deadlines.read).await);
-        findings.extend(finale::agreed(&cluster, deadlines.read).await);
+        findings.extend(final_checks::agreed(&cluster, deadlines.read).await);
         for node in cluster.nodes_mut() {
-            findings.extend(finale::loud(node, &excuses));
+            findings.extend(final_checks::unexpected_failures(node, &expected_failures));
         }
     }
     findings.extend(stage.wrong_answers());
@@ -202,7 +202,7 @@ fn replacer(stage: &Arc<Stage>, injector: &Injector) -> Result<Option<Replacer>,
         cluster: Arc::clone(&injector.cluster),
         network: injector.network.clone(),
         links: injector.links.clone(),
-        excuses: Arc::clone(&injector.excuses),
+        expected_failures: Arc::clone(&injector.expected_failures),
         journal: Arc::clone(&injector.journal),
         random: stage.random("members"),
         next_id: stage.plan.nodes + 1,

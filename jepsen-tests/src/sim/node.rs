@@ -26,8 +26,8 @@ use tokio::sync::Notify;
 
 use super::disk::Disk;
 use super::kind::WorldKind;
-use super::meddler::Meddler;
 use super::net::{Net, Pair, Port, Socket};
+use super::request_faults::RequestFaultInjector;
 use crate::liveness::Graph;
 
 pub(super) const CLIENT_PORT: u16 = 7650;
@@ -279,7 +279,7 @@ impl Dial for SimDialer {
 #[derive(Clone)]
 pub(super) struct Route {
     pub(super) net: Net,
-    pub(super) meddler: Option<Meddler>,
+    pub(super) request_faults: Option<RequestFaultInjector>,
 }
 
 /// An open connection.
@@ -304,12 +304,12 @@ impl Route {
         uri: &http::Uri,
     ) -> impl Future<Output = io::Result<Dialed>> + Send + 'static {
         let dialed = target(uri).map(|to| self.net.dial(from, to));
-        let meddler = self.meddler.clone();
+        let request_faults = self.request_faults.clone();
         async move {
             let socket = dialed?.await?;
-            Ok(match meddler {
+            Ok(match request_faults {
                 None => Dialed::Straight(socket),
-                Some(meddler) => Dialed::Through(meddler.stand_between(socket)),
+                Some(request_faults) => Dialed::Through(request_faults.stand_between(socket)),
             })
         }
     }

@@ -18,9 +18,9 @@ use serde_json::{Value, json};
 
 use crate::erasure::restart_compacted;
 use crate::support::{
-    Answer, CALM, Load, ask, assert_contains, bring_up, check_all_nodes, content, ends_saying,
-    fixture, huntctl_on, old_release, on_fixture, prepare, previous_release, read_json, run,
-    run_text, start_nodes, take_snapshot, tar, until, upgrade_node,
+    Answer, LONG_TIMERS, Load, ask, assert_contains, bring_up, check_all_nodes, content,
+    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare, previous_release,
+    read_json, run, run_text, start_nodes, take_snapshot, tar, until, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -227,7 +227,7 @@ async fn finalize_raises_every_partition_of_the_release_before() {
     let Some(old) = old_release(&name) else {
         return eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds");
     };
-    let mut cluster = prepare(3, 4, CALM);
+    let mut cluster = prepare(3, 4, LONG_TIMERS);
     cluster
         .nodes_mut()
         .iter_mut()
@@ -259,7 +259,7 @@ async fn leadership_moves_to_and_from_the_release_before() {
     let Some(old) = old_release("v0.10.0") else {
         return eprintln!("skipped: no binary of v0.10.0, which scripts/upgrade v0.10.0 builds");
     };
-    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.node(1).set_program(&old);
     start(&mut cluster).await;
     let (load, endpoints) = (Load::start(&cluster, 2).await, cluster.endpoints());

@@ -5,9 +5,9 @@
 use huntlog_client::proto::effect::Effect;
 
 use super::{Facts, Findings};
-use crate::groups::journal::Finale;
+use crate::groups::journal::FinalState;
 
-pub(super) fn check(facts: &Facts<'_>, finale: &Finale, found: &mut Findings) {
+pub(super) fn check(facts: &Facts<'_>, final_state: &FinalState, found: &mut Findings) {
     for (place, key) in facts
         .inputs
         .iter()
@@ -20,7 +20,7 @@ pub(super) fn check(facts: &Facts<'_>, finale: &Finale, found: &mut Findings) {
     for call in &facts.calls {
         // Jobs whose append had no answer can come after the log was read.
         let was_read = |offset: &&u64| {
-            finale
+            final_state
                 .log
                 .iter()
                 .rev()
@@ -43,17 +43,17 @@ pub(super) fn check(facts: &Facts<'_>, finale: &Finale, found: &mut Findings) {
     let is_wrong = |effect: &huntlog_client::proto::Effect| {
         matches!(effect.effect, Some(Effect::AnswerWrong(_)))
     };
-    let scanned = finale
+    let scanned = final_state
         .log
         .iter()
         .filter(|event| event.effects.iter().any(is_wrong));
     let scanned: Vec<_> = scanned
         .map(|event| (event.partition, event.offset))
         .collect();
-    if scanned != finale.by_index {
+    if scanned != final_state.by_index {
         found.violations.push(format!(
             "I16: the index of topics finds {} events, a scan {}",
-            finale.by_index.len(),
+            final_state.by_index.len(),
             scanned.len()
         ));
     }

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_client::proto::{self, KeyOrdering, Receipt, SettlementOutcome, event::Kind};
 
-use super::journal::{Finale, Life, Note, Noted};
+use super::journal::{FinalState, Life, Note, Noted};
 
 /// The names of the situations that are counted.
 pub(crate) const COUNTS: [&str; 12] = [
@@ -224,13 +224,21 @@ impl<'a> Facts<'a> {
     }
 }
 
-/// Judges a run. Without a finale, only the invariants that need no log are judged.
-pub(super) fn judge(journal: &[Noted], finale: Option<&Finale>, ordering: KeyOrdering) -> Findings {
-    let facts = Facts::new(journal, finale.map_or(&[], |finale| &finale.log), ordering);
+/// Judges a run. Without a final state, only the invariants that need no log are judged.
+pub(super) fn judge(
+    journal: &[Noted],
+    final_state: Option<&FinalState>,
+    ordering: KeyOrdering,
+) -> Findings {
+    let facts = Facts::new(
+        journal,
+        final_state.map_or(&[], |final_state| &final_state.log),
+        ordering,
+    );
     let mut found = Findings::default();
-    if let Some(finale) = finale {
-        delivered::check(&facts, finale, &mut found);
-        fenced_once::check(&facts, &finale.log, &mut found);
+    if let Some(final_state) = final_state {
+        delivered::check(&facts, final_state, &mut found);
+        fenced_once::check(&facts, &final_state.log, &mut found);
         lag::check(&facts, &mut found);
     }
     settled_final::check(&facts, &mut found);

@@ -75,11 +75,11 @@ fn broken(outputs: &[&str], tell: impl FnOnce(&mut Story)) -> Vec<String> {
             event: Some(event),
             ..Default::default()
         });
-    let finale = Finale {
+    let final_state = FinalState {
         log: log.collect(),
         by_index: Vec::new(),
     };
-    let violations = judge(&story.0, Some(&finale), KeyOrdering::Hunt).violations;
+    let violations = judge(&story.0, Some(&final_state), KeyOrdering::Hunt).violations;
     BTreeSet::from_iter(violations.iter().map(|text| text[..3].to_owned()))
         .into_iter()
         .collect()

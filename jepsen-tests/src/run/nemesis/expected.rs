@@ -1,6 +1,6 @@
 //! The exit statuses and log lines that each fault explains.
 
-use super::super::excuses::{Expected, LogPattern};
+use super::super::expected_failures::{Expected, LogPattern};
 use super::super::faults::Fault;
 
 /// A node's exit statuses. `FAILED` is a failure while running, `LACKING` is a missing resource
@@ -183,18 +183,18 @@ mod tests {
 
     use prost_types::Timestamp;
 
-    use super::super::super::excuses::Excuses;
+    use super::super::super::expected_failures::ExpectedFailures;
     use super::*;
 
     fn is_unexpected(fault: Fault, message: &str, error: &str) -> bool {
         let now = SystemTime::now();
-        let excuses = Excuses::default();
-        excuses.begin(&[1], fault.expected(), now);
+        let expected_failures = ExpectedFailures::default();
+        expected_failures.begin(&[1], fault.expected(), now);
         let timestamp = Timestamp::from(now);
         let line = format!(
             r#"{{"timestamp":"{timestamp}","level":"ERROR","message":"{message}","error":"{error}"}}"#
         );
-        excuses.of_log(1).is_unexpected(&line)
+        expected_failures.of_log(1).is_unexpected(&line)
     }
 
     #[test]

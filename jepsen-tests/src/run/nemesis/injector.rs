@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::super::excuses::Excuses;
+use super::super::expected_failures::ExpectedFailures;
 use super::super::finding::Finding;
 use super::super::journal::Journal;
 use super::super::links::Links;
@@ -26,7 +26,7 @@ pub(crate) struct Injector {
     pub(crate) cluster: Arc<Mutex<Cluster>>,
     pub(crate) network: Option<Arc<std::sync::Mutex<Network>>>,
     pub(crate) links: Option<Arc<Links>>,
-    pub(crate) excuses: Arc<Excuses>,
+    pub(crate) expected_failures: Arc<ExpectedFailures>,
     pub(crate) journal: Arc<Journal>,
     pub(crate) random: SmallRng,
     /// The partition that the current fault aims at. The partitions take turns.

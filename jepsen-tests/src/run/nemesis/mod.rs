@@ -124,7 +124,8 @@ impl Injector {
         let since = SystemTime::now();
         let injected = self.inject(fault).await?;
         let nodes = injected.nodes.clone();
-        self.excuses.begin(&nodes, fault.expected(), since);
+        self.expected_failures
+            .begin(&nodes, fault.expected(), since);
         if self.has_effect(&injected, until).await? {
             self.record(fault, Phase::Start, &nodes, injected.detail.clone());
             return Ok(Some(injected));
@@ -149,7 +150,7 @@ impl Injector {
         let nodes = injected.nodes.clone();
         self.look(&nodes).await;
         let told = self.heal(injected).await;
-        self.excuses.end(&nodes, fault.expected());
+        self.expected_failures.end(&nodes, fault.expected());
         told
     }
 
@@ -188,7 +189,7 @@ impl Injector {
             let Some(status) = node.take_own_end() else {
                 continue;
             };
-            if self.excuses.explain_end(id, status) {
+            if self.expected_failures.explain_end(id, status) {
                 self.journal.note(format!("node {id} has ended: {status}"));
             } else {
                 self.find(Finding::Ended(format!("node {id}: {status}")));

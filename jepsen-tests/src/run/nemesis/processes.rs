@@ -94,7 +94,7 @@ impl Injector {
                 "node {node} has no clock of its own"
             )));
         }
-        self.excuses.clock_goes_wrong(node, seconds);
+        self.expected_failures.clock_goes_wrong(node, seconds);
         std::fs::write(&file, format!("{seconds:+}"))
             .map_err(FaultError::io("setting a clock wrong"))?;
         Ok(Injected {
@@ -106,7 +106,7 @@ impl Injector {
 
     pub(super) fn set_clock_right(&self, node: u64, file: &Path) -> Result<(), FaultError> {
         std::fs::write(file, "+0").map_err(FaultError::io("setting a clock right"))?;
-        self.excuses.clock_is_right(node);
+        self.expected_failures.clock_is_right(node);
         Ok(())
     }
 

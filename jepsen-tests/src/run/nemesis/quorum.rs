@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use super::super::finale::append_before;
+use super::super::final_checks::append_before;
 use super::super::finding::Finding;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::middlebox::{Cut, Middlebox};

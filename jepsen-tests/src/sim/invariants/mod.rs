@@ -3,8 +3,8 @@
 //! source.
 
 mod bounded;
-mod calm;
 mod converged;
+mod damage_reported;
 mod durable;
 mod erased;
 mod fits;
@@ -14,8 +14,8 @@ mod keys_kept;
 mod leaders_rise;
 mod lease_kept;
 mod levels_rise;
-mod loud;
 mod never_back;
+mod no_early_healing;
 mod not_needed;
 mod one_home;
 mod remembered;
@@ -24,8 +24,8 @@ mod retained;
 mod same_state;
 
 pub(super) use bounded::bounded;
-pub(super) use calm::calm;
 pub(super) use converged::{Standing, converged};
+pub(super) use damage_reported::{Explained, Known, damage_reported};
 pub(super) use durable::{Held, durable};
 pub(super) use erased::{Erased, marker, markers_in};
 pub(super) use fits::fits;
@@ -35,8 +35,8 @@ pub(super) use keys_kept::KeysKept;
 pub(super) use leaders_rise::LeadersRise;
 pub(super) use lease_kept::{REFUSAL_COUNTS, lease_kept};
 pub(super) use levels_rise::LevelsRise;
-pub(super) use loud::{Explained, Known, loud};
 pub(super) use never_back::NeverBack;
+pub(super) use no_early_healing::no_early_healing;
 pub(super) use not_needed::not_needed;
 pub(super) use one_home::OneHome;
 pub(super) use remembered::Remembered;

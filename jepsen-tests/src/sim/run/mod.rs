@@ -24,11 +24,11 @@ use super::faults::Fault;
 use super::interpose;
 use super::invariants::REPLICAS;
 use super::kind::WorldKind;
-use super::meddler::{Meddler, Mischief};
 use super::nemesis::{NEW, Nemesis, earlier_release};
 use super::net::LinkQuality;
 use super::node::Setup;
 use super::random::Random;
+use super::request_faults::{Mischief, RequestFaultInjector};
 use super::trace::{Panic, Trace};
 use super::world::{Group, World};
 use crate::check::{Minimum, Outcomes, judge};
@@ -123,11 +123,12 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     };
     // Progress is judged only without the middlebox, which answers pings and buffers whole messages.
     // Other favoured faults may need it.
-    let meddled = match (plan.favoured, random.one_in(2)) {
+    let has_request_faults = match (plan.favoured, random.one_in(2)) {
         (Some(Fault::PartitionGraph | Fault::LimitedBandwidth), _) => false,
         (favoured, drawn) => drawn || favoured.is_some(),
     };
-    let meddler = meddled.then(|| Meddler::new(Random::new(plan.seed, 4)));
+    let request_faults =
+        has_request_faults.then(|| RequestFaultInjector::new(Random::new(plan.seed, 4)));
     let mischief = Mischief {
         repeat_per_mille: random.below(150),
         delay_per_mille: random.below(100),
@@ -142,8 +143,8 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     // In worlds that probe isolation, the middlebox starts tampering only after the probe. In the
     // others it already tampers while the cluster forms.
     let probed = kind == WorldKind::Plain && partitions > 1 && random.one_in(2);
-    if let Some(meddler) = meddler.as_ref().filter(|_| !probed) {
-        meddler.set_mischief(mischief);
+    if let Some(request_faults) = request_faults.as_ref().filter(|_| !probed) {
+        request_faults.set_mischief(mischief);
     }
     // Treasures are used only without retention, because their winners are read from the start
     // of the log, which retention would delete.
@@ -158,7 +159,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         usual,
         trace.clone(),
         operators,
-        meddler.clone(),
+        request_faults.clone(),
     );
     let ids: Vec<u64> = (1..=nodes).collect();
     *world.common().members.lock() = ids.clone();
@@ -184,13 +185,15 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     let (mut archiver, mut of_backups) = (None, Random::new(plan.seed, 7));
     if ready {
         stages.add_watcher();
-        if let Some(meddler) = meddler.filter(|_| probed) {
-            stages.probe_isolation(&meddler);
-            meddler.set_mischief(mischief);
+        if let Some(request_faults) = request_faults.filter(|_| probed) {
+            stages.probe_isolation(&request_faults);
+            request_faults.set_mischief(mischief);
         }
         // The workload would need more than the whole of a slow link.
         let mut of_liveness = Random::new(plan.seed, 9);
-        if !meddled && (of_liveness.one_in(2) || plan.favoured == Some(Fault::LimitedBandwidth)) {
+        if !has_request_faults
+            && (of_liveness.one_in(2) || plan.favoured == Some(Fault::LimitedBandwidth))
+        {
             stages.check_liveness(Frozen::Bandwidth, &mut of_liveness);
         }
         stages.add_straggler();
@@ -201,7 +204,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         // With few sessions, the check's client may have to wait for room. With retention, the quorum
         // may delete a subscriber's next events before it has left a node that is cut off.
         let setup = &stages.world.setup;
-        if !meddled && !setup.has_few_sessions() && setup.retention_bytes.is_none() {
+        if !has_request_faults && !setup.has_few_sessions() && setup.retention_bytes.is_none() {
             stages.check_liveness(Frozen::Graph, &mut of_liveness);
         }
         stages.add_group(&mut of_groups);
@@ -423,10 +426,10 @@ impl Stages {
         }
     }
 
-    fn probe_isolation(&mut self, meddler: &Meddler) {
+    fn probe_isolation(&mut self, request_faults: &RequestFaultInjector) {
         let prober = Prober {
             groups: self.world.all_shared(),
-            middlebox: meddler.middlebox.clone(),
+            middlebox: request_faults.middlebox.clone(),
             random: self.own(),
             finished: Mutex::new(false),
         };

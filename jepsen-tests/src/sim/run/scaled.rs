@@ -13,12 +13,12 @@ use parking_lot::Mutex;
 
 use super::{RECOVERY, Stages};
 use crate::sim::clients::{Filler, Order, Phase, Program as _, Subscriber, SubscriberDisk};
-use crate::sim::invariants::{REPLICAS, Standing, calm, converged, unpinned};
+use crate::sim::invariants::{REPLICAS, Standing, converged, no_early_healing, unpinned};
 use crate::sim::kind::WorldKind;
-use crate::sim::meddler::Mischief;
 use crate::sim::nemesis::heal_after;
 use crate::sim::node::{NO_TIMED_SNAPSHOTS, Profile, Setup};
 use crate::sim::random::Random;
+use crate::sim::request_faults::Mischief;
 use crate::sim::world::World;
 
 /// The time limit for all moves. Healing, removals and balancing can follow each other.
@@ -150,13 +150,13 @@ impl Stages {
                 return;
             }
             self.judge_listeners(&listeners);
-            if let Some(meddler) = self.world.common().way.meddler.clone() {
-                self.probe_isolation(&meddler);
+            if let Some(request_faults) = self.world.common().way.request_faults.clone() {
+                self.probe_isolation(&request_faults);
             }
         }
         self.chaos(chaos);
-        if let Some(meddler) = &self.world.common().way.meddler {
-            meddler.set_mischief(Mischief::default());
+        if let Some(request_faults) = &self.world.common().way.request_faults {
+            request_faults.set_mischief(Mischief::default());
         }
         let before = self.at_rest.clone();
         self.recover();
@@ -166,8 +166,8 @@ impl Stages {
         let judged = match kind {
             // A move that history has prevented can become possible as retention deletes.
             WorldKind::Retaining => return self.fill_disks(),
-            WorldKind::Calm => calm("I30", &before, &self.world.moves.entries),
-            _ => calm("I28", &self.at_rest, &self.world.moves.entries),
+            WorldKind::Calm => no_early_healing("I30", &before, &self.world.moves.entries),
+            _ => no_early_healing("I28", &self.at_rest, &self.world.moves.entries),
         };
         self.world.violations.extend(judged.err());
     }

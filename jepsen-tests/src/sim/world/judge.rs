@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::{Group, World};
 use crate::sim::disk::Remains;
 use crate::sim::invariants::{
-    Explained, Known, REFUSAL_COUNTS, bounded, lease_kept, loud, not_needed,
+    Explained, Known, REFUSAL_COUNTS, bounded, damage_reported, lease_kept, not_needed,
 };
-use crate::sim::meddler::Meddler;
 use crate::sim::node::Counted;
+use crate::sim::request_faults::RequestFaultInjector;
 use crate::sim::trace::{LOG_IS_CUT, PORT_IS_CLOSED};
 
 /// The interval between checks of the disks, and of the nodes' metrics against their limits.
@@ -111,7 +111,7 @@ impl World {
             self.violations.extend(kept.err());
         }
         for (host, text) in self.trace.take_errors() {
-            match loud(&text, &self.known(host)) {
+            match damage_reported(&text, &self.known(host)) {
                 Ok(Explained::Disk) => {}
                 Ok(Explained::Removed) => {
                     self.reported_removed.insert(host);
@@ -183,8 +183,8 @@ impl World {
             self.keep_counts(id);
         }
         let net = self.net.counts();
-        let middle = self.common().way.meddler.as_ref();
-        let done = middle.map(Meddler::done).unwrap_or_default();
+        let middle = self.common().way.request_faults.as_ref();
+        let done = middle.map(RequestFaultInjector::done).unwrap_or_default();
         let disks: Vec<_> = self.nodes.values().map(|node| node.disk.counts()).collect();
         let mut coverage = self.common().coverage.lock();
         for Group { shared, .. } in &self.groups {
@@ -195,7 +195,8 @@ impl World {
         coverage.successions = self.trace.seen("the leader's connection broke");
         coverage.early_elections = self.trace.seen(PORT_IS_CLOSED);
         coverage.worlds_partitioned = u64::from(self.groups.len() > 1);
-        coverage.messages_cut = middle.map_or(0, |meddler| meddler.middlebox.dropped());
+        coverage.messages_cut =
+            middle.map_or(0, |request_faults| request_faults.middlebox.dropped());
         coverage.requests_repeated = done.repeated;
         coverage.requests_delayed = done.delayed;
         coverage.requests_lost = done.lost;

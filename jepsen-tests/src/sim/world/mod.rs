@@ -26,11 +26,11 @@ use super::disk::Disk;
 use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
-use super::invariants::{Explained, loud};
-use super::meddler::Meddler;
+use super::invariants::{Explained, damage_reported};
 use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
+use super::request_faults::RequestFaultInjector;
 use super::trace::{Trace, set_place};
 use crate::history::{Phase as FaultPhase, Recorder};
 use crate::middlebox::Middlebox;
@@ -76,7 +76,7 @@ impl World {
         usual: LinkQuality,
         trace: Trace,
         operators: Vec<Arc<Operator>>,
-        meddler: Option<Meddler>,
+        request_faults: Option<RequestFaultInjector>,
     ) -> Self {
         let net = Net::new(Random::new(seed, 1), usual);
         let (phase, phase_seen) = watch::channel(Phase::Chaos);
@@ -98,7 +98,7 @@ impl World {
             is_open: Arc::new(true.into()),
             way: Route {
                 net: net.clone(),
-                meddler,
+                request_faults,
             },
             recorder,
             phase: phase_seen,
@@ -155,8 +155,8 @@ impl World {
 
     /// Returns the middlebox, if the world has one and has several partitions to tell apart.
     pub(super) fn cutter(&self) -> Option<&Middlebox> {
-        let meddler = self.common().way.meddler.as_ref()?;
-        (self.groups.len() > 1).then_some(&meddler.middlebox)
+        let request_faults = self.common().way.request_faults.as_ref()?;
+        (self.groups.len() > 1).then_some(&request_faults.middlebox)
     }
 
     /// Returns the first partition's operator, which also handles node-wide tasks.
@@ -434,7 +434,7 @@ impl World {
                         .fault(Fault::Restart, FaultPhase::Start, &[id]);
                     None
                 }
-                Ending::Failed(reason) => Some(loud(reason, &self.known(id))),
+                Ending::Failed(reason) => Some(damage_reported(reason, &self.known(id))),
             };
             self.crash_node(id, Crash::Process);
             let machine = self.nodes.get_mut(&id).expect("it has just ended");

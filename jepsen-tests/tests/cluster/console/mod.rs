@@ -12,7 +12,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::support::{CALM, append, clue, hunt_of, huntctl, prepare, start_nodes, succeed};
+use crate::support::{LONG_TIMERS, append, clue, hunt_of, huntctl, prepare, start_nodes, succeed};
 
 /// Text that would run a script if a page took it for markup, and its escaped form.
 const MARKUP: &str = "\"><img src=x onerror=alert(1)>";
@@ -28,7 +28,7 @@ struct Site {
 
 impl Site {
     async fn start() -> Self {
-        let mut cluster = prepare(3, 2, CALM);
+        let mut cluster = prepare(3, 2, LONG_TIMERS);
         let secrets = cluster.secure("[[identity]]\nname = 'fan'\nroles = ['public']\n");
         secrets.issue("fan", "client/fan", valid_for(90));
         start_nodes(&mut cluster).await;

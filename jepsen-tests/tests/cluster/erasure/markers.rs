@@ -15,9 +15,9 @@ use super::{PENDING, doctor_names, restart_compacted};
 use crate::http::Curl;
 use crate::recovery::{back_up, restored, verify};
 use crate::support::{
-    CALM, Load, assert_contains, channel_to, end_offset, events_at, long_timeout_client, open,
-    request, run, run_text, scoreboard_request, spec_of, start_cluster, take_snapshot, transcript,
-    until,
+    LONG_TIMERS, Load, assert_contains, channel_to, end_offset, events_at, long_timeout_client,
+    open, request, run, run_text, scoreboard_request, spec_of, start_cluster, take_snapshot,
+    transcript, until,
 };
 
 // Each `<word>` becomes a marker. Those that begin with `kept` are of `bo`, who is not erased.
@@ -200,7 +200,7 @@ async fn markers_on(cluster: &Cluster, id: u64) -> Markers {
 }
 
 async fn markers_vanish(count: u64) {
-    let mut cluster = start_cluster(count, CALM).await;
+    let mut cluster = start_cluster(count, LONG_TIMERS).await;
     let nodes = Vec::from_iter(1..=count);
 
     // Write the markers.

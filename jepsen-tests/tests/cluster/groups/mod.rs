@@ -18,7 +18,9 @@ use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::support::{Answer, CALM, append_batch, client_of, created, prepare, run, start_nodes};
+use crate::support::{
+    Answer, LONG_TIMERS, append_batch, client_of, created, prepare, run, start_nodes,
+};
 
 const TIMEOUT: Duration = Duration::from_secs(40);
 const HUNTS: [&str; 8] = ["h0", "h1", "h2", "h3", "h4", "h5", "h6", "h7"];
@@ -32,7 +34,7 @@ pub(crate) struct Stage {
 impl Stage {
     /// Starts the nodes. `policy` holds further arguments of `group create`.
     async fn start(nodes: u64, partitions: u32, policy: &str) -> Self {
-        Self::of(prepare(nodes, partitions, CALM), policy).await
+        Self::of(prepare(nodes, partitions, LONG_TIMERS), policy).await
     }
 
     pub(crate) async fn of(mut cluster: Cluster, policy: &str) -> Self {

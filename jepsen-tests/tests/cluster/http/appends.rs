@@ -5,11 +5,11 @@ use std::fs;
 use serde_json::json;
 
 use super::{Curl, append, items, note, read_pages, running_hunt, text};
-use crate::support::{CALM, end_offset, no_node_logged_an_error, start_cluster, until};
+use crate::support::{LONG_TIMERS, end_offset, no_node_logged_an_error, start_cluster, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeat_gets_the_first_outcome_from_every_node_and_after_a_failover() {
-    let mut cluster = start_cluster(3, CALM).await;
+    let mut cluster = start_cluster(3, LONG_TIMERS).await;
     let leader = cluster.leader().await.expect("a leader");
     let (follower, last) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     let batch = running_hunt("h", &["ann"]);
@@ -49,7 +49,7 @@ async fn a_repeat_gets_the_first_outcome_from_every_node_and_after_a_failover() 
 async fn a_bad_append_is_refused_by_name_and_leaves_its_key_unused() {
     const JSON: &str = "Content-Type: application/json";
     const KEY: &str = "Idempotency-Key: k";
-    let cluster = start_cluster(1, CALM).await;
+    let cluster = start_cluster(1, LONG_TIMERS).await;
     append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
     let sound = note("h", "a").to_string();
     let file = cluster.dir().join("large.json");

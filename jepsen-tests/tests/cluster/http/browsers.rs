@@ -3,13 +3,13 @@
 use std::fs;
 
 use super::{Curl, note};
-use crate::support::{CALM, bring_up, on_network, spec_of, start_cluster};
+use crate::support::{LONG_TIMERS, bring_up, on_network, spec_of, start_cluster};
 
 const HOSTS: &str = "[http]\nhosts = ['log.test']\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_that_a_web_page_could_send_is_refused() {
-    let cluster = start_cluster(1, &format!("{CALM}{HOSTS}")).await;
+    let cluster = start_cluster(1, &format!("{LONG_TIMERS}{HOSTS}")).await;
     let node = Curl::of(&cluster, 1);
     let own = format!("Origin: http://{}", spec_of(&cluster, 1).client_address());
     let cases: [(&[&str], u16); 13] = [
@@ -85,7 +85,7 @@ async fn a_request_that_a_web_page_could_send_is_refused() {
 #[ignore = "scripts/test --all http"]
 fn beyond_loopback_an_anonymous_caller_needs_the_setting() {
     // The harness asks these nodes over gRPC whether they are ready, so gRPC needs no setting.
-    on_network(1, CALM, async |_, cluster| {
+    on_network(1, LONG_TIMERS, async |_, cluster| {
         let curl = Curl::of(cluster, 1);
         let refused = curl.get("/v1/hunts").await.problem(401, "UNAUTHENTICATED");
         assert!(refused.to_string().contains("http.anonymous"), "{refused}");

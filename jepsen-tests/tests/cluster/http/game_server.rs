@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::{Curl, append, items, read_pages, running_hunt, text};
-use crate::support::{CALM, bring_up, repository, spec_of, start_cluster, succeed, until};
+use crate::support::{LONG_TIMERS, bring_up, repository, spec_of, start_cluster, succeed, until};
 
 const PLAYERS: [&str; 4] = ["ann", "bob", "cy", "dee"];
 
@@ -98,7 +98,7 @@ async fn fail_leaders(cluster: &mut Cluster, guesses: &Cell<u64>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all http"]
 async fn the_documented_server_logs_each_guess_once_under_failovers_and_repeats() {
-    let mut cluster = start_cluster(3, CALM).await;
+    let mut cluster = start_cluster(3, LONG_TIMERS).await;
     let program = build(cluster.dir()).await;
     append(&cluster, 1, "setup", &running_hunt("pier", &PLAYERS)).await;
 

@@ -4,14 +4,16 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use super::{Curl, append, items, read_pages, running_hunt, text};
-use crate::support::{CALM, hunt_of_each, no_node_logged_an_error, prepare, run, start_nodes};
+use crate::support::{
+    LONG_TIMERS, hunt_of_each, no_node_logged_an_error, prepare, run, start_nodes,
+};
 
 const PLAYERS: [&str; 3] = ["ann", "bob", "cy"];
 
 /// Starts a node with a hunt in each of three partitions. In the hunt `pier`, `ann` has solved the
 /// clue before the freeze, and `bob` after it.
 async fn played() -> Cluster {
-    let mut cluster = prepare(1, 3, CALM);
+    let mut cluster = prepare(1, 3, LONG_TIMERS);
     start_nodes(&mut cluster).await;
     for hunt in hunt_of_each(3) {
         append(&cluster, 1, "setup", &running_hunt(&hunt, &PLAYERS)).await;

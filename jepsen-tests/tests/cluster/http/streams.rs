@@ -12,7 +12,7 @@ use super::{Curl, append, items, note, read_pages, running_hunt, text};
 use crate::partitions::start_three;
 use crate::recovery::{add_pool, back_up, restore};
 use crate::support::{
-    self, CALM, HUNT, hunt_of_each, long_timeout_client, positions, prepare, start_cluster,
+    self, HUNT, LONG_TIMERS, hunt_of_each, long_timeout_client, positions, prepare, start_cluster,
     start_nodes, until,
 };
 
@@ -123,7 +123,7 @@ async fn a_stream_resumes_on_another_node_without_a_gap_or_a_repeat() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_when_a_pool_is_added_and_resumes_with_its_events() {
-    let cluster = start_cluster(1, CALM).await;
+    let cluster = start_cluster(1, LONG_TIMERS).await;
     append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
     let mut stream = Stream::open(&cluster, &Curl::of(&cluster, 1), "from=earliest").await;
     let mut events = stream.take(2).await;
@@ -149,7 +149,7 @@ async fn assert_refused(curl: &Curl, cursor: &str, status: u16, reason: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all http"]
 async fn after_a_restore_only_cursors_and_keys_from_before_the_cut_hold() {
-    let old = start_cluster(1, CALM).await;
+    let old = start_cluster(1, LONG_TIMERS).await;
     let end = async || Curl::of(&old, 1).get("/v1/events").await.ok()["next"].take();
     let (setup, backup) = (running_hunt("h", &[]), old.dir().join("backup"));
     append(&old, 1, "setup", &setup).await;
@@ -158,7 +158,7 @@ async fn after_a_restore_only_cursors_and_keys_from_before_the_cut_hold() {
     append(&old, 1, "cut", &note("h", "lost")).await;
     let forked = end().await;
 
-    let mut new = prepare(1, 1, CALM);
+    let mut new = prepare(1, 1, LONG_TIMERS);
     restore(&mut new, 1, &backup, &[]).await.done();
     start_nodes(&mut new).await;
     assert_eq!(append(&new, 1, "setup", &setup).await["duplicate"], true);
@@ -183,7 +183,11 @@ async fn after_a_restore_only_cursors_and_keys_from_before_the_cut_hold() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all http"]
 async fn after_retention_an_old_cursor_is_refused_and_earliest_works() {
-    let cluster = start_cluster(1, &format!("{CALM}[retention]\nmax_age_seconds = 1\n")).await;
+    let cluster = start_cluster(
+        1,
+        &format!("{LONG_TIMERS}[retention]\nmax_age_seconds = 1\n"),
+    )
+    .await;
     let (curl, client) = (Curl::of(&cluster, 1), long_timeout_client(&cluster));
     append(&cluster, 1, "setup", &running_hunt(HUNT, &[])).await;
     while curl.get("/v1/events?from=0:0&page_size=1").await.status == 200 {

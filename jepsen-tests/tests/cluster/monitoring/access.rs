@@ -9,15 +9,15 @@ use huntlog_jepsen::{Cluster, Secrets, tls_channel, write_access};
 use huntlog_tls::issue::valid_for;
 use tonic::Code;
 
-use super::ward::Ward;
-use crate::support::{CALM, ask_text, from_offset, start_nodes};
+use super::monitored_cluster::MonitoredCluster;
+use crate::support::{LONG_TIMERS, ask_text, from_offset, start_nodes};
 
 const READER: &str =
     "[[identity]]\nname = 'ada'\nroles = ['reader']\nquota = { subscriptions = 1 }\n";
 
 /// Prepares nodes that require TLS and know the reader `ada`.
 fn prepare_with_reader(count: u64) -> (Cluster, Secrets) {
-    let mut cluster = Cluster::prepare(count, CALM).expect("files");
+    let mut cluster = Cluster::prepare(count, LONG_TIMERS).expect("files");
     let secrets = cluster.secure(READER);
     secrets.issue("ada", "client/ada", valid_for(90));
     (cluster, secrets)
@@ -65,29 +65,31 @@ async fn certificate_access_file_and_audit_log_failures_are_detected() {
     secrets.certify_node(&spec, now - 80 * day..now + 10 * day);
     secrets.certify_node(cluster.node(2).spec(), now - 89 * day..now + day);
     write_access(&spec, &huntlog_access::token_lines("ada", &[0; 32]));
-    let ward = Ward::admit(cluster).await;
-    ward.finds(Insecure, "node 1 (").await;
-    ward.finds(TlsPermissive, "node 1 (").await;
-    ward.finds(CertificateExpires, "node1/node.pem").await;
-    ward.finds(CertificateExpiresSoon, "node2/node.pem").await;
-    ward.finds(TokenIgnored, "made for `ada`").await;
-    ward.finds(AccessDiffers, "differ in ada").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.finds(Insecure, "node 1 (").await;
+    monitored.finds(TlsPermissive, "node 1 (").await;
+    monitored.finds(CertificateExpires, "node1/node.pem").await;
+    monitored
+        .finds(CertificateExpiresSoon, "node2/node.pem")
+        .await;
+    monitored.finds(TokenIgnored, "made for `ada`").await;
+    monitored.finds(AccessDiffers, "differ in ada").await;
 
     // The node detects the bad files by itself, and then cannot write that to its audit log.
     fs::rename(&audit, audit.with_extension("moved")).expect("moved");
     fs::write(spec.dir.join("node.key"), "").expect("written");
     write_access(&spec, &READER.replace("reader", "wizard"));
-    ward.finds(CertificateReloadFailed, "node.key").await;
-    ward.finds(AccessReloadFailed, "wizard").await;
-    ward.finds(AuditUnavailable, "audit/log").await;
+    monitored.finds(CertificateReloadFailed, "node.key").await;
+    monitored.finds(AccessReloadFailed, "wizard").await;
+    monitored.finds(AuditUnavailable, "audit/log").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn repeated_refusals_of_callers_are_detected() {
     let (cluster, secrets) = prepare_with_reader(1);
-    let ward = Ward::admit(cluster).await;
-    let spec = ward.cluster.nodes()[0].spec();
+    let monitored = MonitoredCluster::admit(cluster).await;
+    let spec = monitored.cluster.nodes()[0].spec();
     let ada = tls_channel(&spec.client_address(), secrets.connector(Some("ada"))).await;
     let mut ada = EventServiceClient::new(ada.expect("admitted"));
     let from_start = from_offset(0);
@@ -103,8 +105,9 @@ async fn repeated_refusals_of_callers_are_detected() {
         // Ignore the result: a busy node's refusal can come after the client has stopped waiting.
         let _ = tls_channel(&spec.peer_address(), secrets.connector(None)).await;
     }
-    ward.finds(QuotaRefused, ": 1 refused").await;
-    ward.finds(RequestsDenied, ": 30 denied").await;
-    ward.finds(HandshakesRefused, "no_certificate at the peer port")
+    monitored.finds(QuotaRefused, ": 1 refused").await;
+    monitored.finds(RequestsDenied, ": 30 denied").await;
+    monitored
+        .finds(HandshakesRefused, "no_certificate at the peer port")
         .await;
 }

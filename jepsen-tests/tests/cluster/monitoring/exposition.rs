@@ -7,9 +7,9 @@ use huntlog_client::event;
 use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
+use super::monitored_cluster::MonitoredCluster;
 use super::prometheus::{promtool, shipped};
-use super::ward::Ward;
-use crate::support::{CALM, assert_contains, events_at, get, open_writer, request};
+use crate::support::{LONG_TIMERS, assert_contains, events_at, get, open_writer, request};
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
 const LABELS: &str = "cluster cluster_id code direction file_system group hash key kind le limit \
@@ -123,21 +123,21 @@ fn metric_names(expression: &str) -> impl Iterator<Item = String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_metric_of_rules_and_dashboards_has_series() {
     // Only nodes with TLS have the series of certificates.
-    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.secure("");
-    let mut ward = Ward::admit(cluster).await;
-    let leader = ward.leader().await;
-    let admin = ward.cluster.node(leader).spec().admin_address();
-    let mut follower = events_at(&ward.cluster, leader % 3 + 1).await;
+    let mut monitored = MonitoredCluster::admit(cluster).await;
+    let leader = monitored.leader().await;
+    let admin = monitored.cluster.node(leader).spec().admin_address();
+    let mut follower = events_at(&monitored.cluster, leader % 3 + 1).await;
     let epoch = open_writer(&mut follower).await;
-    ward.order("hunt list").await;
-    ward.order("group create idle --effect hunt_won").await;
+    monitored.order("hunt list").await;
+    monitored.order("group create idle --effect hunt_won").await;
     let text = get(&admin, "/metrics").await;
     assert_eq!(lint(&text), [""; 0]);
     assert!(text.len() < 300_000, "{} bytes", text.len());
     let forwarded = r#",port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
     assert_contains!(text, forwarded);
-    let Some(prometheus) = &ward.prometheus else {
+    let Some(prometheus) = &monitored.prometheus else {
         return;
     };
 
@@ -146,7 +146,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     let records: Value = (panels.iter().enumerate())
         .map(|(number, expr)| json!({"record": format!("panel{number}"), "expr": expr}))
         .collect();
-    let file = ward.cluster.dir().join("panels.yml");
+    let file = monitored.cluster.dir().join("panels.yml");
     fs::write(
         &file,
         json!({"groups": [{"name": "panels", "rules": records}]}).to_string(),
@@ -180,7 +180,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
         (empty.len() <= 1).then_some(())
     };
     // Ignore a timeout: the assertion below gives a better message.
-    let _ = ward.cluster.wait_for("series", filled).await;
+    let _ = monitored.cluster.wait_for("series", filled).await;
     assert_eq!(Vec::from_iter(empty), ["huntlog_misspelt_total"]);
     for rule in prometheus.all_rules().await {
         assert_eq!(rule["health"], "ok", "{rule}");

@@ -4,10 +4,10 @@ use huntlog_conditions::thresholds::UNSAFE_FILE_SYSTEMS;
 use huntlog_jepsen::Cluster;
 use tokio::net::TcpListener;
 
-use super::ward::start_bench;
+use super::monitored_cluster::start_bench;
 use crate::support::{
-    CALM, Load, ask, ask_text, end_offset, get, run, start_cluster, start_waiting_with, until,
-    with_node,
+    LONG_TIMERS, Load, ask, ask_text, end_offset, get, run, start_cluster, start_waiting_with,
+    until, with_node,
 };
 
 /// Waits until every node has reached all others, and asks the doctor once.
@@ -57,7 +57,7 @@ async fn twenty_healthy_clusters_are_reported_healthy() {
             } else {
                 ""
             };
-            let mut cluster = start_cluster(count, &format!("{CALM}{extra}")).await;
+            let mut cluster = start_cluster(count, &format!("{LONG_TIMERS}{extra}")).await;
             let endpoints = cluster.endpoints();
             if shape == "new" {
                 expect_healthy(&cluster, shape).await;
@@ -70,7 +70,7 @@ async fn twenty_healthy_clusters_are_reported_healthy() {
                 cluster.node(leader).kill().await.expect("killed");
                 cluster.start_all().expect("started");
             } else if shape == "with a new member" {
-                let new = start_waiting_with(&mut cluster, 9, CALM).await;
+                let new = start_waiting_with(&mut cluster, 9, LONG_TIMERS).await;
                 with_node(&endpoints, "member add", &new).await.done();
                 // Order the steps so that the cluster always has one to seven voters.
                 let mut steps = ["member promote 9", "member remove 1"];
@@ -95,7 +95,7 @@ async fn a_new_cluster_of_twelve_partitions_is_reported_healthy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
-    let mut cluster = start_cluster(3, CALM).await;
+    let mut cluster = start_cluster(3, LONG_TIMERS).await;
     let load = start_bench(&cluster, "--batch=128 --in-flight=16");
     let flowing = async || (end_offset(&cluster).await > 10_000).then_some(());
     until(&cluster, "the load", flowing).await;

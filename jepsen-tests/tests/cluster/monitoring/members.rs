@@ -7,37 +7,41 @@ use huntlog_jepsen::Cluster;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::ward::Ward;
+use super::monitored_cluster::MonitoredCluster;
 use crate::partitions::start_three;
 use crate::placement::{POOLS, Settings, ZONE, add_node, start_placed};
 use crate::support::{
-    CALM, Load, ask, ask_text, assert_contains, edit_file, events_at, from_end, get, is_possible,
-    make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with, started_by, until,
-    with_node,
+    LONG_TIMERS, Load, ask, ask_text, assert_contains, edit_file, events_at, from_end, get,
+    is_possible, make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with,
+    started_by, until, with_node,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_killed_and_a_paused_node_are_detected() {
-    let mut ward = Ward::start(3, CALM).await;
-    let leader = ward.leader().await;
+    let mut monitored = MonitoredCluster::start(3, LONG_TIMERS).await;
+    let leader = monitored.leader().await;
     let (killed, paused) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    ward.cluster.node(killed).kill().await.expect("killed");
-    ward.finds(NodeDown, &format!("node {killed} (")).await;
-    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    monitored.cluster.node(killed).kill().await.expect("killed");
+    monitored.finds(NodeDown, &format!("node {killed} (")).await;
+    monitored.finds(FailureToleranceZero, "2 of 3 voters").await;
     let words = "doctor --fast --severity=critical --ignore=failure_tolerance_zero";
     assert_eq!(
-        ask_text(&ward.cluster.endpoints(), words).await,
+        ask_text(&monitored.cluster.endpoints(), words).await,
         (0, "healthy\n".to_owned())
     );
 
-    ward.cluster.node(paused).pause().expect("paused");
-    ward.finds(NoQuorum, "1 of 3 voters").await;
-    ward.finds(NoLeader, "0 of 1 responding").await;
-    ward.finds(LeaderSilent, &format!("node {leader} (")).await;
-    ward.cluster.node(leader).kill().await.expect("killed");
-    ward.cluster.node(killed).start().expect("started");
-    ward.finds(CatchingUp, &format!("node {killed} (")).await;
+    monitored.cluster.node(paused).pause().expect("paused");
+    monitored.finds(NoQuorum, "1 of 3 voters").await;
+    monitored.finds(NoLeader, "0 of 1 responding").await;
+    monitored
+        .finds(LeaderSilent, &format!("node {leader} ("))
+        .await;
+    monitored.cluster.node(leader).kill().await.expect("killed");
+    monitored.cluster.node(killed).start().expect("started");
+    monitored
+        .finds(CatchingUp, &format!("node {killed} ("))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -48,34 +52,41 @@ async fn unfinished_operator_actions_are_detected() {
     let new = start_waiting_with(
         &mut cluster,
         4,
-        &format!("{CALM}ignore_digests_through = 9999\n"),
+        &format!("{LONG_TIMERS}ignore_digests_through = 9999\n"),
     )
     .await;
-    let ward = Ward::watch(cluster).await;
-    ward.finds(Starting, "node 4 (").await;
-    ward.finds(Forming, "member add").await;
+    let monitored = MonitoredCluster::watch(cluster).await;
+    monitored.finds(Starting, "node 4 (").await;
+    monitored.finds(Forming, "member add").await;
     with_node(&endpoints, "member add", &new).await.done();
-    ward.finds(LearnerWaiting, "huntctl member promote 4").await;
-    ward.finds(
-        SettingsDiffer,
-        "heartbeat_ms is 100 on node 4; 50 on node 1, 2, 3",
-    )
-    .await;
-    ward.finds(DigestsIgnored, "through log index 9999").await;
-    ward.order("member promote 4").await;
-    ward.finds(EvenVoters, "4 voters").await;
-    ward.order(&format!("node drain --node {}", new.client_address()))
+    monitored
+        .finds(LearnerWaiting, "huntctl member promote 4")
         .await;
-    ward.finds(
-        Draining,
-        &format!("undrain --node {}", new.client_address()),
-    )
-    .await;
+    monitored
+        .finds(
+            SettingsDiffer,
+            "heartbeat_ms is 100 on node 4; 50 on node 1, 2, 3",
+        )
+        .await;
+    monitored
+        .finds(DigestsIgnored, "through log index 9999")
+        .await;
+    monitored.order("member promote 4").await;
+    monitored.finds(EvenVoters, "4 voters").await;
+    monitored
+        .order(&format!("node drain --node {}", new.client_address()))
+        .await;
+    monitored
+        .finds(
+            Draining,
+            &format!("undrain --node {}", new.client_address()),
+        )
+        .await;
     for _ in 0..6 {
         // Ignore the result: the leader changes even if a node other than the target wins.
         ask(&endpoints, "leader transfer").await;
     }
-    ward.finds(LeaderChanges, "changes in the last").await;
+    monitored.finds(LeaderChanges, "changes in the last").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,15 +99,17 @@ async fn a_node_of_another_cluster_is_detected() {
     cluster
         .node(2)
         .set_env("HUNTLOG_CLUSTER__INITIAL_MEMBERS", &alone);
-    let ward = Ward::admit(cluster).await;
-    ward.finds(OtherCluster, "node 2 (").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.finds(OtherCluster, "node 2 (").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn an_unfinished_upgrade_is_detected() {
-    let ward = Ward::admit(on_fixture(1)).await;
-    ward.finds(UpgradeNotFinalized, "level 1 is active").await;
+    let monitored = MonitoredCluster::admit(on_fixture(1)).await;
+    monitored
+        .finds(UpgradeNotFinalized, "level 1 is active")
+        .await;
     let old = old_release("v0.1.0");
     if is_possible(
         old.is_none()
@@ -104,9 +117,11 @@ async fn an_unfinished_upgrade_is_detected() {
     ) {
         let mut cluster = Cluster::prepare(3, "").expect("files");
         cluster.node(3).set_program(&old.expect("it is built"));
-        let ward = Ward::admit(cluster).await;
-        ward.finds(VersionSkew, "0.1.0 on node 3").await;
-        ward.finds(PartialAnswer, "0.1.0, has no diagnostics").await;
+        let monitored = MonitoredCluster::admit(cluster).await;
+        monitored.finds(VersionSkew, "0.1.0 on node 3").await;
+        monitored
+            .finds(PartialAnswer, "0.1.0, has no diagnostics")
+            .await;
     }
 }
 
@@ -120,98 +135,111 @@ async fn a_restart_loop_is_detected() {
         setpriv --pdeathsig KILL \"$node\" \"$@\" & sleep 3; kill -9 $!; wait\ndone";
     let program = started_by(cluster.dir(), supervisor);
     cluster.node(1).set_program(&program);
-    let ward = Ward::admit(cluster).await;
-    ward.finds(NodeRestarts, "between the two samples").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored
+        .finds(NodeRestarts, "between the two samples")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn replicas_with_different_retained_history_are_detected() {
-    let mut ward = Ward::start(3, "").await;
+    let mut monitored = MonitoredCluster::start(3, "").await;
     // A stopping leader's segment would end with its successor's first entry, which has no age.
-    ward.order("leader transfer --to 2").await;
-    let load = Load::start(&ward.cluster, 1).await;
-    load.progress(&ward.cluster, 20).await;
-    ward.order("snapshot").await;
-    load.progress(&ward.cluster, 20).await;
+    monitored.order("leader transfer --to 2").await;
+    let load = Load::start(&monitored.cluster, 1).await;
+    load.progress(&monitored.cluster, 20).await;
+    monitored.order("snapshot").await;
+    load.progress(&monitored.cluster, 20).await;
     // A restart seals the segment, so that retention can delete it.
-    let node = ward.cluster.node(1);
+    let node = monitored.cluster.node(1);
     node.stop().await.expect("stopped");
     node.start_with(&[("HUNTLOG_RETENTION__MAX_AGE_SECONDS", "1")])
         .expect("started");
-    let cluster = &ward.cluster;
+    let cluster = &monitored.cluster;
     let deleted =
         async || (cluster.status(1).await?.partitions.first()?.first_log_index > 0).then_some(());
     until(cluster, "deleted history", deleted).await;
-    ward.cluster.node(1).stop().await.expect("stopped");
-    ward.cluster.start_all().expect("started");
-    ward.finds(HistoryDiffers, "0 on node 2, 3").await;
+    monitored.cluster.node(1).stop().await.expect("stopped");
+    monitored.cluster.start_all().expect("started");
+    monitored.finds(HistoryDiffers, "0 on node 2, 3").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn successive_replica_failures_in_one_partition_are_detected() {
-    let mut ward = Ward::watch(start_three(4, 0).await).await;
+    let mut monitored = MonitoredCluster::watch(start_three(4, 0).await).await;
     for partition in 0..4 {
-        ward.order(&format!("leader transfer --partition {partition} --to 1"))
+        monitored
+            .order(&format!("leader transfer --partition {partition} --to 1"))
             .await;
     }
-    ward.finds(LeadersUneven, "0 led on node 2, 3; 4 led on node 1")
+    monitored
+        .finds(LeadersUneven, "0 led on node 2, 3; 4 led on node 1")
         .await;
-    assert_eq!(ward.order("top").await["nodes"][0]["partitions_led"], 4);
+    assert_eq!(
+        monitored.order("top").await["nodes"][0]["partitions_led"],
+        4
+    );
 
-    make_node_3_differ(&mut ward.cluster, 2).await;
-    ward.finds(PartitionQuarantined, "partition 2: ").await;
-    ward.finds(FailureToleranceZero, "partition 2: 2 of 3 voters")
+    make_node_3_differ(&mut monitored.cluster, 2).await;
+    monitored.finds(PartitionQuarantined, "partition 2: ").await;
+    monitored
+        .finds(FailureToleranceZero, "partition 2: 2 of 3 voters")
         .await;
 
     // After this restart, node 2 no longer ignores the wrong digest.
-    ward.cluster.node(2).stop().await.expect("stopped");
-    ward.cluster.start_all().expect("started");
-    ward.finds(NoLeader, "partition 2: 0 of 1 responding").await;
-    ward.finds(LeaderSilent, "partition 2: ").await;
-    let probe = get(&ward.cluster.node(1).spec().admin_address(), "/readyz").await;
+    monitored.cluster.node(2).stop().await.expect("stopped");
+    monitored.cluster.start_all().expect("started");
+    monitored
+        .finds(NoLeader, "partition 2: 0 of 1 responding")
+        .await;
+    monitored.finds(LeaderSilent, "partition 2: ").await;
+    let probe = get(&monitored.cluster.node(1).spec().admin_address(), "/readyz").await;
     assert_contains!(probe, r#""ready":true,"reasons":[]"#, r#""partition":2"#);
 
-    ward.order("leader transfer --partition 0 --to 1").await;
-    let endpoints = ward.cluster.endpoints();
-    let new = start_waiting_with(&mut ward.cluster, 4, CALM).await;
+    monitored
+        .order("leader transfer --partition 0 --to 1")
+        .await;
+    let endpoints = monitored.cluster.endpoints();
+    let new = start_waiting_with(&mut monitored.cluster, 4, LONG_TIMERS).await;
     with_node(&endpoints, "member add", &new)
         .await
         .unavailable("CHANGE_UNFINISHED");
-    ward.finds(PartitionsBehind, "node 1 (").await;
+    monitored.finds(PartitionsBehind, "node 1 (").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_placed_node_dies_without_a_spare_and_is_healed_once_there_is_one() {
-    let mut ward = Ward::watch(start_three(2, 10).await).await;
-    ward.order("placement set --replicas 3 --heal-after 5s")
+    let mut monitored = MonitoredCluster::watch(start_three(2, 10).await).await;
+    monitored
+        .order("placement set --replicas 3 --heal-after 5s")
         .await;
 
     // A subscription through generated stubs does not announce that it knows pools.
-    let old = events_at(&ward.cluster, 1)
+    let old = events_at(&monitored.cluster, 1)
         .await
         .subscribe(from_end())
         .await;
-    ward.order("pool add gps --partitions 1 --force").await;
-    ward.finds(OldConsumers, "node 1 (").await;
+    monitored.order("pool add gps --partitions 1 --force").await;
+    monitored.finds(OldConsumers, "node 1 (").await;
     drop(old.expect("subscribed"));
 
-    ward.cluster.node(3).kill().await.expect("killed");
-    ward.finds(UnderReplicated, "placement show").await;
-    ward.finds(MoveBlocked, "placement show").await;
+    monitored.cluster.node(3).kill().await.expect("killed");
+    monitored.finds(UnderReplicated, "placement show").await;
+    monitored.finds(MoveBlocked, "placement show").await;
 
-    add_node(&mut ward.cluster, 4, &[]).await;
+    add_node(&mut monitored.cluster, 4, &[]).await;
     // An old consumer is reported for a minute after it has left.
     let words = "doctor --fast --timeout=1s --severity=warning \
         --ignore=unsafe_file_system,sync_slow,leader_changes,old_consumers";
     let only_down = async || {
-        let answer = run(&ward.cluster, words).await;
+        let answer = run(&monitored.cluster, words).await;
         let findings = answer.json()["findings"].as_array()?;
         (findings.len() == 1 && findings[0]["id"] == "node_down").then_some(())
     };
-    until(&ward.cluster, "the healing", only_down).await;
+    until(&monitored.cluster, "the healing", only_down).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -223,11 +251,11 @@ async fn a_zone_majority_and_dormant_replicas_are_detected() {
         &[(ZONE, "b")],
         &[(ZONE, "c"), (POOLS, "gps")],
     ];
-    let mut ward = Ward::watch(start_placed(4, 2, &settings).await).await;
-    ward.finds(ZoneMajority, "zone").await;
+    let mut monitored = MonitoredCluster::watch(start_placed(4, 2, &settings).await).await;
+    monitored.finds(ZoneMajority, "zone").await;
     // The alert needs a quarter of the disk, so only promtool tests it.
-    ward.prometheus = None;
-    ward.finds(DormantReplicas, "node 4 (").await;
+    monitored.prometheus = None;
+    monitored.finds(DormantReplicas, "node 4 (").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -243,19 +271,20 @@ async fn slow_and_cut_links_to_a_node_are_detected() {
         let [from, to] = [&real, &relayed].map(|it| format!("peer_address = \"{it}\""));
         edit_file(file, |text| text.replace(&from, &to));
     }
-    let ward = Ward::admit(cluster).await;
-    ward.order("leader transfer --to 1").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.order("leader transfer --to 1").await;
     delay.send_replace(Duration::from_millis(220));
-    ward.finds(PeerSlow, "ms to node 3").await;
-    let load = Load::start(&ward.cluster, 1).await;
+    monitored.finds(PeerSlow, "ms to node 3").await;
+    let load = Load::start(&monitored.cluster, 1).await;
     delay.send_replace(Duration::from_hours(1));
-    ward.finds(PeerUnreachable, "node 3 has not responded")
+    monitored
+        .finds(PeerUnreachable, "node 3 has not responded")
         .await;
-    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    monitored.finds(FailureToleranceZero, "2 of 3 voters").await;
     // Build up a lag of 1,000 entries: with a single session, each batch is one entry. Wait in
     // steps, because a busy computer takes minutes for all of them.
     for _ in 0..20 {
-        load.progress(&ward.cluster, 50).await;
+        load.progress(&monitored.cluster, 50).await;
     }
-    ward.finds(ReplicaLagging, "node 3 (").await;
+    monitored.finds(ReplicaLagging, "node 3 (").await;
 }

@@ -3,13 +3,13 @@
 mod access;
 mod alert_cases;
 mod bundle;
-mod computers;
 mod exposition;
 mod healthy;
+mod hosts;
 mod members;
+mod monitored_cluster;
 pub(crate) mod prometheus;
 mod service;
-mod ward;
 
 use huntlog_conditions::Condition;
 
@@ -17,7 +17,7 @@ use huntlog_conditions::Condition;
 fn each_condition_is_provoked_unless_the_table_says_why_not() {
     let tests = [
         include_str!("access.rs"),
-        include_str!("computers.rs"),
+        include_str!("hosts.rs"),
         include_str!("members.rs"),
         include_str!("service.rs"),
     ]

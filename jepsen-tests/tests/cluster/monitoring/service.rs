@@ -7,12 +7,12 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::ward::Ward;
+use super::monitored_cluster::MonitoredCluster;
 use crate::groups::Stage;
 use crate::groups::operating::start_with_gap;
 use crate::support::{
-    CALM, append_batch, ask_text, client_of, create_hunt, events_at, from_offset, is_possible,
-    open, open_writer, prepare, request, run, start_cluster, write,
+    LONG_TIMERS, append_batch, ask_text, client_of, create_hunt, events_at, from_offset,
+    is_possible, open, open_writer, prepare, request, run, start_cluster, write,
 };
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
@@ -24,22 +24,22 @@ async fn a_slow_append_logs_one_line_with_its_latency_breakdown() {
     }
     let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
     let cluster = start_cluster(2, timers).await;
-    let mut ward = Ward {
+    let mut monitored = MonitoredCluster {
         prometheus: None,
         cluster,
     };
-    let leader = ward.leader().await;
+    let leader = monitored.leader().await;
     let follower = 3 - leader;
-    let mut events = events_at(&ward.cluster, follower).await;
+    let mut events = events_at(&monitored.cluster, follower).await;
     let epoch = open_writer(&mut events).await;
 
     // With two voters, each commit waits for both disks.
     for (sequence, slow) in [(1, leader), (2, follower)] {
-        let injection = Injection::attach(ward.cluster.node(slow), SLOW_SYNC, &[]).await;
+        let injection = Injection::attach(monitored.cluster.node(slow), SLOW_SYNC, &[]).await;
         write(&mut events, epoch, sequence, 10).await;
         drop(injection.expect("attached"));
         let mut last_line = async |id| {
-            let node = [ward.cluster.node(id).spec().client_address()];
+            let node = [monitored.cluster.node(id).spec().client_address()];
             let (_, lines) = ask_text(&node, "debug slow -o json").await;
             let line: Value =
                 serde_json::from_str(lines.lines().last().expect("one")).expect(&lines);
@@ -68,8 +68,13 @@ async fn a_slow_append_logs_one_line_with_its_latency_breakdown() {
 }
 
 /// Starts callers that keep resending one batch over one connection, and ignore the answers.
-async fn start_callers(ward: &Ward, id: u64, count: usize, bytes: usize) -> JoinSet<()> {
-    let mut events = events_at(&ward.cluster, id).await;
+async fn start_callers(
+    monitored: &MonitoredCluster,
+    id: u64,
+    count: usize,
+    bytes: usize,
+) -> JoinSet<()> {
+    let mut events = events_at(&monitored.cluster, id).await;
     create_hunt(&mut events).await;
     let append = request("writer", open(&mut events, "writer").await.epoch, 1, bytes);
     let mut callers = JoinSet::new();
@@ -92,21 +97,21 @@ async fn slow_syncs_slow_appends_and_overload_are_detected() {
     if !is_possible(Injection::unavailable()) {
         return;
     }
-    let mut ward = Ward::start(1, CALM).await;
-    let _callers = start_callers(&ward, 1, 12, 1_000_000).await;
-    let injection = Injection::attach(ward.cluster.node(1), SLOW_SYNC, &[]).await;
+    let mut monitored = MonitoredCluster::start(1, LONG_TIMERS).await;
+    let _callers = start_callers(&monitored, 1, 12, 1_000_000).await;
+    let injection = Injection::attach(monitored.cluster.node(1), SLOW_SYNC, &[]).await;
     let _injection = injection.expect("attached");
-    ward.finds(SyncSlow, "ms a sync").await;
-    ward.finds(AppendSlow, "commit").await;
-    ward.finds(Overloaded, "batches in").await;
+    monitored.finds(SyncSlow, "ms a sync").await;
+    monitored.finds(AppendSlow, "commit").await;
+    monitored.finds(Overloaded, "batches in").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn unknown_outcomes_from_repeated_quorum_loss_are_detected() {
-    let ward = Ward::start(2, CALM).await;
-    let _callers = start_callers(&ward, 1, 4, 10).await;
-    let other = &ward.cluster.nodes()[1];
+    let monitored = MonitoredCluster::start(2, LONG_TIMERS).await;
+    let _callers = start_callers(&monitored, 1, 4, 10).await;
+    let other = &monitored.cluster.nodes()[1];
     let pauses = async {
         let mut pace = tokio::time::interval(std::time::Duration::from_secs(3));
         loop {
@@ -114,11 +119,11 @@ async fn unknown_outcomes_from_repeated_quorum_loss_are_detected() {
             other.pause().expect("paused");
             pace.tick().await;
             other.resume().expect("goes on");
-            run(&ward.cluster, "leader transfer --to 1").await;
+            run(&monitored.cluster, "leader transfer --to 1").await;
         }
     };
     tokio::select! {
-        () = ward.finds(UnknownOutcomes, "node 1 (") => {}
+        () = monitored.finds(UnknownOutcomes, "node 1 (") => {}
         () = pauses => {}
     }
 }
@@ -126,8 +131,8 @@ async fn unknown_outcomes_from_repeated_quorum_loss_are_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_stalled_subscriber_is_detected() {
-    let ward = Ward::start(1, "").await;
-    let mut events = events_at(&ward.cluster, 1).await;
+    let monitored = MonitoredCluster::start(1, "").await;
+    let mut events = events_at(&monitored.cluster, 1).await;
     let epoch = open_writer(&mut events).await;
     for sequence in 1..=50 {
         let mut append = request("writer", epoch, sequence, 100);
@@ -137,22 +142,22 @@ async fn a_stalled_subscriber_is_detected() {
     }
     let from_start = from_offset(0);
     let _unread = events.subscribe(from_start).await.expect("opened");
-    ward.finds(SubscriberLagging, "events behind").await;
-    ward.finds(SubscribersDropped, "1 disconnected").await;
+    monitored.finds(SubscriberLagging, "events behind").await;
+    monitored.finds(SubscribersDropped, "1 disconnected").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn refused_folds_of_an_oversized_hunt_are_detected() {
-    let ward = Ward::start(1, "").await;
-    crate::past::ask_about_too_large_a_hunt(&client_of(&ward.cluster)).await;
-    ward.finds(FoldsRefused, "1 refused").await;
+    let monitored = MonitoredCluster::start(1, "").await;
+    crate::past::ask_about_too_large_a_hunt(&client_of(&monitored.cluster)).await;
+    monitored.finds(FoldsRefused, "1 refused").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn held_parked_stalled_and_lagging_groups_are_detected() {
-    let stage = Stage::of(prepare(1, 2, CALM), "--max-deliveries 1").await;
+    let stage = Stage::of(prepare(1, 2, LONG_TIMERS), "--max-deliveries 1").await;
     stage.append(&["h0", "h1"], "poison").await;
     let mut worker = stage.worker("w");
     worker.next().await.end(Err(NotDone::retry("no")));
@@ -179,21 +184,21 @@ async fn held_parked_stalled_and_lagging_groups_are_detected() {
         crowd.run(async |_| Err(NotDone::Park("no".to_owned()))),
     ));
 
-    let ward = Ward::watch(stage.cluster).await;
-    ward.finds(GroupDiffers, "half").await;
-    ward.finds(GroupKeysHeld, " g: ").await;
-    ward.finds(GroupEventsParked, " g: ").await;
-    ward.finds(GroupStalled, "crowd: ").await;
+    let monitored = MonitoredCluster::watch(stage.cluster).await;
+    monitored.finds(GroupDiffers, "half").await;
+    monitored.finds(GroupKeysHeld, " g: ").await;
+    monitored.finds(GroupEventsParked, " g: ").await;
+    monitored.finds(GroupStalled, "crowd: ").await;
     assert_eq!(
-        ward.order("group keys crowd").await[0]["reason"],
+        monitored.order("group keys crowd").await[0]["reason"],
         "PARKED_FULL: no"
     );
-    ward.finds(GroupLagging, " g: ").await;
+    monitored.finds(GroupLagging, " g: ").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_group_gap_caused_by_retention_is_detected() {
-    let ward = Ward::watch(start_with_gap().await.0.cluster).await;
-    ward.finds(GroupGap, " g: ").await;
+    let monitored = MonitoredCluster::watch(start_with_gap().await.0.cluster).await;
+    monitored.finds(GroupGap, " g: ").await;
 }

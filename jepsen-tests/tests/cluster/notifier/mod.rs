@@ -20,7 +20,7 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 
 use crate::support::{
-    Answer, CALM, append_batch, assert_contains, clue, hunt_of, offsets_of, prepare, run,
+    Answer, LONG_TIMERS, append_batch, assert_contains, clue, hunt_of, offsets_of, prepare, run,
     send_signal, start_nodes, try_get, until_within,
 };
 
@@ -46,7 +46,7 @@ struct Stage {
 
 impl Stage {
     async fn start(nodes: u64, partitions: u32, is_secure: bool) -> Self {
-        Self::start_on(prepare(nodes, partitions, CALM), is_secure).await
+        Self::start_on(prepare(nodes, partitions, LONG_TIMERS), is_secure).await
     }
 
     async fn start_on(mut cluster: Cluster, is_secure: bool) -> Self {

@@ -8,7 +8,7 @@ mod quarantine;
 
 use huntlog_jepsen::Cluster;
 
-use crate::support::{CALM, Load, prepare, start_nodes};
+use crate::support::{LONG_TIMERS, Load, prepare, start_nodes};
 
 /// The sessions of a load. Each appends to all partitions.
 const SESSIONS: u32 = 2;
@@ -37,7 +37,7 @@ use with_4_and_12;
 
 /// Starts three nodes, and waits until they are ready.
 pub(crate) async fn start_three(partitions: u32, balance_after_seconds: u64) -> Cluster {
-    let mut cluster = prepare(3, partitions, CALM);
+    let mut cluster = prepare(3, partitions, LONG_TIMERS);
     for node in cluster.nodes_mut() {
         node.set_env(
             "HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS",

@@ -6,8 +6,8 @@ use huntlog_jepsen::Cluster;
 
 use super::{ROUNDS, SESSIONS, check_load, start_three, with_4_and_12};
 use crate::support::{
-    Answer, CALM, Load, ask, check_all_nodes, ends_removed, start_nodes, start_waiting_with, until,
-    with_node,
+    Answer, LONG_TIMERS, Load, ask, check_all_nodes, ends_removed, start_nodes, start_waiting_with,
+    until, with_node,
 };
 
 with_4_and_12!(transfers_snapshots_and_a_restart_of_all_lose_nothing);
@@ -71,7 +71,7 @@ async fn a_cluster_grows_to_four_voters_and_shrinks_to_one(partitions: u32) {
     let staying = cluster.endpoints().split_off(2);
     let load = Load::start(&cluster, SESSIONS).await;
     load.progress(&cluster, ROUNDS).await;
-    let new = start_waiting_with(&mut cluster, 4, CALM).await;
+    let new = start_waiting_with(&mut cluster, 4, LONG_TIMERS).await;
     let mut members = BTreeMap::from([(1, true), (2, true), (3, true), (4, false)]);
     change_members(&cluster, &members, async || {
         with_node(&staying, "member add", &new).await

@@ -11,7 +11,7 @@ use huntlog_client::{Client, event};
 use huntlog_jepsen::Cluster;
 use serde_json::Value;
 
-use crate::support::{CALM, append, client_of, clue, hunt_of, run, start_cluster};
+use crate::support::{LONG_TIMERS, append, client_of, clue, hunt_of, run, start_cluster};
 
 pub(crate) use bad_input::ask_about_too_large_a_hunt;
 
@@ -36,7 +36,7 @@ fn definition() -> proto::HuntDefinition {
 
 impl Played {
     async fn start(nodes: u64, config: &str) -> Self {
-        let cluster = start_cluster(nodes, &format!("{CALM}{config}")).await;
+        let cluster = start_cluster(nodes, &format!("{LONG_TIMERS}{config}")).await;
         let client = client_of(&cluster);
         let opening = vec![
             event::hunt_created("other", definition()),

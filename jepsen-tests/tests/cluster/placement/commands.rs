@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use super::{ZONE, settled, settled_so, start_unplaced};
 use crate::security::callers::{Callers, TIMEOUT, running_hunt};
 use crate::support::{
-    CALM, ask, assert_contains, events_at, from_end, hunt_request, huntctl, run,
+    LONG_TIMERS, ask, assert_contains, events_at, from_end, hunt_request, huntctl, run,
     scoreboard_request, start_waiting_with, transcript, until, with_node,
 };
 
@@ -197,7 +197,7 @@ async fn every_command_covers_all_partitions_from_a_node_that_has_only_some() {
         .await
         .done_saying("skipped");
 
-    let new = start_waiting_with(&mut cluster, 5, CALM).await;
+    let new = start_waiting_with(&mut cluster, 5, LONG_TIMERS).await;
     let replaced = with_node(&all, "member replace 2", &new).await;
     assert_eq!(
         replaced.done_saying("does not stop the removal")["already_done"],

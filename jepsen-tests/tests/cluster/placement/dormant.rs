@@ -10,7 +10,7 @@ use crate::erasure::{
 };
 use crate::recovery::{play, play_in_each};
 use crate::support::{
-    CALM, Load, assert_contains, hunt_in, long_timeout_client, metric_of, prepare, run,
+    LONG_TIMERS, Load, assert_contains, hunt_in, long_timeout_client, metric_of, prepare, run,
     start_nodes, until, until_within,
 };
 
@@ -96,7 +96,7 @@ async fn replicas_that_are_dropped_after_growth_catch_up_when_they_move_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
 async fn a_dormant_replica_keeps_an_erasure_pending_until_it_is_dropped_over_tls() {
-    let mut cluster = prepare(4, 2, CALM);
+    let mut cluster = prepare(4, 2, LONG_TIMERS);
     cluster.secure("");
     start_nodes(&mut cluster).await;
     // Partition 0 stays on every node, and gets the other team's name that the search expects.

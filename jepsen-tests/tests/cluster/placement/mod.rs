@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Answer, CALM, Load, address_of, append_batch, ask, check_all_nodes, ends_removed,
+    Answer, LONG_TIMERS, Load, address_of, append_batch, ask, check_all_nodes, ends_removed,
     long_timeout_client, no_node_logged_an_error, open_hunts, prepare, relay, start_nodes, until,
     waits,
 };
@@ -59,7 +59,7 @@ pub(crate) async fn start_unplaced(
     partitions: u32,
     settings: &[Settings<'_>],
 ) -> Cluster {
-    let mut cluster = prepare(nodes, partitions, CALM);
+    let mut cluster = prepare(nodes, partitions, LONG_TIMERS);
     for (node, settings) in cluster.nodes_mut().iter_mut().zip(settings) {
         for (variable, value) in *settings {
             node.set_env(variable, value);
@@ -101,7 +101,7 @@ pub(crate) async fn place(cluster: &Cluster, heal_after: Option<Duration>) {
 /// Starts the new node `id`, which may have been prepared, and returns once it waits to be added.
 async fn start_node(cluster: &mut Cluster, id: u64, settings: Settings<'_>) -> NodeSpec {
     if cluster.find(id).is_none() {
-        cluster.prepare_node(id, CALM).expect("files");
+        cluster.prepare_node(id, LONG_TIMERS).expect("files");
     }
     for (variable, value) in settings {
         cluster.node(id).set_env(variable, value);

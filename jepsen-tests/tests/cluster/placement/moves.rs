@@ -22,7 +22,7 @@ use super::{
     place, settled, settled_so, start_placed, start_removal, start_unplaced,
 };
 use crate::support::{
-    CALM, HUNT, Load, bring_up, channel_to, check_all_nodes_from_each, end_offset_of, fill,
+    HUNT, LONG_TIMERS, Load, bring_up, channel_to, check_all_nodes_from_each, end_offset_of, fill,
     hunt_of_each, is_possible, long_timeout_client, no_node_logged_an_error, open_hunts,
     start_waiting_with, until_within, with_node,
 };
@@ -301,7 +301,7 @@ async fn a_node_with_a_full_disk_gets_replicas_only_once_there_is_room() {
     }
     let mut cluster = start_placed(3, 2, &[]).await;
     let load = Load::start(&cluster, 1).await;
-    cluster.prepare_node(4, CALM).expect("files");
+    cluster.prepare_node(4, LONG_TIMERS).expect("files");
     cluster.add_disk(4, 2 << 30).expect("a disk");
     let filling = cluster.disk(4).fill(500 << 20).expect("filled");
     add_node(&mut cluster, 4, &[]).await;
@@ -334,7 +334,7 @@ async fn member_replace_rebuilds_a_dead_node_without_waiting_for_the_delay() {
     cluster.remove(dead).await.expect("killed");
 
     let endpoints = cluster.endpoints();
-    let node = start_waiting_with(&mut cluster, 4, CALM).await;
+    let node = start_waiting_with(&mut cluster, 4, LONG_TIMERS).await;
     let words = format!("--timeout 120s member replace {dead}");
     with_node(&endpoints, &words, &node).await.done();
     even_among(&cluster, &Vec::from_iter((1..=4).filter(|id| *id != dead))).await;

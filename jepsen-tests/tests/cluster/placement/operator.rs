@@ -14,8 +14,8 @@ use super::{
     start_unplaced,
 };
 use crate::support::{
-    CALM, Load, ask, ends_removed, hunt_of_each, long_timeout_client, no_node_panicked, until,
-    with_node,
+    LONG_TIMERS, Load, ask, ends_removed, hunt_of_each, long_timeout_client, no_node_panicked,
+    until, with_node,
 };
 
 /// Replaces node 3 with node 6, and checks that each replica has moved once, and to that node.
@@ -133,7 +133,7 @@ async fn replace_lost_disk(mut cluster: Cluster) {
         dir: cluster.dir().join("node4"),
         ..lost.spec().clone()
     };
-    cluster.prepare_spec(spec, CALM).expect("files");
+    cluster.prepare_spec(spec, LONG_TIMERS).expect("files");
     let new = start_node(&mut cluster, 4, &[]).await;
     with_node(
         &cluster.endpoints(),

@@ -12,7 +12,7 @@ use super::{
     settled, settled_so, start_placed,
 };
 use crate::support::{
-    Acknowledged, CALM, ask, check_all_nodes, hunt_of_each, is_possible, metric_of,
+    Acknowledged, LONG_TIMERS, ask, check_all_nodes, hunt_of_each, is_possible, metric_of,
     no_node_panicked, until, until_within,
 };
 
@@ -30,7 +30,7 @@ async fn a_copy_starts_only_if_it_fits_and_stops_when_space_runs_out() {
     fill_hunts(&cluster, &hunt_of_each(2)[1..], 32).await;
 
     // Node 4 is dedicated, so only healing gives it replicas.
-    let spare = cluster.prepare_node(4, CALM).expect("files").clone();
+    let spare = cluster.prepare_node(4, LONG_TIMERS).expect("files").clone();
     cluster.add_disk(4, 2 << 30).expect("a disk");
     let (delay, delayed) = watch::channel(Duration::ZERO);
     add_node_behind_relay(&mut cluster, 4, &[(POOLS, "pos")], delayed).await;

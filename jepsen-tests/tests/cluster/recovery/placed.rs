@@ -11,7 +11,7 @@ use huntlog_jepsen::Cluster;
 use super::{add_pool, back_up, destroy, events, play, play_in_each, restore, restore_from, text};
 use crate::placement::{persist, place, settled};
 use crate::support::{
-    CALM, copy_dir, edit_file, ends_removed, long_timeout_client, no_node_panicked, prepare,
+    LONG_TIMERS, copy_dir, edit_file, ends_removed, long_timeout_client, no_node_panicked, prepare,
     start_nodes,
 };
 
@@ -21,7 +21,7 @@ const PARTITIONS: u32 = 5;
 
 /// Prepares five nodes. Their zones are in their files, which is where a plan reads them.
 fn prepare_in_zones() -> Cluster {
-    let cluster = prepare(5, 3, CALM);
+    let cluster = prepare(5, 3, LONG_TIMERS);
     for (node, zone) in cluster.nodes().iter().zip(ZONES) {
         let section = format!("[node]\nzone = \"{zone}\"\n");
         edit_file(node.spec().config_file(), |config| {
@@ -139,12 +139,12 @@ async fn a_plan_refuses_other_nodes_older_sources_and_a_second_use() {
     let flags = ["--plan", text(&plan)];
     let data_dir = cluster.node(2).spec().data_dir();
 
-    let stranger = cluster.prepare_node(6, "").expect("files").data_dir();
+    let foreign_node = cluster.prepare_node(6, "").expect("files").data_dir();
     let refused = restore(&mut cluster, 6, &backup, &flags).await;
     refused.misused("plan");
     let refused = restore(&mut cluster, 2, &older, &flags).await;
     refused.failed(5, "partition 0");
-    assert!(!stranger.exists() && !data_dir.exists());
+    assert!(!foreign_node.exists() && !data_dir.exists());
 
     // A node that is restored twice would forget its votes and what it has acknowledged.
     restore(&mut cluster, 2, &backup, &flags).await.done();

@@ -90,7 +90,7 @@ async fn slow_silent_and_garbled_handshakes_are_dropped_on_every_port() {
     let (spec, hello) = (cluster.nodes()[0].spec(), client_hello(&secrets));
     // A node's certificate passes the handshake of every port.
     secrets.issue("peer", "node/2", valid_for(1));
-    let mut strangers = JoinSet::new();
+    let mut unauthenticated = JoinSet::new();
     for address in [
         spec.client_address(),
         spec.peer_address(),
@@ -98,13 +98,13 @@ async fn slow_silent_and_garbled_handshakes_are_dropped_on_every_port() {
     ] {
         let mut garbled = half_handshake(&address, &hello).await;
         garbled.write_all(&[0xff; 4096]).await.expect("sent");
-        strangers.spawn(wait_for_close(garbled));
+        unauthenticated.spawn(wait_for_close(garbled));
         let silent = shake_hands(&address, any_port_config(&secrets, Some("peer"))).await;
-        strangers.spawn(wait_for_close(silent));
-        strangers.spawn(send_a_byte_a_second(address, hello.clone()));
+        unauthenticated.spawn(wait_for_close(silent));
+        unauthenticated.spawn(send_a_byte_a_second(address, hello.clone()));
     }
     serve_bystander(&cluster).await;
-    strangers.join_all().await;
+    unauthenticated.join_all().await;
     let metrics = wait_for_free_slots(&cluster).await;
     for port in ["client", "peer", "admin"] {
         for result in ["protocol", "ok", "timeout"] {
@@ -122,13 +122,13 @@ async fn flood_with_half_handshakes((cluster, secrets): (Cluster, Secrets), coun
     setrlimit(Resource::Nofile, descriptors).expect("within the hard limit");
     let (node, hello) = (&cluster.nodes()[0], client_hello(&secrets));
     let before = node.peak_bytes().expect("it runs");
-    let mut strangers = JoinSet::new();
+    let mut unauthenticated = JoinSet::new();
     for _ in 0..count {
         let stream = half_handshake(&node.spec().client_address(), &hello).await;
-        strangers.spawn(wait_for_close(stream));
+        unauthenticated.spawn(wait_for_close(stream));
     }
     serve_bystander(&cluster).await;
-    strangers.join_all().await;
+    unauthenticated.join_all().await;
     let metrics = wait_for_free_slots(&cluster).await;
     assert_eq!(
         count_handshakes(&metrics, "client", "timeout"),
@@ -162,12 +162,12 @@ async fn busy_callers_without_an_identity_cannot_hold_all_slots() {
         .header("content-type", "application/grpc")
         .body(())
         .expect("a request");
-    let mut strangers = JoinSet::new();
+    let mut unauthenticated = JoinSet::new();
     // There are more callers than slots, and none pauses for long enough to count as idle.
     for _ in 0..32 {
         let stream = shake_hands(address, any_port_config(&secrets, None)).await;
         let (sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
-        strangers.spawn(async { drop(connection.await) });
+        unauthenticated.spawn(async { drop(connection.await) });
         let request = request.clone();
         let call = move || {
             let (sender, request) = (sender.clone(), request.clone());
@@ -178,13 +178,13 @@ async fn busy_callers_without_an_identity_cannot_hold_all_slots() {
             refusal.map(|it| it.code()),
             Some(tonic::Code::Unauthenticated)
         );
-        strangers.spawn(async move {
+        unauthenticated.spawn(async move {
             while call().await.is_ok() {
                 sleep(Duration::from_millis(20)).await;
             }
         });
     }
     serve_bystander(&cluster).await;
-    strangers.shutdown().await;
+    unauthenticated.shutdown().await;
     wait_for_free_slots(&cluster).await;
 }

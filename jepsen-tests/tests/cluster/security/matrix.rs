@@ -549,7 +549,7 @@ async fn a_non_member_cannot_lead_even_if_the_leader_is_dead() {
     let root = callers.client(to, "root");
     root.at(1).transfer_leader(to).await.expect("transferred");
     let receiver = root.status().await.expect("a status");
-    let takeover = heartbeat_of_stranger(receiver, to);
+    let takeover = heartbeat_of_foreign_node(receiver, to);
     let mut peer = PeerServiceClient::new(peer_channel(&callers, 9, to).await);
     for _ in ["under a leader", "after its death"] {
         let refusal = peer
@@ -567,7 +567,7 @@ async fn a_node_without_a_leader_audits_the_non_member_that_it_follows() {
     let (leader, to) = (callers.leader, callers.follower);
     let receiver = callers.client(to, "root").status().await.expect("a status");
     callers.cluster.node(leader).kill().await.expect("killed");
-    let heartbeat = heartbeat_of_stranger(receiver, to);
+    let heartbeat = heartbeat_of_foreign_node(receiver, to);
     let channel = peer_channel(&callers, 9, to).await;
     let is_taken = async || {
         PeerServiceClient::new(channel.clone())
@@ -618,7 +618,7 @@ async fn streams_forwarded_by_a_node_end_when_it_is_removed() {
 }
 
 /// Returns a heartbeat to node `to` from node 9, which was never a member.
-fn heartbeat_of_stranger(
+fn heartbeat_of_foreign_node(
     receiver: huntlog_proto::v1::GetStatusResponse,
     to: u64,
 ) -> peer::AppendEntriesRequest {

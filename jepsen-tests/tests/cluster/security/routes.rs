@@ -114,9 +114,9 @@ async fn every_protocol_takes_tokens_and_certificates(callers: &Callers) {
         let refused = page.get("/v1/openapi.json").await;
         refused.problem(403, "UNAUTHENTICATED");
     }
-    let stranger = Curl::of(&callers.cluster, 1).get("/v1/hunts").await;
-    assert_eq!(stranger.header("www-authenticate"), Some("bearer"));
-    stranger.problem(401, "UNAUTHENTICATED");
+    let unauthenticated = Curl::of(&callers.cluster, 1).get("/v1/hunts").await;
+    assert_eq!(unauthenticated.header("www-authenticate"), Some("bearer"));
+    unauthenticated.problem(401, "UNAUTHENTICATED");
 }
 
 async fn identities_do_not_share_a_key(callers: &Callers) {

@@ -6,7 +6,7 @@ use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec};
 
 /// Raft timeouts that are long enough to avoid spurious elections on a busy computer.
-pub(crate) const CALM: &str =
+pub(crate) const LONG_TIMERS: &str =
     "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
 
 /// Writes the configurations of a cluster, which end in `extra`.
@@ -31,7 +31,7 @@ pub(crate) async fn bring_up(cluster: &mut Cluster, id: u64) {
 pub(crate) fn prepare_previous(nodes: u64, partitions: u32) -> Cluster {
     let old = super::old_release(&super::previous_release());
     let old = old.expect("scripts/upgrade has built the previous release");
-    let mut cluster = prepare(nodes, partitions, CALM);
+    let mut cluster = prepare(nodes, partitions, LONG_TIMERS);
     for node in cluster.nodes_mut() {
         node.set_program(&old);
     }

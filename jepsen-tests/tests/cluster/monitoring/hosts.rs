@@ -8,11 +8,11 @@ use std::process::Command;
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::{Cluster, LoopDisk};
 
-use super::ward::{Ward, start_bench};
+use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
-    CALM, Load, ask_text, assert_contains, create_hunt, events_at, get, is_possible, libfaketime,
-    limit_descriptors, log_into_unread_pipe, open, open_writer, resident_bytes, start_nodes,
-    start_waiting, until, with_node, write,
+    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, get, is_possible,
+    libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer, resident_bytes,
+    start_nodes, start_waiting, until, with_node, write,
 };
 
 fn run_program(program: &str, words: &[&str]) {
@@ -41,18 +41,18 @@ async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.add_disk(1, 2 << 30).expect("a disk");
-    let ward = Ward::admit(cluster).await;
-    ward.cluster.disk(1).fill(500 << 20).expect("filled");
-    ward.finds(DiskNearlyFull, "node 1 (").await;
-    ward.order("leader transfer --to 1").await;
-    let _load = Load::start(&ward.cluster, 1).await;
-    ward.cluster.disk(1).freeze().expect("frozen");
-    let _thaw = Thaw(ward.cluster.disk(1));
-    ward.finds(DiskHangs, "a write has waited").await;
-    ward.finds(LeadersDisagree, "leader 1 on node 1").await;
-    ward.finds(FailureToleranceZero, "2 of 3 voters").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.cluster.disk(1).fill(500 << 20).expect("filled");
+    monitored.finds(DiskNearlyFull, "node 1 (").await;
+    monitored.order("leader transfer --to 1").await;
+    let _load = Load::start(&monitored.cluster, 1).await;
+    monitored.cluster.disk(1).freeze().expect("frozen");
+    let _thaw = Thaw(monitored.cluster.disk(1));
+    monitored.finds(DiskHangs, "a write has waited").await;
+    monitored.finds(LeadersDisagree, "leader 1 on node 1").await;
+    monitored.finds(FailureToleranceZero, "2 of 3 voters").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -61,20 +61,23 @@ async fn stalls_caused_by_hung_follower_disks_are_detected() {
     if !is_possible(LoopDisk::unavailable()) {
         return;
     }
-    let mut cluster = Cluster::prepare(3, CALM).expect("files");
+    let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     for id in [2, 3] {
         cluster.add_disk(id, 4 << 30).expect("a disk");
     }
-    let ward = Ward::admit(cluster).await;
-    ward.order("leader transfer --to 1").await;
-    let _load = start_bench(&ward.cluster, "--batch=1 --event-bytes=500000 --rate=10");
-    ward.cluster.disk(2).freeze().expect("frozen");
-    let _thaw = Thaw(ward.cluster.disk(2));
-    ward.finds(ReplicaStalled, "the disk of node 2").await;
-    ward.cluster.disk(3).freeze().expect("frozen");
-    let _thaw = Thaw(ward.cluster.disk(3));
-    ward.finds(CommitStalled, "the disk of node 3").await;
-    let (status, output) = ask_text(&ward.cluster.endpoints(), "cluster health").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.order("leader transfer --to 1").await;
+    let _load = start_bench(
+        &monitored.cluster,
+        "--batch=1 --event-bytes=500000 --rate=10",
+    );
+    monitored.cluster.disk(2).freeze().expect("frozen");
+    let _thaw = Thaw(monitored.cluster.disk(2));
+    monitored.finds(ReplicaStalled, "the disk of node 2").await;
+    monitored.cluster.disk(3).freeze().expect("frozen");
+    let _thaw = Thaw(monitored.cluster.disk(3));
+    monitored.finds(CommitStalled, "the disk of node 3").await;
+    let (status, output) = ask_text(&monitored.cluster.endpoints(), "cluster health").await;
     assert!(
         status != 0 && output.contains("the disk of node 3"),
         "{output}"
@@ -103,11 +106,11 @@ async fn a_steadily_filling_disk_is_detected() {
     cluster.add_disk(1, 2 << 30).expect("a disk");
     start_nodes(&mut cluster).await;
     let _load = start_bench(&cluster, "--batch=1 --event-bytes=500000 --rate=10");
-    let ward = Ward {
+    let monitored = MonitoredCluster {
         prometheus: None,
         cluster,
     };
-    ward.finds(DiskFilling, "MiB used in").await;
+    monitored.finds(DiskFilling, "MiB used in").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,30 +120,30 @@ async fn clock_skew_and_a_time_jump_are_detected() {
     if !fake_clock(&mut cluster, 2, "-30") {
         return;
     }
-    let mut ward = Ward::admit(cluster).await;
-    ward.finds(ClockSkew, "30.0 s behind").await;
-    create_hunt(&mut events_at(&ward.cluster, 1).await).await;
+    let mut monitored = MonitoredCluster::admit(cluster).await;
+    monitored.finds(ClockSkew, "30.0 s behind").await;
+    create_hunt(&mut events_at(&monitored.cluster, 1).await).await;
     for id in 1..=3 {
-        ward.cluster.node(id).kill().await.expect("killed");
-        fake_clock(&mut ward.cluster, id, "+800d");
+        monitored.cluster.node(id).kill().await.expect("killed");
+        fake_clock(&mut monitored.cluster, id, "+800d");
     }
-    ward.cluster.start_all().expect("started");
-    ward.finds(TimeJump, "accept-time").await;
-    let (_, output) = ask_text(&ward.cluster.endpoints(), "doctor --fast").await;
+    monitored.cluster.start_all().expect("started");
+    monitored.finds(TimeJump, "accept-time").await;
+    let (_, output) = ask_text(&monitored.cluster.endpoints(), "doctor --fast").await;
     assert_contains!(output, "ahead of the machine that runs huntctl");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn damage_in_the_data_directory_is_detected() {
-    let mut ward = Ward::start(1, "[snapshot]\nevery_seconds = 1\n").await;
-    let data = ward.cluster.node(1).spec().data_dir();
-    let mut events = events_at(&ward.cluster, 1).await;
+    let mut monitored = MonitoredCluster::start(1, "[snapshot]\nevery_seconds = 1\n").await;
+    let data = monitored.cluster.node(1).spec().data_dir();
+    let mut events = events_at(&monitored.cluster, 1).await;
     let epoch = open_writer(&mut events).await;
     write(&mut events, epoch, 1, 100_000).await;
     // A restart seals the segment, and the scrub reads it ten seconds later.
-    ward.cluster.node(1).stop().await.expect("stopped");
-    start_nodes(&mut ward.cluster).await;
+    monitored.cluster.node(1).stop().await.expect("stopped");
+    start_nodes(&mut monitored.cluster).await;
     let segment = OpenOptions::new()
         .write(true)
         .open(data.join("segments/00000000000000000001.segment"));
@@ -151,30 +154,35 @@ async fn damage_in_the_data_directory_is_detected() {
 
     fs::rename(data.join("snapshots"), data.join("away")).expect("moved");
     fs::write(data.join("snapshots"), "").expect("written");
-    open(&mut events_at(&ward.cluster, 1).await, "another").await;
-    ward.finds(SnapshotFailed, "partition 0").await;
-    ward.finds(SnapshotStale, "bytes of new log").await;
-    ward.finds(SegmentDamaged, "is damaged at byte").await;
-    ward.finds(ErrorsLogged, "logged in the last").await;
+    open(&mut events_at(&monitored.cluster, 1).await, "another").await;
+    monitored.finds(SnapshotFailed, "partition 0").await;
+    monitored.finds(SnapshotStale, "bytes of new log").await;
+    monitored.finds(SegmentDamaged, "is damaged at byte").await;
+    monitored.finds(ErrorsLogged, "logged in the last").await;
     fs::rename(&data, data.with_extension("moved")).expect("moved");
-    ward.finds(DataDirUnusable, "No such file").await;
+    monitored.finds(DataDirUnusable, "No such file").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_failure_to_persist_the_members_is_detected() {
-    let mut ward = Ward::start(1, "").await;
-    let obstacle = ward.cluster.node(1).spec().data_dir().join("identity.tmp");
+    let mut monitored = MonitoredCluster::start(1, "").await;
+    let obstacle = monitored
+        .cluster
+        .node(1)
+        .spec()
+        .data_dir()
+        .join("identity.tmp");
     fs::create_dir(&obstacle).expect("made");
-    let endpoints = ward.cluster.endpoints();
-    let new = start_waiting(&mut ward.cluster, 2).await;
+    let endpoints = monitored.cluster.endpoints();
+    let new = start_waiting(&mut monitored.cluster, 2).await;
     with_node(&endpoints, "member add", &new).await.done();
-    ward.finds(JobFailed, "`members`").await;
+    monitored.finds(JobFailed, "`members`").await;
 
     fs::remove_dir(&obstacle).expect("removed");
-    let admin = ward.cluster.node(1).spec().admin_address();
+    let admin = monitored.cluster.node(1).spec().admin_address();
     let over = async || (!get(&admin, "/readyz").await.contains("job_failed")).then_some(());
-    until(&ward.cluster, "the next attempt", over).await;
+    until(&monitored.cluster, "the next attempt", over).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -187,15 +195,20 @@ async fn few_descriptors_and_a_data_directory_in_memory_are_detected() {
         "HUNTLOG_NODE__DATA_DIR",
         &memory.path().display().to_string(),
     );
-    let mut ward = Ward::admit(cluster).await;
-    ward.finds(UnsafeFileSystem, "tmpfs").await;
-    ward.finds(DescriptorLimitLow, "256 descriptors").await;
+    let mut monitored = MonitoredCluster::admit(cluster).await;
+    monitored.finds(UnsafeFileSystem, "tmpfs").await;
+    monitored.finds(DescriptorLimitLow, "256 descriptors").await;
     let mut clients = Vec::new();
     for _ in 0..100 {
-        clients.push(events_at(&ward.cluster, 1).await);
+        clients.push(events_at(&monitored.cluster, 1).await);
     }
-    ward.finds(NearLimit, "client_connections").await;
-    let pid = ward.cluster.node(1).pid().expect("it runs").to_string();
+    monitored.finds(NearLimit, "client_connections").await;
+    let pid = monitored
+        .cluster
+        .node(1)
+        .pid()
+        .expect("it runs")
+        .to_string();
     let open = fs::read_dir(format!("/proc/{pid}/fd"))
         .expect("ours")
         .count();
@@ -203,11 +216,12 @@ async fn few_descriptors_and_a_data_directory_in_memory_are_detected() {
         "prlimit",
         &["--pid", &pid, &format!("--nofile={}", open + 12)],
     );
-    ward.finds(
-        DescriptorsNearLimit,
-        &format!("of {} descriptors", open + 12),
-    )
-    .await;
+    monitored
+        .finds(
+            DescriptorsNearLimit,
+            &format!("of {} descriptors", open + 12),
+        )
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -215,9 +229,11 @@ async fn few_descriptors_and_a_data_directory_in_memory_are_detected() {
 async fn dropped_log_lines_are_detected() {
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let _reader = log_into_unread_pipe(&mut cluster);
-    let ward = Ward::admit(cluster).await;
-    let _load = Load::start(&ward.cluster, 1).await;
-    ward.finds(LogLinesDropped, "dropped in the last").await;
+    let monitored = MonitoredCluster::admit(cluster).await;
+    let _load = Load::start(&monitored.cluster, 1).await;
+    monitored
+        .finds(LogLinesDropped, "dropped in the last")
+        .await;
 }
 
 /// Creates a child of this process's cgroup (version 1). It is removed when dropped.
@@ -251,10 +267,10 @@ async fn memory_near_the_cgroup_limit_is_detected() {
         is_possible(Some("no memory cgroup of version 1 can be made"));
         return;
     };
-    let mut ward = Ward::start(1, "").await;
-    let node = ward.cluster.node(1);
+    let mut monitored = MonitoredCluster::start(1, "").await;
+    let node = monitored.cluster.node(1);
     let (pid, limit) = (node.pid().expect("it runs"), resident_bytes(node) / 10 * 11);
     fs::write(group.0.join("memory.limit_in_bytes"), limit.to_string()).expect("set");
     fs::write(group.0.join("cgroup.procs"), pid.to_string()).expect("moved");
-    ward.finds(MemoryNearLimit, "MiB").await;
+    monitored.finds(MemoryNearLimit, "MiB").await;
 }

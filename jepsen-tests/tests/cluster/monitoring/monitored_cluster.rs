@@ -14,13 +14,13 @@ use crate::support::{Answer, huntctl_on, run, start_nodes, until_within};
 /// The time limit for detecting a condition. The slowest conditions take half a minute.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-pub(super) struct Ward {
+pub(super) struct MonitoredCluster {
     /// Declared first, so that Prometheus is stopped before its directory is removed.
     pub prometheus: Option<Prometheus>,
     pub cluster: Cluster,
 }
 
-impl Ward {
+impl MonitoredCluster {
     pub(super) async fn start(count: u64, extra: &str) -> Self {
         Self::admit(Cluster::prepare(count, extra).expect("files")).await
     }

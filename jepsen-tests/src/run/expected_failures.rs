@@ -1,6 +1,6 @@
-//! Excuses: periods in which a node is allowed to exit or to log certain errors. A node that is
-//! hit by a fault is excused during the fault and for a short time afterwards. An exit or error
-//! without an excuse is reported as a finding.
+//! The periods in which a node is allowed to exit or to log certain errors. Such failures are
+//! expected during a fault on that node, and for a short time afterwards. Any other exit or error
+//! is reported as a finding.
 
 use std::process::ExitStatus;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -32,15 +32,15 @@ pub(crate) struct LogPattern {
     pub(crate) because: &'static [&'static str],
 }
 
-/// All excuses of a run: the faults by node and time.
+/// All expected failures of a run: the faults by node and time.
 #[derive(Debug, Default)]
-pub(crate) struct Excuses {
-    all: Mutex<Vec<Excuse>>,
+pub(crate) struct ExpectedFailures {
+    all: Mutex<Vec<ExpectedFailure>>,
     clocks: Mutex<Vec<WrongClock>>,
 }
 
 #[derive(Debug)]
-struct Excuse {
+struct ExpectedFailure {
     node: u64,
     expected: &'static Expected,
     from: SystemTime,
@@ -83,18 +83,18 @@ impl Expected {
     }
 }
 
-impl Excuse {
+impl ExpectedFailure {
     fn holds(&self, node: u64, at: SystemTime) -> bool {
         let over = self.until.is_some_and(|until| at > until + MARGIN);
         self.node == node && at >= self.from && !over
     }
 }
 
-impl Excuses {
-    /// Excuses the exit statuses and log lines in `expected` on these nodes. The excuse
+impl ExpectedFailures {
+    /// Allows the exit statuses and log lines in `expected` on these nodes. The period
     /// begins at the time `from`.
     pub(crate) fn begin(&self, nodes: &[u64], expected: &'static Expected, from: SystemTime) {
-        self.all().extend(nodes.iter().map(|node| Excuse {
+        self.all().extend(nodes.iter().map(|node| ExpectedFailure {
             node: *node,
             expected,
             from,
@@ -102,15 +102,17 @@ impl Excuses {
         }));
     }
 
-    /// Ends the period in which `expected` is excused on `nodes`.
+    /// Ends the period in which `expected` is allowed on `nodes`.
     pub(crate) fn end(&self, nodes: &[u64], expected: &'static Expected) {
         let now = SystemTime::now();
         let mut all = self.all();
-        let open = all.iter_mut().filter(|excuse| {
-            excuse.until.is_none() && nodes.contains(&excuse.node) && *excuse.expected == *expected
+        let open = all.iter_mut().filter(|failure| {
+            failure.until.is_none()
+                && nodes.contains(&failure.node)
+                && *failure.expected == *expected
         });
-        for excuse in open {
-            excuse.until = Some(now);
+        for failure in open {
+            failure.until = Some(now);
         }
     }
 
@@ -139,21 +141,21 @@ impl Excuses {
     pub(crate) fn explain_end(&self, node: u64, status: ExitStatus) -> bool {
         let now = SystemTime::now();
         let all = self.all();
-        let mut holding = all.iter().filter(|excuse| excuse.holds(node, now));
+        let mut holding = all.iter().filter(|failure| failure.holds(node, now));
         status
             .code()
-            .is_some_and(|code| holding.any(|excuse| excuse.expected.statuses.contains(&code)))
+            .is_some_and(|code| holding.any(|failure| failure.expected.statuses.contains(&code)))
     }
 
     /// Returns a checker for the log of `node`.
-    pub(crate) fn of_log(&self, node: u64) -> LogExcuses<'_> {
-        LogExcuses {
-            excuses: self,
+    pub(crate) fn of_log(&self, node: u64) -> ExpectedLogErrors<'_> {
+        ExpectedLogErrors {
+            expected_failures: self,
             node,
         }
     }
 
-    /// Whether `explain` accepts at least one excuse that `node` had at the time `at`. `at`
+    /// Whether `explain` accepts at least one expected failure of `node` at the time `at`. `at`
     /// comes from the node's clock, which may have been wrong.
     fn any(&self, node: u64, at: SystemTime, explain: impl Fn(&Expected) -> bool) -> bool {
         let clocks = self.clocks();
@@ -162,26 +164,26 @@ impl Excuses {
         let all = self.all();
         let mut holding = all
             .iter()
-            .filter(|excuse| moments.iter().any(|at| excuse.holds(node, *at)));
-        holding.any(|excuse| explain(excuse.expected))
+            .filter(|failure| moments.iter().any(|at| failure.holds(node, *at)));
+        holding.any(|failure| explain(failure.expected))
     }
 
     fn clocks(&self) -> MutexGuard<'_, Vec<WrongClock>> {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn all(&self) -> MutexGuard<'_, Vec<Excuse>> {
+    fn all(&self) -> MutexGuard<'_, Vec<ExpectedFailure>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Debug)]
-pub(crate) struct LogExcuses<'a> {
-    excuses: &'a Excuses,
+pub(crate) struct ExpectedLogErrors<'a> {
+    expected_failures: &'a ExpectedFailures,
     node: u64,
 }
 
-impl LogExcuses<'_> {
+impl ExpectedLogErrors<'_> {
     /// Whether `line` reports an error or a panic that no fault explains.
     pub(crate) fn is_unexpected(&self, line: &str) -> bool {
         // A line that is not JSON has no level.
@@ -194,7 +196,7 @@ impl LogExcuses<'_> {
             return true;
         };
         let explains = |expected: &Expected| expected.explains(message, line);
-        !self.excuses.any(self.node, at, explains)
+        !self.expected_failures.any(self.node, at, explains)
     }
 }
 
@@ -216,8 +218,8 @@ mod tests {
         }]],
     };
 
-    fn is_unexpected(excuses: &Excuses, node: u64, line: &str) -> bool {
-        excuses.of_log(node).is_unexpected(line)
+    fn is_unexpected(expected_failures: &ExpectedFailures, node: u64, line: &str) -> bool {
+        expected_failures.of_log(node).is_unexpected(line)
     }
 
     fn line(at: SystemTime, message: &str, error: &str) -> String {
@@ -228,61 +230,80 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_excuses_only_matching_errors_of_its_victims() {
-        let excuses = Excuses::default();
+    fn only_matching_errors_of_a_faults_victims_are_expected() {
+        let expected_failures = ExpectedFailures::default();
         let now = SystemTime::now();
         let error = "storage failed: No space left on device";
         let stops = line(now, "the node stops", error);
-        assert!(is_unexpected(&excuses, 2, &stops), "before any fault");
-        excuses.begin(&[2], &FULL, now);
-        assert!(!is_unexpected(&excuses, 2, &stops));
-        assert!(is_unexpected(&excuses, 1, &stops), "not a victim");
+        assert!(
+            is_unexpected(&expected_failures, 2, &stops),
+            "before any fault"
+        );
+        expected_failures.begin(&[2], &FULL, now);
+        assert!(!is_unexpected(&expected_failures, 2, &stops));
+        assert!(is_unexpected(&expected_failures, 1, &stops), "not a victim");
         let other = line(now, "the node stops", "the digest of entry 7 differs");
-        assert!(is_unexpected(&excuses, 2, &other), "another cause");
+        assert!(
+            is_unexpected(&expected_failures, 2, &other),
+            "another cause"
+        );
         let before = line(now - Duration::from_secs(1), "the node stops", error);
-        assert!(is_unexpected(&excuses, 2, &before));
-        excuses.end(&[2], &FULL);
+        assert!(is_unexpected(&expected_failures, 2, &before));
+        expected_failures.end(&[2], &FULL);
         let soon = line(now + MARGIN / 2, "the node stops", error);
-        assert!(!is_unexpected(&excuses, 2, &soon));
+        assert!(!is_unexpected(&expected_failures, 2, &soon));
         let late = line(now + MARGIN * 2, "the node stops", error);
-        assert!(is_unexpected(&excuses, 2, &late));
+        assert!(is_unexpected(&expected_failures, 2, &late));
     }
 
     #[test]
-    fn excuses_apply_while_a_nodes_clock_is_skewed() {
+    fn failures_stay_expected_while_a_nodes_clock_is_skewed() {
         for ahead_s in [1_800, -1_800] {
             let stamp = |real: SystemTime| match ahead_s > 0 {
                 true => real + Duration::from_secs(1_800),
                 false => real - Duration::from_secs(1_800),
             };
-            let excuses = Excuses::default();
+            let expected_failures = ExpectedFailures::default();
             let full = |at| line(at, "the node stops", "No space left on device");
-            excuses.begin(&[1, 2], &FULL, SystemTime::now());
+            expected_failures.begin(&[1, 2], &FULL, SystemTime::now());
             let before = SystemTime::now();
-            excuses.clock_goes_wrong(1, ahead_s);
+            expected_failures.clock_goes_wrong(1, ahead_s);
             let wrong = full(stamp(SystemTime::now() + Duration::from_secs(1)));
-            assert!(!is_unexpected(&excuses, 1, &wrong));
-            excuses.clock_is_right(1);
-            excuses.end(&[1, 2], &FULL);
+            assert!(!is_unexpected(&expected_failures, 1, &wrong));
+            expected_failures.clock_is_right(1);
+            expected_failures.end(&[1, 2], &FULL);
             assert!(
-                !is_unexpected(&excuses, 1, &full(before)),
+                !is_unexpected(&expected_failures, 1, &full(before)),
                 "when it was right"
             );
-            assert!(is_unexpected(&excuses, 1, &wrong), "it is right again");
+            assert!(
+                is_unexpected(&expected_failures, 1, &wrong),
+                "it is right again"
+            );
             let early = full(stamp(before - Duration::from_secs(1)));
-            assert!(is_unexpected(&excuses, 1, &early), "it was right still");
+            assert!(
+                is_unexpected(&expected_failures, 1, &early),
+                "it was right still"
+            );
             let of_another = full(stamp(before));
-            assert!(is_unexpected(&excuses, 2, &of_another), "{ahead_s}");
+            assert!(
+                is_unexpected(&expected_failures, 2, &of_another),
+                "{ahead_s}"
+            );
         }
     }
 
     #[test]
     fn no_fault_explains_a_panic() {
-        let excuses = Excuses::default();
-        excuses.begin(&[1], &FULL, SystemTime::now());
+        let expected_failures = ExpectedFailures::default();
+        expected_failures.begin(&[1], &FULL, SystemTime::now());
         let panic = "thread 'main' panicked at src/main.rs:1: No space left on device";
-        assert!(is_unexpected(&excuses, 1, panic));
-        assert!(!is_unexpected(&excuses, 1, "a line of somebody else's"));
+        assert!(is_unexpected(&expected_failures, 1, panic));
+        assert!(!is_unexpected(
+            &expected_failures,
+            1,
+            "a line of somebody else's"
+        ));
     }
 
     #[test]
@@ -290,13 +311,13 @@ mod tests {
         let exited = |code: i32| ExitStatus::from_raw(code << 8);
         let killed = ExitStatus::from_raw(9);
         let aborted = ExitStatus::from_raw(6);
-        let excuses = Excuses::default();
-        assert!(!excuses.explain_end(1, exited(1)));
-        excuses.begin(&[1], &FULL, SystemTime::now());
-        assert!(excuses.explain_end(1, exited(1)));
-        assert!(!excuses.explain_end(2, exited(1)));
+        let expected_failures = ExpectedFailures::default();
+        assert!(!expected_failures.explain_end(1, exited(1)));
+        expected_failures.begin(&[1], &FULL, SystemTime::now());
+        assert!(expected_failures.explain_end(1, exited(1)));
+        assert!(!expected_failures.explain_end(2, exited(1)));
         for status in [exited(0), exited(101), killed, aborted] {
-            assert!(!excuses.explain_end(1, status), "{status}");
+            assert!(!expected_failures.explain_end(1, status), "{status}");
         }
     }
 }

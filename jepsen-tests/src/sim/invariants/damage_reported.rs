@@ -36,7 +36,7 @@ pub(in crate::sim) enum Explained {
 ///
 /// # Errors
 /// Returns the text when no fault explains it.
-pub(in crate::sim) fn loud(text: &str, known: &Known) -> Result<Explained, String> {
+pub(in crate::sim) fn damage_reported(text: &str, known: &Known) -> Result<Explained, String> {
     let removed = format!("node {}{REMOVED}", known.node);
     if (known.sync_failed && text.contains(FAILED_SYNC)) || (known.down && text.contains(NO_POWER))
     {
@@ -66,15 +66,15 @@ mod tests {
             ..NOTHING
         };
         let text = "storage failed, the node stops: fdatasync failed on 7: simulated EIO";
-        assert_eq!(loud(text, &failed), Ok(Explained::Disk));
-        assert!(loud(text, &NOTHING).is_err());
+        assert_eq!(damage_reported(text, &failed), Ok(Explained::Disk));
+        assert!(damage_reported(text, &NOTHING).is_err());
         let down = Known {
             down: true,
             ..NOTHING
         };
         let text = "the storage has failed: the simulated machine is down";
-        assert_eq!(loud(text, &down), Ok(Explained::Disk));
-        assert!(loud(text, &failed).is_err());
+        assert_eq!(damage_reported(text, &down), Ok(Explained::Disk));
+        assert!(damage_reported(text, &failed).is_err());
     }
 
     #[test]
@@ -86,7 +86,7 @@ mod tests {
             ..NOTHING
         };
         let text = "storage failed, the node stops: the index is damaged (a key is gone)";
-        assert!(loud(text, &all).is_err());
+        assert!(damage_reported(text, &all).is_err());
     }
 
     #[test]
@@ -96,11 +96,11 @@ mod tests {
             removal_asked: true,
             ..NOTHING
         };
-        assert_eq!(loud(text, &asked), Ok(Explained::Removed));
-        assert!(loud(text, &NOTHING).is_err());
+        assert_eq!(damage_reported(text, &asked), Ok(Explained::Removed));
+        assert!(damage_reported(text, &NOTHING).is_err());
         let other = Known { node: 2, ..asked };
-        assert!(loud(text, &other).is_err());
+        assert!(damage_reported(text, &other).is_err());
         let eleven = "node 11 was removed from cluster 7";
-        assert!(loud(eleven, &asked).is_err());
+        assert!(damage_reported(eleven, &asked).is_err());
     }
 }

@@ -9,7 +9,7 @@ use huntlog_ids::LogId;
 
 /// Checks that each partition's newest membership is the same entry as `before`. `invariant` names
 /// the reason to expect that.
-pub(in crate::sim) fn calm(
+pub(in crate::sim) fn no_early_healing(
     invariant: &str,
     before: &BTreeMap<u32, LogId>,
     now: &BTreeMap<u32, LogId>,

@@ -7,7 +7,7 @@ use futures::future::{join_all, try_join_all};
 use huntlog_client::{Client, event};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::excuses::Excuses;
+use super::expected_failures::ExpectedFailures;
 use super::finding::Finding;
 use super::plan::Plan;
 use super::stage::Stage;
@@ -139,17 +139,22 @@ pub(super) async fn agreed(cluster: &Cluster, deadline: Instant) -> Vec<Finding>
 }
 
 /// Reports a node's exit and the errors in its log, unless a fault explains them.
-pub(super) fn loud(node: &mut NodeProcess, excuses: &Excuses) -> Vec<Finding> {
+pub(super) fn unexpected_failures(
+    node: &mut NodeProcess,
+    expected_failures: &ExpectedFailures,
+) -> Vec<Finding> {
     let id = node.spec().id;
     let mut findings = Vec::new();
     if let Some(status) = node.take_own_end()
-        && !excuses.explain_end(id, status)
+        && !expected_failures.explain_end(id, status)
     {
         findings.push(Finding::Ended(format!("node {id}: {status}")));
     }
     let log = node.log();
-    let excuses = excuses.of_log(id);
-    let unexpected = log.lines().filter(|line| excuses.is_unexpected(line));
+    let expected_failures = expected_failures.of_log(id);
+    let unexpected = log
+        .lines()
+        .filter(|line| expected_failures.is_unexpected(line));
     let lines = unexpected
         .take(LINES)
         .map(|line| Finding::UnexpectedError(format!("node {id}: {line}")));

@@ -1,4 +1,4 @@
-//! The meddler decides which requests the middlebox repeats, delays or drops.
+//! Decides which requests the middlebox repeats, delays or drops.
 //!
 //! TCP and HTTP/2 deliver the messages of one stream in order and unchanged, so the middlebox
 //! forwards streams as they are. A message on a stream arrives twice only if a client resends
@@ -40,7 +40,7 @@ pub(super) struct Done {
 /// The middlebox that all connections of a world pass through, with its [`Mischief`] settings.
 /// Clones share the same middlebox.
 #[derive(Clone)]
-pub(super) struct Meddler {
+pub(super) struct RequestFaultInjector {
     pub(super) middlebox: Middlebox,
     state: Arc<Mutex<State>>,
 }
@@ -51,8 +51,8 @@ struct State {
     done: Done,
 }
 
-impl Meddler {
-    /// Returns a meddler that does no mischief yet.
+impl RequestFaultInjector {
+    /// Returns an injector that causes no faults yet.
     pub(super) fn new(random: Random) -> Self {
         let state = Arc::new(Mutex::new(State {
             random,

@@ -23,7 +23,11 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Makes a node with the configuration of `like`, changed by `change`, and with a
 /// directory and addresses of its own.
-fn stranger(cluster: &Cluster, like: &NodeSpec, change: impl Fn(String) -> String) -> NodeProcess {
+fn foreign_node(
+    cluster: &Cluster,
+    like: &NodeSpec,
+    change: impl Fn(String) -> String,
+) -> NodeProcess {
     let spec = NodeSpec {
         id: like.id,
         namespace: None,
@@ -59,7 +63,7 @@ fn of_its_own(ip: &str) -> String {
 async fn a_second_node_with_the_same_id_is_refused() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     let like = cluster.nodes()[1].spec().clone();
-    let mut second = stranger(&cluster, &like, |text| text);
+    let mut second = foreign_node(&cluster, &like, |text| text);
     second.start().expect("started");
     ends_saying(&mut second, 4, &["an id never used before"]).await;
     cluster.wait_ready().await.expect("the others go on");
@@ -69,7 +73,7 @@ async fn a_second_node_with_the_same_id_is_refused() {
 async fn a_node_of_another_cluster_is_refused() {
     let cluster = Cluster::start(3).await.expect("a cluster");
     let like = cluster.nodes()[1].spec().clone();
-    let mut other = stranger(&cluster, &like, |text| {
+    let mut other = foreign_node(&cluster, &like, |text| {
         text.replace("name = \"test\"", "name = \"other\"")
     });
     other.start().expect("started");
@@ -85,7 +89,7 @@ async fn a_node_that_uses_another_s_address_cannot_listen() {
         cluster.nodes()[1].spec().clone(),
     );
     cluster.node(2).stop().await.expect("stopped");
-    let mut second = stranger(&cluster, &own, |text| {
+    let mut second = foreign_node(&cluster, &own, |text| {
         let (listen, members) = text.split_once("[cluster]").expect("a section");
         let listen: String = listen
             .lines()

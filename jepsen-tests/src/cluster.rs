@@ -24,7 +24,7 @@ use crate::secrets::{Secrets, tls_channel, write_access};
 const POLL: Duration = Duration::from_millis(20);
 
 /// The default time limit when waiting for the nodes. It is generous, to allow for slow
-/// computers.
+/// hosts.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// The number of lines of a node's output that an error shows.
 const LAST_LINES: usize = 15;

@@ -26,8 +26,8 @@ pub(super) enum Fate {
     Appended(Vec<v1::RejectReason>),
     /// Its effects have met an obstacle that is not their fault. It comes again after this time.
     Hindered(String, Option<Duration>),
-    /// The acknowledgement is void, for this reason.
-    Void(String),
+    /// The acknowledgement is stale, for this reason.
+    Stale(String),
     Failed(HandlerError),
 }
 
@@ -118,7 +118,7 @@ impl EffectWriter {
                 || is(ErrorReason::Invalid)
                 || is_of_setup;
             if let Some((position, why)) = stale.filter(|(position, _)| *position < batch.len()) {
-                fates.push((batch.remove(position).number, Fate::Void(why.clone())));
+                fates.push((batch.remove(position).number, Fate::Stale(why.clone())));
                 batches.extend(Some(batch).filter(|rest| !rest.is_empty()));
             } else if is_effects_fault && batch.len() > 1 {
                 // Halving finds the delivery at fault, and the others go through.

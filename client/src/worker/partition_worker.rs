@@ -391,8 +391,8 @@ impl PartitionWorker {
         {
             self.warn(Warning::Lost(loss));
         }
-        for void in response.refused {
-            self.drop_void(&void.receipt.unwrap_or_default(), &void.why);
+        for stale in response.refused {
+            self.drop_stale(&stale.receipt.unwrap_or_default(), &stale.why);
         }
         if let Some((number, asked)) = renewed {
             self.lease_end.send_replace(Some(asked + self.lease));
@@ -419,7 +419,7 @@ impl PartitionWorker {
         }
     }
 
-    fn drop_void(&mut self, receipt: &v1::Receipt, why: &str) {
+    fn drop_stale(&mut self, receipt: &v1::Receipt, why: &str) {
         self.cancel(|it| it == receipt);
         for (settlement, is_refused) in &mut self.unconfirmed {
             *is_refused |= settlement.receipt.as_ref() == Some(receipt);
@@ -514,7 +514,7 @@ impl PartitionWorker {
                 self.settle(number, Err(HandlerError::Unavailable { reason, delay }));
             }
             Fate::Failed(failure) => self.settle(number, Err(failure)),
-            Fate::Void(why) => {
+            Fate::Stale(why) => {
                 self.notify(Notice::Refused(receipt, &why));
                 // The leader's state says whether anything of the delivery is left to do.
                 self.hand_back(number);

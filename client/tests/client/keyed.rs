@@ -24,7 +24,7 @@ fn client_with(peers: &Peers, timeout_ms: u64, answer_timeout_ms: u64) -> Client
     Client::connect(peers.addresses(), options).expect("valid")
 }
 
-/// Creates a client that does not give up on a node that is slow because the computer is busy.
+/// Creates a client that does not give up on a node that is slow because the host is busy.
 fn long_timeout_client(peers: &Peers) -> Client {
     client_with(peers, 30_000, 20_000)
 }

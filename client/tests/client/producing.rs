@@ -27,7 +27,7 @@ fn options() -> ClientOptions {
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates a client for tests that count attempts. It waits long for answers, so that it
-/// does not give up on a node that is only slow because the computer is busy.
+/// does not give up on a node that is only slow because the host is busy.
 fn long_timeout_client(peers: &Peers) -> Client {
     let options = ClientOptions {
         answer_timeout: TIMEOUT,
@@ -226,7 +226,7 @@ async fn a_slow_leader_is_not_suspected_again_immediately() {
     // Status requests to a follower show that the client suspects the leader.
     let asked_by_doubt = |state: &State| state.asked.get(&2).is_some_and(|times| *times >= 4);
     peers.until(asked_by_doubt).await;
-    // Four queries normally take four times `STREAM_DOUBT`. On a busy computer the leader may
+    // Four queries normally take four times `STREAM_DOUBT`. On a busy host the leader may
     // confirm too late, and the client then asks again sooner. So require only half that time.
     let least = 2 * limits::STREAM_DOUBT;
     assert!(began.elapsed() >= least, "{:?}", began.elapsed());

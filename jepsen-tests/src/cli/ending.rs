@@ -15,7 +15,7 @@ pub enum Ending {
     Usage,
     /// Too little happened for a verdict.
     NoVerdict,
-    /// The computer or the harness failed.
+    /// The host or the harness failed.
     Failed,
 }
 
@@ -68,7 +68,7 @@ impl Failure {
         }
     }
 
-    /// A failure of the computer or the harness.
+    /// A failure of the host or the harness.
     pub fn failed(message: impl ToString) -> Self {
         Self {
             ending: Ending::Failed,

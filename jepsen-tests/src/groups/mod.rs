@@ -37,7 +37,7 @@ const PLAYERS: u32 = 5;
 #[repr(u8)]
 enum Job {
     Quick,
-    /// It runs for up to half a second, so that faults and moves of shares find it in hand.
+    /// It runs for up to half a second, so that faults and moves of shares find it in flight.
     Slow,
     /// It fails at its first two attempts.
     Flaky,

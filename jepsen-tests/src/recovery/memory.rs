@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use huntlog_backup::Medium;
+use huntlog_backup::BackupStore;
 use parking_lot::Mutex;
 
 /// The files of a backup, by name.
@@ -18,7 +18,7 @@ impl Memory {
     }
 }
 
-impl Medium for Memory {
+impl BackupStore for Memory {
     fn path(&self, name: &str) -> String {
         name.to_owned()
     }

@@ -235,7 +235,7 @@ fn refusal(error: &CallError) -> Option<&huntlog_client::Refusal> {
 async fn copy(
     client: &Client,
     options: &ClientOptions,
-    medium: &Memory,
+    store: &Memory,
     is_stale: bool,
 ) -> Result<Manifest, CopyError> {
     let settings = Settings {
@@ -244,7 +244,7 @@ async fn copy(
         file_bytes: 4 << 10,
         ..Settings::default()
     };
-    let summary = back_up(client, options, medium, &settings, &|_| ()).await?;
+    let summary = back_up(client, options, store, &settings, &|_| ()).await?;
     if let Some(failed) = summary
         .failed
         .into_iter()

@@ -46,7 +46,7 @@ const SESSIONS_PER_MIB: u64 = 25;
 /// configuration allows.
 const RETENTION_BYTES: u64 = 128 * MIB;
 
-/// The time limit of each step, which allows for a busy computer.
+/// The time limit of each step, which allows for a busy host.
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[expect(clippy::print_stdout, reason = "the figures are what it is run for")]

@@ -49,7 +49,7 @@ async fn clocks_apart(shift: &str) {
     start_nodes(&mut cluster).await;
 
     // The node with the wrong clock has to lead, because the leader stamps the log. On a
-    // busy computer a transfer can elect a node other than the one named. Then the call
+    // busy host a transfer can elect a node other than the one named. Then the call
     // fails and is repeated.
     until(&cluster, "node 2 leading", async || {
         let leader = cluster.leader().await.ok()?;

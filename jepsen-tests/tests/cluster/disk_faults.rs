@@ -23,7 +23,7 @@ use crate::support::{
 
 /// The exit status of a node that failed while running. A supervisor starts it again.
 const FAILED: i32 = 1;
-/// The exit status of a node that lacks a resource of its computer, such as room on the
+/// The exit status of a node that lacks a resource of its host, such as room on the
 /// disk.
 const LACKING: i32 = 3;
 
@@ -247,7 +247,7 @@ async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
 #[ignore = "scripts/test --all faults"]
 async fn a_leader_whose_disk_hangs_under_load_gives_way() {
     /// The longest allowed wait. A leader whose disk hangs hands over leadership after a
-    /// second, and another second allows for a busy computer.
+    /// second, and another second allows for a busy host.
     const WAIT_MAX: Duration = Duration::from_secs(2);
     /// More callers than a leader can have entries in flight.
     const CALLERS: usize = 20;

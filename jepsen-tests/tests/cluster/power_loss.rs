@@ -22,7 +22,7 @@ const ROUNDS_PER_CLUSTER: u64 = 10;
 const ROUNDS: &str = "HUNTLOG_POWER_ROUNDS";
 
 /// Makes a cluster whose nodes have disks of their own. Prints the reason and returns `None` if
-/// this computer cannot provide such disks.
+/// this host cannot provide such disks.
 ///
 /// # Panics
 /// When the disks are unavailable although `HUNTLOG_POWER_ROUNDS` is set.

@@ -81,7 +81,7 @@ fn network_faults_require_namespaces() {
     )
     .output()
     .expect("it starts");
-    // Expect exit status 2 (wrong usage), or 4 (missing requirement) if this computer has no
+    // Expect exit status 2 (wrong usage), or 4 (missing requirement) if this host has no
     // namespaces.
     let code = Plan::namespaces_missing().map_or(2, |_| 4);
     assert_eq!(output.status.code(), Some(code));

@@ -104,7 +104,7 @@ pub(crate) struct WrittenIdentity {
 type Strings = Spanned<Vec<Spanned<String>>>;
 
 /// Faults, each with its bytes in the file.
-type Faults = Vec<(Range<usize>, String)>;
+type Violations = Vec<(Range<usize>, String)>;
 
 impl Access {
     pub fn read(path: &Path) -> Result<Self, AccessError> {
@@ -128,7 +128,7 @@ impl Access {
 
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, AccessError> {
         let (mut access, mut faults, mut warnings) =
-            (Self::default(), Faults::new(), Faults::new());
+            (Self::default(), Violations::new(), Violations::new());
         match toml::from_str::<Written>(text).map(|written| written.identity) {
             Ok(identities) if (1..=IDENTITIES_MAX).contains(&identities.len()) => {
                 for mut identity in identities {
@@ -156,7 +156,7 @@ impl Access {
         Err(AccessError(locate(path, text, &faults)))
     }
 
-    fn add_identity(&mut self, written: WrittenIdentity, faults: &mut Faults) {
+    fn add_identity(&mut self, written: WrittenIdentity, faults: &mut Violations) {
         let identity = Arc::new(Identity {
             name: written.name.get_ref().clone(),
             roles: written.roles,
@@ -252,7 +252,7 @@ impl Access {
 impl WrittenIdentity {
     /// Drops the tokens that were made for another identity. A line that is appended to the file
     /// lands in its last table, whatever its comment says.
-    fn drop_misplaced_tokens(&mut self, text: &str, warnings: &mut Faults) {
+    fn drop_misplaced_tokens(&mut self, text: &str, warnings: &mut Violations) {
         let (name, Some(tokens)) = (self.name.get_ref(), &mut self.token_sha256) else {
             return;
         };
@@ -269,7 +269,7 @@ impl WrittenIdentity {
 }
 
 /// Puts the file, the line and the column before each of the first faults.
-fn locate(path: &Path, text: &str, faults: &Faults) -> Vec<String> {
+fn locate(path: &Path, text: &str, faults: &Violations) -> Vec<String> {
     let located = faults.iter().take(FAULTS_MAX).map(|(span, fault)| {
         let LineColumn { line, column } = LineColumn::of(text, span.start);
         let fault = &fault[..fault.floor_char_boundary(FAULT_BYTES_MAX)];
@@ -289,7 +289,7 @@ fn reword(text: &str, error: &toml::de::Error) -> String {
     }
 }
 
-fn read_scope(key: &str, written: Option<Strings>, faults: &mut Faults) -> Scope {
+fn read_scope(key: &str, written: Option<Strings>, faults: &mut Violations) -> Scope {
     let Some(written) = written else {
         return Scope(None);
     };
@@ -314,7 +314,7 @@ fn read_scope(key: &str, written: Option<Strings>, faults: &mut Faults) -> Scope
     Scope((!patterns.contains("*")).then_some(patterns))
 }
 
-fn read_time(written: &Spanned<Datetime>, faults: &mut Faults) -> Option<SystemTime> {
+fn read_time(written: &Spanned<Datetime>, faults: &mut Violations) -> Option<SystemTime> {
     let time = written.get_ref();
     let parsed = time.to_string().parse::<prost_types::Timestamp>().ok();
     let time = time

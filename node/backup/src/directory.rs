@@ -10,7 +10,7 @@ use huntlog_json::path::{create_dir, inherit_owner};
 use rustix::fs::{Advice, fadvise};
 
 use crate::manifest::SPARE;
-use crate::{FileError, MANIFEST, Medium, generations};
+use crate::{BackupStore, FileError, MANIFEST, generations};
 
 const TEMPORARY: &str = "backup.tmp";
 const VERIFICATION: &str = "verification";
@@ -134,7 +134,7 @@ impl Directory {
     }
 }
 
-impl Medium for Directory {
+impl BackupStore for Directory {
     fn path(&self, name: &str) -> String {
         self.path.join(name).display().to_string()
     }

@@ -25,11 +25,13 @@ use bytes::Bytes;
 use huntlog_ids::{LogId, NodeId};
 use huntlog_proto::v1::{EntryId, KnownDigest};
 
+/// The released name of [`BackupStore`].
+pub use self::BackupStore as Medium;
 pub use directory::Directory;
 pub use manifest::{Checkpoint, FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
 
 /// The place where a backup's files are: a [`Directory`], or memory in the simulation.
-pub trait Medium: Send + Sync {
+pub trait BackupStore: Send + Sync {
     /// Returns a file's full name, for messages.
     fn path(&self, name: &str) -> String;
     fn size(&self, name: &str) -> io::Result<u64>;

@@ -9,7 +9,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::{FileError, Medium};
+use crate::{BackupStore, FileError};
 
 pub const MANIFEST: &str = "backup.json";
 pub(crate) const SPARE: &str = "backup.spare.json";
@@ -123,12 +123,12 @@ impl FileKind {
     /// Writes the file that follows `files`, and adds it to them.
     pub fn append(
         self,
-        medium: &dyn Medium,
+        store: &dyn BackupStore,
         partition: u32,
         files: &mut Vec<StoredFile>,
         bytes: &[u8],
     ) -> Result<(), FileError> {
-        write(medium, &self.name(partition, files.len()), bytes)?;
+        write(store, &self.name(partition, files.len()), bytes)?;
         files.push(StoredFile {
             bytes: bytes.len() as u64,
             xxh3_128: checksum(bytes),
@@ -147,53 +147,52 @@ fn first_line(rest: &[u8]) -> String {
     format!("{{ \"xxh3_128\": \"{}\",", checksum(rest))
 }
 
-fn write(medium: &dyn Medium, name: &str, bytes: &[u8]) -> Result<(), FileError> {
-    medium.write(name, bytes).map_err(|source| FileError::Io {
+fn write(store: &dyn BackupStore, name: &str, bytes: &[u8]) -> Result<(), FileError> {
+    store.write(name, bytes).map_err(|source| FileError::Io {
         operation: "writing",
-        file: medium.path(name),
+        file: store.path(name),
         source,
     })
 }
 
-fn damaged(medium: &dyn Medium, name: &str, what: impl ToString) -> FileError {
+fn damaged(store: &dyn BackupStore, name: &str, what: impl ToString) -> FileError {
     FileError::Damaged {
-        file: medium.path(name),
+        file: store.path(name),
         what: what.to_string(),
     }
 }
 
-fn unreadable(medium: &dyn Medium, name: &str, source: io::Error) -> FileError {
+fn unreadable(store: &dyn BackupStore, name: &str, source: io::Error) -> FileError {
     match source.kind() {
-        io::ErrorKind::NotFound => damaged(medium, name, "it is missing"),
+        io::ErrorKind::NotFound => damaged(store, name, "it is missing"),
         _ => FileError::Io {
             operation: "reading",
-            file: medium.path(name),
+            file: store.path(name),
             source,
         },
     }
 }
 
-fn check_size(medium: &dyn Medium, name: &str, file: &StoredFile) -> Result<(), FileError> {
-    match medium
-        .size(name)
-        .map_err(|it| unreadable(medium, name, it))?
-    {
+fn check_size(store: &dyn BackupStore, name: &str, file: &StoredFile) -> Result<(), FileError> {
+    match store.size(name).map_err(|it| unreadable(store, name, it))? {
         size if size == file.bytes => Ok(()),
         size => {
             let what = format!("it has {size} bytes instead of {}", file.bytes);
-            Err(damaged(medium, name, what))
+            Err(damaged(store, name, what))
         }
     }
 }
 
-fn read_checked(medium: &dyn Medium, name: &str, file: &StoredFile) -> Result<Bytes, FileError> {
-    check_size(medium, name, file)?;
-    let bytes = medium
-        .read(name)
-        .map_err(|it| unreadable(medium, name, it))?;
+fn read_checked(
+    store: &dyn BackupStore,
+    name: &str,
+    file: &StoredFile,
+) -> Result<Bytes, FileError> {
+    check_size(store, name, file)?;
+    let bytes = store.read(name).map_err(|it| unreadable(store, name, it))?;
     match checksum(&bytes) == file.xxh3_128 {
         true => Ok(bytes),
-        false => Err(damaged(medium, name, "it does not match its checksum")),
+        false => Err(damaged(store, name, "it does not match its checksum")),
     }
 }
 
@@ -251,64 +250,60 @@ impl Manifest {
     ///
     /// # Errors
     /// When it cannot be read, is damaged, or has a later format.
-    pub fn load(medium: &dyn Medium) -> Result<Option<Self>, FileError> {
-        Self::load_from(medium, MANIFEST)
+    pub fn load(store: &dyn BackupStore) -> Result<Option<Self>, FileError> {
+        Self::load_from(store, MANIFEST)
     }
 
     /// Reads the manifest, or else its spare, which can be older; `None` if neither is intact.
-    pub fn load_either(medium: &dyn Medium) -> Option<Self> {
-        let load = |name| Self::load_from(medium, name).ok()?;
+    pub fn load_either(store: &dyn BackupStore) -> Option<Self> {
+        let load = |name| Self::load_from(store, name).ok()?;
         load(MANIFEST).or_else(|| load(SPARE))
     }
 
-    fn load_from(medium: &dyn Medium, name: &str) -> Result<Option<Self>, FileError> {
+    fn load_from(store: &dyn BackupStore, name: &str) -> Result<Option<Self>, FileError> {
         /// The fields that every format has.
         #[derive(Deserialize)]
         struct Version {
             format: u32,
             release: String,
         }
-        let bytes = match medium.read(name) {
+        let bytes = match store.read(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| unreadable(medium, name, error))?,
+            read => read.map_err(|error| unreadable(store, name, error))?,
         };
         let (first, rest) = bytes.split_at(bytes.iter().position(|it| *it == b'\n').unwrap_or(0));
         if first != first_line(rest).as_bytes() {
-            return Err(damaged(medium, name, "it does not match its checksum"));
+            return Err(damaged(store, name, "it does not match its checksum"));
         }
-        let invalid = |error| damaged(medium, name, error);
+        let invalid = |error| damaged(store, name, error);
         match serde_json::from_slice(&bytes).map_err(invalid)? {
             Version {
                 format: FORMAT | FORMAT_WITH_POOLS,
                 ..
             } => serde_json::from_slice(&bytes).map_err(invalid),
             Version { format, release } => Err(FileError::Format {
-                file: medium.path(name),
+                file: store.path(name),
                 format,
                 release,
             }),
         }
     }
 
-    pub fn save(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
-        self.save_as(medium, MANIFEST)
+    pub fn save(&mut self, store: &dyn BackupStore) -> Result<(), FileError> {
+        self.save_as(store, MANIFEST)
     }
 
     /// Replaces the manifest and its spare.
-    pub fn save_both(&mut self, medium: &dyn Medium) -> Result<(), FileError> {
-        self.save(medium)?;
-        self.save_as(medium, SPARE)
+    pub fn save_both(&mut self, store: &dyn BackupStore) -> Result<(), FileError> {
+        self.save(store)?;
+        self.save_as(store, SPARE)
     }
 
-    fn save_as(&mut self, medium: &dyn Medium, name: &str) -> Result<(), FileError> {
+    fn save_as(&mut self, store: &dyn BackupStore, name: &str) -> Result<(), FileError> {
         env!("CARGO_PKG_VERSION").clone_into(&mut self.release);
         let text = serde_json::to_string_pretty(self).expect("it has only plain fields") + "\n";
         let rest = &text["{".len()..];
-        write(
-            medium,
-            name,
-            (first_line(rest.as_bytes()) + rest).as_bytes(),
-        )
+        write(store, name, (first_line(rest.as_bytes()) + rest).as_bytes())
     }
 
     fn files(&self, partition: u32, kind: FileKind) -> impl Iterator<Item = (String, &StoredFile)> {
@@ -322,8 +317,8 @@ impl Manifest {
     }
 
     /// Replaces this manifest by an `earlier` one, and removes the files that only this one names.
-    pub fn roll_back(&self, mut earlier: Self, medium: &dyn Medium) -> Result<(), FileError> {
-        earlier.save(medium)?;
+    pub fn roll_back(&self, mut earlier: Self, store: &dyn BackupStore) -> Result<(), FileError> {
+        earlier.save(store)?;
         for partition in 0..self.total_partitions() {
             for kind in [FileKind::Snapshot, FileKind::Segment] {
                 let is_new = partition >= earlier.total_partitions();
@@ -335,7 +330,7 @@ impl Manifest {
                 // A file that stays behind is overwritten by the next run.
                 self.files(partition, kind)
                     .skip(kept)
-                    .for_each(|(name, _)| drop(medium.remove(&name)));
+                    .for_each(|(name, _)| drop(store.remove(&name)));
             }
         }
         Ok(())
@@ -351,12 +346,12 @@ impl Manifest {
     /// Returns each partition's first file that is missing, or has another size.
     pub fn size_faults<'a>(
         &'a self,
-        medium: &'a dyn Medium,
+        store: &'a dyn BackupStore,
     ) -> impl Iterator<Item = (u32, FileError)> + 'a {
         (0..self.total_partitions()).filter_map(move |partition| {
             let snapshot = self.files(partition, FileKind::Snapshot);
             let mut files = snapshot.chain(self.files(partition, FileKind::Segment));
-            let fault = files.find_map(|(name, file)| check_size(medium, &name, file).err());
+            let fault = files.find_map(|(name, file)| check_size(store, &name, file).err());
             Some((partition, fault?))
         })
     }
@@ -364,23 +359,23 @@ impl Manifest {
     /// Reads and verifies the pieces of a partition's snapshot, one at a time.
     pub fn read_snapshot<'a>(
         &'a self,
-        medium: &'a dyn Medium,
+        store: &'a dyn BackupStore,
         partition: u32,
     ) -> impl Iterator<Item = Result<Bytes, FileError>> + 'a {
         let files = self.files(partition, FileKind::Snapshot);
-        files.map(move |(name, file)| read_checked(medium, &name, file))
+        files.map(move |(name, file)| read_checked(store, &name, file))
     }
 
     /// Reads and verifies the segments of a partition, one at a time.
     pub fn read_segments<'a>(
         &'a self,
-        medium: &'a dyn Medium,
+        store: &'a dyn BackupStore,
         partition: u32,
     ) -> impl Iterator<Item = Result<Vec<LogEntry>, FileError>> + 'a {
         self.files(partition, FileKind::Segment)
             .map(move |(name, file)| {
-                let decoded = LogEntries::decode(read_checked(medium, &name, file)?);
-                Ok(decoded.map_err(|it| damaged(medium, &name, it))?.entries)
+                let decoded = LogEntries::decode(read_checked(store, &name, file)?);
+                Ok(decoded.map_err(|it| damaged(store, &name, it))?.entries)
             })
     }
 }

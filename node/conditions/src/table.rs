@@ -573,7 +573,7 @@ conditions! {
         command: "huntctl audit tail --node {address}",
     }
 
-    // A node's computer.
+    // A node's host.
     DiskFilling = "disk_filling", Warning {
         meaning: "At its present rate a node's disk is full within a day",
         impact: "The node stops when the disk is full, and the other replicas grow as fast.",

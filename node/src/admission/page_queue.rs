@@ -257,7 +257,7 @@ impl PageStream {
         self.permits = (connection, identity);
     }
 
-    pub(crate) fn in_hand(&self) -> PageBudget {
+    pub(crate) fn in_flight(&self) -> PageBudget {
         PageBudget(self.shared.clone())
     }
 }

@@ -233,7 +233,7 @@ async fn a_message_being_sent_holds_its_budget_until_dropped() {
         .await
         .expect("room");
     stream.next().await.expect("one").expect("no failure");
-    let sent = stream.in_hand().take_budget();
+    let sent = stream.in_flight().take_budget();
     assert!(stream.next().now_or_never().is_none());
     assert_eq!(budget.available_permits(), 0);
     drop(sent);

@@ -52,7 +52,7 @@ struct Used {
     last: Instant,
     /// The time of the first request, if no request has proved an identity. Such requests do not
     /// count as use, so that unauthenticated callers cannot hold all slots.
-    stranger_since: Option<Instant>,
+    unauthenticated_since: Option<Instant>,
     /// The permit that the connection's subscriptions share.
     subscribed: Weak<Subscribed>,
 }
@@ -117,7 +117,7 @@ impl ConnectionSlots {
             now: Mutex::new(Used {
                 open_requests: 0,
                 ever: false,
-                stranger_since: None,
+                unauthenticated_since: None,
                 last: Instant::now(),
                 subscribed: Weak::new(),
             }),
@@ -157,7 +157,7 @@ impl Usage {
     /// whether the connection was ever used, and the time of its last use.
     fn idle_since(&self) -> Option<((bool, bool), Instant)> {
         let now = self.now.lock();
-        if let Some(since) = now.stranger_since {
+        if let Some(since) = now.unauthenticated_since {
             return (since.elapsed() >= idle_min(false)).then_some(((false, false), since));
         }
         let open = now.open_requests > 0;
@@ -176,9 +176,9 @@ impl Usage {
     }
 
     /// Records whether all requests so far have lacked an identity.
-    pub(crate) fn set_stranger(&self, stranger: bool) {
-        let since = &mut self.now.lock().stranger_since;
-        *since = stranger.then(|| since.unwrap_or_else(Instant::now));
+    pub(crate) fn set_unauthenticated(&self, is_unauthenticated: bool) {
+        let since = &mut self.now.lock().unauthenticated_since;
+        *since = is_unauthenticated.then(|| since.unwrap_or_else(Instant::now));
     }
 
     pub(crate) fn was_used(&self) -> bool {

@@ -44,9 +44,9 @@ impl EventApi {
 }
 
 fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
-    let in_hand = stream.in_hand();
+    let in_flight = stream.in_flight();
     let mut response = Response::new(stream);
-    response.extensions_mut().insert(in_hand);
+    response.extensions_mut().insert(in_flight);
     if Visibility::of(&call.caller.identity).hides_events() {
         add_header(response.metadata_mut(), FILTERED_HEADER, "true");
     }

@@ -89,13 +89,13 @@ impl ConnectionAuth {
         let (mut used, new) = (self.used.lock(), (proof, identity));
         if !used.contains(&new) {
             used.push(new);
-            self.usage.set_stranger(false);
+            self.usage.set_unauthenticated(false);
         }
     }
 
     /// Records that a request has proved no identity.
     pub(super) fn note_refusal(&self) {
-        self.usage.set_stranger(self.used.lock().is_empty());
+        self.usage.set_unauthenticated(self.used.lock().is_empty());
     }
 
     /// Records that the other end has forwarded a client's request.

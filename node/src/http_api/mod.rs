@@ -128,7 +128,7 @@ impl HttpApi {
             return Ok(response);
         };
 
-        // The gRPC call checks this again, but a stranger's body is not to be read at all.
+        // The gRPC call checks this again, but an unauthenticated request's body must not be read.
         self.access
             .admit(&connection.auth, route.rpc(), request.headers_mut())?;
         let _open = connection.usage.open();

@@ -1,4 +1,4 @@
-//! Facts about this computer, and about the data directory on it.
+//! Facts about this host, and about the data directory on it.
 
 use std::path::Path;
 use std::{fs, io};
@@ -9,7 +9,7 @@ use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::limits;
 
-/// The kernel's files that describe a computer. The environment, the command line and the list
+/// The kernel's files that describe a host. The environment, the command line and the list
 /// of all mounts are left out, because they can hold names or secrets.
 const DESCRIBING: [&str; 7] = [
     "/proc/sys/kernel/osrelease",
@@ -21,7 +21,7 @@ const DESCRIBING: [&str; 7] = [
     "/proc/pressure/memory",
 ];
 
-/// Returns the computer's memory, capped by the limits of the process's cgroups.
+/// Returns the host's memory, capped by the limits of the process's cgroups.
 pub(super) fn memory_bytes() -> Option<u64> {
     let mut lowest = Meminfo::current().ok()?.mem_total;
     let groups = Process::myself().and_then(|process| process.cgroups());
@@ -70,7 +70,7 @@ pub(super) fn data_dir_fault(dir: &Path) -> Option<String> {
         })
 }
 
-/// Returns a human-readable description of the computer and the files in `data_dir`. Blocks.
+/// Returns a human-readable description of the host and the files in `data_dir`. Blocks.
 pub(crate) fn describe_host(data_dir: &Path) -> String {
     let mount = mount_of(data_dir).map(|mount| {
         let mut flags: Vec<_> = mount.mount_options.into_keys().collect();

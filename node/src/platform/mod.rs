@@ -1,4 +1,4 @@
-//! The computer that a node runs on: its ports, its connections to other computers, its
+//! The host that a node runs on: its ports, its connections to other hosts, its
 //! disk.
 //!
 //! Production uses [`OsPlatform`]. The simulation has its own [`Platform`], and runs all other
@@ -46,7 +46,7 @@ pub enum PlatformStorageError {
     Restoring(#[from] UnfinishedRestore),
 }
 
-/// The services that a node needs from its computer. The default methods use the computer
+/// The services that a node needs from its host. The default methods use the host
 /// that this process runs on.
 pub trait Platform: Send + Sync + 'static {
     fn bind<'a>(
@@ -67,7 +67,7 @@ pub trait Platform: Send + Sync + 'static {
         })
     }
 
-    /// Returns the dialer for connections to other computers.
+    /// Returns the dialer for connections to other hosts.
     fn dialer(&self) -> Arc<dyn Dial> {
         Arc::new(huntlog_raft::Tcp)
     }
@@ -141,7 +141,7 @@ fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
     socket.listen(backlog.try_into().expect("a few thousand"))
 }
 
-/// The computer that this process runs on.
+/// The host that this process runs on.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsPlatform;
 

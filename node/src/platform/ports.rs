@@ -177,7 +177,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_address_of_another_machine_is_named() {
-        // No computer has an address in TEST-NET-1 (RFC 5737).
+        // No host has an address in TEST-NET-1 (RFC 5737).
         let elsewhere = SocketAddr::from(([192, 0, 2, 1], 7652));
         let error = listen_on(elsewhere).await;
         let text = error.expect_err("not ours").to_string();

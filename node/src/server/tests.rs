@@ -117,7 +117,7 @@ impl Nodes {
         for (port, name) in [(7650, "client"), (7651, "peer"), (7652, "admin")] {
             let _ = writeln!(text, "{name} = \"{own}:{port}\"");
         }
-        // The timers are longer than the pauses of a busy computer, so that the leader
+        // The timers are longer than the pauses of a busy host, so that the leader
         // stays the same.
         text.push_str(
             "\n[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 1500\n",

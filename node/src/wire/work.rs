@@ -52,7 +52,7 @@ pub(crate) struct Attach {
     pub(crate) nonce: u64,
     pub(crate) epoch: u64,
     pub(crate) credit: u32,
-    pub(crate) in_hand: Vec<Receipt>,
+    pub(crate) in_flight: Vec<Receipt>,
     pub(crate) announces_starts: bool,
 }
 
@@ -112,7 +112,7 @@ pub(crate) fn attach_from_proto(request: &v1::WorkRequest) -> Result<Attach, Inv
         nonce: xxh3_64(&attach.nonce),
         epoch: attach.epoch,
         credit,
-        in_hand: check_receipts(&mut faults, &attach.in_hand, "attach.in_hand"),
+        in_flight: check_receipts(&mut faults, &attach.in_hand, "attach.in_hand"),
         announces_starts: attach.announces_starts,
     };
     faults.finish(attach)
@@ -207,7 +207,7 @@ pub(super) fn acks_from_proto(batch: &v1::Batch, faults: &mut Faults) -> Vec<Ack
     acks
 }
 
-/// Returns the name by which the contract knows a reason for a void receipt.
+/// Returns the API name of a stale-acknowledgement reason.
 pub(crate) fn stale_name(why: Stale) -> &'static str {
     match why {
         Stale::GroupUnknown => "group_unknown",

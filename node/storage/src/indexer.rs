@@ -2,7 +2,7 @@
 //! them to be indexed.
 
 use crate::index::keys::{claims, committed, record};
-use crate::index::{Index, IndexFault, IndexOperation, IndexUpdates, IndexWriter};
+use crate::index::{Index, IndexError, IndexOperation, IndexUpdates, IndexWriter};
 use crate::limits::{INDEX_STEP_MAX, UNINDEXED_BYTES_MAX, UNINDEXED_ENTRIES_MAX};
 use crate::live::Partitions;
 use crate::ranges::RangeSet;
@@ -289,7 +289,7 @@ impl Indexer {
         self.index.read().clone()
     }
 
-    pub(crate) fn sync(&self) -> Result<(), IndexFault> {
+    pub(crate) fn sync(&self) -> Result<(), IndexError> {
         self.index().map_or(Ok(()), |index| index.sync())
     }
 
@@ -298,7 +298,7 @@ impl Indexer {
     }
 
     /// Moves a limited part of the queue into the index; `false` if the queue was empty.
-    pub(crate) fn step(&self, partitions: &Partitions) -> Result<bool, IndexFault> {
+    pub(crate) fn step(&self, partitions: &Partitions) -> Result<bool, IndexError> {
         let Some(index) = self.index() else {
             return Ok(false);
         };
@@ -319,7 +319,7 @@ impl Indexer {
         writer: &mut IndexWriter,
         work: &Work,
         partitions: &Partitions,
-    ) -> Result<(), IndexFault> {
+    ) -> Result<(), IndexError> {
         let mut claimed = self.claimed.lock();
         for UnindexedBatch { updates, .. } in &work.batches {
             writer.updates(updates)?;

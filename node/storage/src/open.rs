@@ -5,7 +5,7 @@ use crate::data_version::{DataVersion, NAME};
 use crate::error::OpenError;
 use crate::files::{Files, OsFiles};
 use crate::identity::Identity;
-use crate::index::{self, Index, IndexFault, KeyValue, SledStore};
+use crate::index::{self, Index, IndexError, KeyValue, SledStore};
 use crate::indexer::Indexer;
 use crate::live::{Live, Partitions};
 use crate::options::{IndexReport, OpenReport, OpenStep, Options};
@@ -33,7 +33,7 @@ const RESERVE: &str = "reserve";
 
 /// A function that opens the existing index. If its argument is `true`, it replaces the index
 /// with an empty one.
-type IndexOpener<'a> = dyn Fn(bool) -> Result<Arc<dyn KeyValue>, IndexFault> + 'a;
+type IndexOpener<'a> = dyn Fn(bool) -> Result<Arc<dyn KeyValue>, IndexError> + 'a;
 
 impl Storage {
     /// Opens the directory, creating it if needed, and starts the writer. Blocks.
@@ -59,10 +59,10 @@ impl Storage {
         replacement::settle(dir).map_err(io("finish the compaction of"))?;
         let index_dir = dir.join(index::DIR);
         let cache_bytes = options.index_cache_bytes;
-        let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexFault> {
+        let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexError> {
             if anew && index_dir.exists() {
                 fs::remove_dir_all(&index_dir).map_err(|error| {
-                    IndexFault::Damage(format!("it cannot be removed for a rebuild: {error}"))
+                    IndexError::Damage(format!("it cannot be removed for a rebuild: {error}"))
                 })?;
             }
             Ok(Arc::new(SledStore::open(&index_dir, cache_bytes)?))
@@ -83,7 +83,7 @@ impl Storage {
         index: &index::SimIndex,
         options: Options,
     ) -> Result<(Storage, OpenReport), OpenError> {
-        let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexFault> {
+        let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexError> {
             if anew {
                 index.clear();
             }
@@ -273,11 +273,11 @@ fn load_logs(
         Ok((id, Live::recovered(state.clone(), committed, claims)))
     };
     let logs = states.iter().map(|(id, state)| load(*id, state));
-    let logs: Result<_, IndexFault> = logs.collect();
+    let logs: Result<_, IndexError> = logs.collect();
     logs.map_err(|fault| unusable(files, fault))
 }
 
-fn unusable(files: &dyn Files, fault: IndexFault) -> OpenError {
+fn unusable(files: &dyn Files, fault: IndexError) -> OpenError {
     OpenError::Index {
         path: files.path(index::DIR).display().to_string(),
         reason: fault.reason(),

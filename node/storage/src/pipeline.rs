@@ -5,7 +5,7 @@
 
 use crate::error::{FatalError, ReadError, WriteError};
 use crate::files::Files;
-use crate::index::{DIR, Index, IndexFault, REBUILD};
+use crate::index::{DIR, Index, IndexError, REBUILD};
 use crate::indexer::Indexer;
 use crate::live::Partitions;
 use crate::options::{FatalHook, Metrics, Options, WakeHook};
@@ -200,10 +200,10 @@ impl Pipeline {
     /// If the marker cannot be written, the next start still makes its usual comparison of the
     /// index with the segments. Should that comparison miss the damage, the next lookup that
     /// hits the damage calls this function again.
-    pub(crate) fn fail_index(&self, fault: IndexFault) -> FatalError {
+    pub(crate) fn fail_index(&self, fault: IndexError) -> FatalError {
         let error = match fault {
-            IndexFault::Damage(reason) => FatalError::IndexDamaged { reason },
-            IndexFault::Disk {
+            IndexError::Damage(reason) => FatalError::IndexDamaged { reason },
+            IndexError::Disk {
                 operation,
                 kind,
                 reason,

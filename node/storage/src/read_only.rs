@@ -5,7 +5,7 @@
 
 use crate::error::OpenError;
 use crate::files::{Files, OverlayFiles};
-use crate::index::{self, Index, IndexFault, KeyValue, SledStore};
+use crate::index::{self, Index, IndexError, KeyValue, SledStore};
 use crate::inspect::{InspectError, copy_index, lock_for_reading};
 use crate::open::open_with;
 use crate::options::Options;
@@ -94,7 +94,7 @@ impl ReadOnlyStorage {
             ..Options::default()
         };
         let cache_bytes = options.index_cache_bytes;
-        let open_index = |name: &str| -> Result<Arc<dyn KeyValue>, IndexFault> {
+        let open_index = |name: &str| -> Result<Arc<dyn KeyValue>, IndexError> {
             let store = SledStore::open(&scratch.path().join(name), cache_bytes)?;
             Ok(Arc::new(store))
         };
@@ -105,9 +105,9 @@ impl ReadOnlyStorage {
         let (storage, _) = open_with(files, &rebuilt, options, None, [0; 16])?;
 
         // Only the index has the commit indexes. One counts if it names an entry of the log.
-        let restore_committed = || -> Result<(), IndexFault> {
+        let restore_committed = || -> Result<(), IndexError> {
             copy_index(&dir.join(index::DIR), &scratch.path().join("saved"))
-                .map_err(|error| IndexFault::Damage(error.to_string()))?;
+                .map_err(|error| IndexError::Damage(error.to_string()))?;
             let saved = Index::new(open_index("saved")?);
             for partition in storage.partitions() {
                 let (log, committed) = (storage.partition(partition), saved.committed(partition)?);

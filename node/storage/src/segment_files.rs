@@ -4,7 +4,7 @@
 use crate::entry::LogEntry;
 use crate::error::ReadError;
 use crate::files::{File, Files, read_up_to};
-use crate::index::{IndexFault, Location};
+use crate::index::{IndexError, Location};
 use crate::limits::{OPEN_SEGMENTS_MAX, READ_AHEAD_BYTES};
 use crate::segment::{
     DIR, FRAME_HEADER_BYTES, Frame, FrameKind, Next, Seed, SegmentReader, decode_frame, file_name,
@@ -21,11 +21,11 @@ const GAP_BYTES_MAX: u64 = 4096;
 
 /// The reason an entry could not be read at the location that the index has for it.
 #[derive(Debug)]
-pub(crate) enum EntryFault {
+pub(crate) enum EntryError {
     /// The segment is damaged, or could not be read.
     Segment(ReadError),
     /// The segment is not damaged, so the index is wrong.
-    Index(IndexFault),
+    Index(IndexError),
 }
 
 pub(crate) struct SegmentFiles {
@@ -108,7 +108,7 @@ impl SegmentFiles {
         &self,
         partition: PartitionId,
         places: &[(u64, Location)],
-    ) -> Result<Vec<LogEntry>, EntryFault> {
+    ) -> Result<Vec<LogEntry>, EntryError> {
         let mut entries = Vec::with_capacity(places.len());
         let mut rest = places;
         while let Some((_, first)) = rest.first() {
@@ -137,13 +137,13 @@ impl SegmentFiles {
         group: &[(u64, Location)],
         span: std::ops::Range<u64>,
         entries: &mut Vec<LogEntry>,
-    ) -> Result<(), EntryFault> {
+    ) -> Result<(), EntryError> {
         let segment = group[0].1.position.segment;
         let file = match self.file(segment) {
             Ok(file) => file,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let reason = format!("it names segment {segment}, which is not there");
-                return Err(EntryFault::Index(IndexFault::Damage(reason)));
+                return Err(EntryError::Index(IndexError::Damage(reason)));
             }
             Err(error) => return Err(self.io(segment, error)),
         };
@@ -190,7 +190,7 @@ impl SegmentFiles {
                         "{} does not hold entry {id} of partition {partition}",
                         location.position
                     );
-                    return Err(EntryFault::Index(IndexFault::Damage(reason)));
+                    return Err(EntryError::Index(IndexError::Damage(reason)));
                 }
                 Err(reason) => return Err(self.blame(partition, id, location, reason)),
             }
@@ -206,14 +206,14 @@ impl SegmentFiles {
         id: LogId,
         location: &Location,
         reason: &str,
-    ) -> EntryFault {
+    ) -> EntryError {
         let segment = location.position.segment;
         let wrong_place = || {
             let reason = format!(
                 "no frame starts at {}, where it has entry {id}",
                 location.position
             );
-            EntryFault::Index(IndexFault::Damage(reason))
+            EntryError::Index(IndexError::Damage(reason))
         };
         let reader = self
             .file(segment)
@@ -243,11 +243,11 @@ impl SegmentFiles {
             what: format!("{reason}; entry {id} of partition {partition} cannot be read"),
         };
         self.found_damaged(segment, error.to_string());
-        EntryFault::Segment(error)
+        EntryError::Segment(error)
     }
 
-    fn io(&self, segment: u64, error: std::io::Error) -> EntryFault {
-        EntryFault::Segment(ReadError::Io {
+    fn io(&self, segment: u64, error: std::io::Error) -> EntryError {
+        EntryError::Segment(ReadError::Io {
             file: self.files.path(&file_name(segment)).display().to_string(),
             source: Arc::new(error),
         })

@@ -21,7 +21,7 @@ use crate::progress;
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 /// The time for which `--wait` must see a blocked placement, or no move at a node that reports no
 /// state. The planner decides once a second, and first has to hear from a new node.
-const CALM_TIME: Duration = Duration::from_secs(3);
+const IDLE_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum PlacementCommand {
@@ -94,7 +94,7 @@ async fn wait_and_show(
     format: Format,
     wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
-    let mut calm_since = Instant::now();
+    let mut idle_since = Instant::now();
     let is_over = |placement: &Placement| {
         let is_busy = match placement.state() {
             PlacementState::Done => return true,
@@ -106,9 +106,9 @@ async fn wait_and_show(
             }
         };
         if is_busy {
-            calm_since = Instant::now();
+            idle_since = Instant::now();
         }
-        placement.replicas == 0 || calm_since.elapsed() >= CALM_TIME
+        placement.replicas == 0 || idle_since.elapsed() >= IDLE_TIME
     };
     let placement = follow_moves(client, wait_timeout, is_over).await?;
     let shown = show(format, &placement);

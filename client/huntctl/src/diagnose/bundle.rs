@@ -99,7 +99,7 @@ impl Contents {
             self.errors
                 .insert(format!("{address}: sample {number}: {why}"));
         }
-        for NodeSample { address, .. } in &sample.strangers {
+        for NodeSample { address, .. } in &sample.foreign_nodes {
             self.errors.insert(format!(
                 "{address}: skipped, since it is not in the first endpoint's cluster"
             ));

@@ -73,7 +73,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         NodeDown => cluster::at_addresses(&sample.silent, sample),
         NodeRestarts => nodes(&|it| it.absence.clone()),
         PartialAnswer => cluster::partial_answers(sample),
-        OtherCluster => cluster::strangers(sample),
+        OtherCluster => cluster::foreign_nodes(sample),
         LeadersDisagree => partitions(cluster::leaders_disagree),
         LeaderChanges => nodes(&|it| node::leader_changes(it, sample)),
         LeadersUneven => Vec::from_iter(cluster::leaders_uneven(sample).map(Evidence::of_cluster)),

@@ -35,8 +35,8 @@ pub(super) fn partial_answers(sample: &Sample) -> Vec<Evidence> {
         .collect()
 }
 
-pub(super) fn strangers(sample: &Sample) -> Vec<Evidence> {
-    let described = sample.strangers.iter().map(|node| {
+pub(super) fn foreign_nodes(sample: &Sample) -> Vec<Evidence> {
+    let described = sample.foreign_nodes.iter().map(|node| {
         let (name, id) = (&node.status.cluster_name, &node.status.cluster_id);
         Evidence::of_node(
             node,

@@ -15,7 +15,7 @@ use crate::output;
 /// The typical latency above which appends count as slow. It is higher than [`APPEND_SECONDS`],
 /// which even a healthy cluster exceeds under full load.
 const APPEND_TYPICAL_SECONDS: f64 = 4.0 * APPEND_SECONDS;
-/// The maximum skew between a node's clock and this computer's. This check catches clocks that
+/// The maximum skew between a node's clock and this host's. This check catches clocks that
 /// are all wrong by the same amount.
 const OWN_CLOCK_SECONDS: f64 = 60.0;
 /// The conditions of a replica that has no working leader.

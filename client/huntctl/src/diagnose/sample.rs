@@ -29,10 +29,10 @@ pub(crate) struct Sampler {
 
 #[derive(Default)]
 pub(super) struct Sample {
-    /// The nodes that answer, by id, apart from `strangers`.
+    /// The nodes that answer, by id, apart from `foreign_nodes`.
     pub nodes: Vec<NodeSample>,
     /// The nodes that belong to a different cluster than the first endpoint.
-    pub strangers: Vec<NodeSample>,
+    pub foreign_nodes: Vec<NodeSample>,
     /// The addresses at which no node answers, each with the cause.
     pub silent: Vec<(String, String)>,
     /// The addresses at which TLS or this caller's identity is refused, each with the cause.
@@ -59,7 +59,7 @@ pub(super) struct NodeSample {
     pub added_seconds: f64,
     /// The evidence that the node was down at the previous sample, or has been down since.
     pub absence: Option<String>,
-    /// The node's wall clock minus this computer's.
+    /// The node's wall clock minus this host's.
     pub clock_ahead_seconds: Option<f64>,
 }
 
@@ -128,7 +128,7 @@ impl Sampler {
             let cluster = &node.status.cluster_id;
             match cluster.is_empty() || meant.as_ref().is_none_or(|meant| meant == cluster) {
                 true => sample.nodes.push(node),
-                false => sample.strangers.push(node),
+                false => sample.foreign_nodes.push(node),
             }
         }
         Ok(sample)

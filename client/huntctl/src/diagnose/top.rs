@@ -97,14 +97,14 @@ pub(crate) async fn run(
 fn print_sample(sample: &Sample, format: Format) -> Result<(), Failure> {
     let findings = examine_sample(sample);
     let answering = sample.nodes.iter().map(|node| figures_of(node, sample));
-    let strangers = sample
-        .strangers
+    let foreign_nodes = sample
+        .foreign_nodes
         .iter()
         .map(|node| json!({"address": node.address}));
     let unseen = sample
         .unseen()
         .map(|(address, _)| json!({"node_id": sample.member_at(address), "address": address}));
-    let mut rows: Vec<Value> = answering.chain(unseen).chain(strangers).collect();
+    let mut rows: Vec<Value> = answering.chain(unseen).chain(foreign_nodes).collect();
     rows.sort_by_key(|row| row["node_id"].as_u64().unwrap_or(u64::MAX));
     for row in &mut rows {
         row["health"] = health_at(row["address"].as_str(), &findings).into();

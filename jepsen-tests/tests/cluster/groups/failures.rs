@@ -27,7 +27,7 @@ async fn leader_kills_pauses_and_drains_cause_no_redelivery() {
             "I20: before {fault}"
         );
         let leader = stage.cluster.leader().await.expect("a leader");
-        // Half of the deliveries are in hand during the fault; the others are not yet confirmed.
+        // Half of the deliveries are in flight during the fault; the others are not yet confirmed.
         handlers.drain(..4).for_each(Handler::done);
         let node = stage.cluster.node(leader);
         let drain = format!("node drain --node {}", node.spec().client_address());
@@ -78,7 +78,7 @@ async fn a_dead_workers_events_are_redelivered_after_its_lease() {
     let again = second.next().await;
     assert_eq!(again.seen(), ("one", attempt));
 
-    // If the leader dies too, nobody knows what was in hand, and no attempt is counted.
+    // If the leader dies too, nobody knows what was in flight, and no attempt is counted.
     drop(second);
     let leader = stage.cluster.leader().await.expect("a leader");
     stage.cluster.node(leader).kill().await.expect("killed");

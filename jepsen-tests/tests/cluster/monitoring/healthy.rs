@@ -23,7 +23,7 @@ async fn expect_healthy(cluster: &Cluster, shape: &str) {
         let connected =
             async || Some(get(&admin, "/metrics").await).filter(|it| it.contains(&spare));
         let metrics = until(cluster, "all peers", connected).await;
-        // Some computers keep temporary directories in memory.
+        // Some hosts keep temporary directories in memory.
         if UNSAFE_FILE_SYSTEMS
             .iter()
             .any(|name| metrics.contains(&format!("\"{name}\"")))

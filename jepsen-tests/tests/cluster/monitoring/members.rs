@@ -282,7 +282,7 @@ async fn slow_and_cut_links_to_a_node_are_detected() {
         .await;
     monitored.finds(FailureToleranceZero, "2 of 3 voters").await;
     // Build up a lag of 1,000 entries: with a single session, each batch is one entry. Wait in
-    // steps, because a busy computer takes minutes for all of them.
+    // steps, because a busy host takes minutes for all of them.
     for _ in 0..20 {
         load.progress(&monitored.cluster, 50).await;
     }

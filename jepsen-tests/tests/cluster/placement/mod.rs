@@ -139,7 +139,7 @@ async fn add_node_behind_relay(
 }
 
 /// Repeats a change of the members while it is refused because of a step of a move, or of a node
-/// that responds late on a busy computer.
+/// that responds late on a busy host.
 pub(crate) async fn persist<T, F>(change: impl Fn() -> F) -> Result<T, CallError>
 where
     F: Future<Output = Result<T, CallError>>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_client::{Client, ClientOptions};
 use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec};
 
-/// Raft timeouts that are long enough to avoid spurious elections on a busy computer.
+/// Raft timeouts that are long enough to avoid spurious elections on a busy host.
 pub(crate) const LONG_TIMERS: &str =
     "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
 

@@ -1,4 +1,4 @@
-//! Tools, earlier releases and environment variables that a test finds on its computer.
+//! Tools, earlier releases and environment variables that a test finds on its host.
 
 use std::path::{Path, PathBuf};
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use huntlog_client::{CallError, Client, ClientOptions, ConfigError};
 use tokio::time::{Instant, sleep};
 
-use crate::{FileError, Manifest, Medium};
+use crate::{BackupStore, FileError, Manifest};
 use nodes::{has_quorum, replicas_of, survey};
 pub use rotation::{Rotation, Stored, back_up_into};
 use run::Run;
@@ -142,7 +142,7 @@ impl CopyError {
     }
 }
 
-/// Adds to the backup on `medium` what it lacks of the cluster of `client`. `options` are those of
+/// Adds to the backup on `store` what it lacks of the cluster of `client`. `options` are those of
 /// `client`: the run gives partitions up after their time-out without progress.
 ///
 /// # Errors
@@ -150,11 +150,11 @@ impl CopyError {
 pub async fn back_up(
     client: &Client,
     options: &ClientOptions,
-    medium: &dyn Medium,
+    store: &dyn BackupStore,
     settings: &Settings,
     report: &(dyn Fn(Progress) + Sync),
 ) -> Result<Summary, CopyError> {
-    let stored = Manifest::load(medium)?;
+    let stored = Manifest::load(store)?;
     // This waits for a node that belongs to a cluster.
     client.cluster_id().await?;
     let status = client.status().await?;
@@ -167,10 +167,10 @@ pub async fn back_up(
             return Err(CopyError::OtherCluster { theirs, ours });
         }
         // The manifest marks the directory as a backup's, for the run that resumes this one.
-        None => manifest.save(medium)?,
+        None => manifest.save(store)?,
     }
     let (before, bytes_before) = (manifest.clone(), manifest.total_bytes());
-    let mut run = Run::new(medium, settings, report, manifest);
+    let mut run = Run::new(store, settings, report, manifest);
     // The last result of each partition. One that fails waits until all others have had their turn.
     let mut results: BTreeMap<u32, Result<(), Failed>> = BTreeMap::new();
     let is_open =
@@ -197,7 +197,7 @@ pub async fn back_up(
                 }) => {
                     // A partition that was idle in between has continued with the other history.
                     if run.manifest != before {
-                        run.manifest.roll_back(before, medium)?;
+                        run.manifest.roll_back(before, store)?;
                     }
                     return Err(error);
                 }
@@ -214,13 +214,13 @@ pub async fn back_up(
     };
     let mut failed = Vec::from_iter(results.into_values().filter_map(Result::err));
     // After a failed write, the partitions' errors say more than this one.
-    let saved = run.manifest.save_both(medium);
+    let saved = run.manifest.save_both(store);
     if failed.is_empty() {
         saved?;
     }
     failed.extend(
         run.manifest
-            .size_faults(medium)
+            .size_faults(store)
             .map(|(partition, fault)| Failed {
                 partition,
                 node: None,

@@ -9,13 +9,13 @@ use tokio::time::{Instant, sleep_until};
 
 use super::nodes::{Node, replicas_of};
 use super::{CopyError, Failed, Progress, Settings};
-use crate::{Checkpoint, FileError, FileKind, Head, Manifest, Medium, entry_id, log_id};
+use crate::{BackupStore, Checkpoint, FileError, FileKind, Head, Manifest, entry_id, log_id};
 
 /// The time that the throttle can make up for, such as that of writing a file.
 const THROTTLE_SLACK: Duration = Duration::from_millis(200);
 
 pub(super) struct Run<'a> {
-    medium: &'a dyn Medium,
+    store: &'a dyn BackupStore,
     settings: &'a Settings,
     report: &'a (dyn Fn(Progress) + Sync),
     pub manifest: Manifest,
@@ -26,13 +26,13 @@ pub(super) struct Run<'a> {
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        medium: &'a dyn Medium,
+        store: &'a dyn BackupStore,
         settings: &'a Settings,
         report: &'a (dyn Fn(Progress) + Sync),
         manifest: Manifest,
     ) -> Self {
         Self {
-            medium,
+            store,
             settings,
             report,
             manifest,
@@ -133,7 +133,7 @@ impl<'a> Run<'a> {
             next = stream.next().await?;
             if buffer.len() >= self.settings.file_bytes || !matches!(next, Some(Part::Snapshot(_)))
             {
-                FileKind::Snapshot.append(self.medium, partition, &mut pieces, &buffer)?;
+                FileKind::Snapshot.append(self.store, partition, &mut pieces, &buffer)?;
                 buffer.clear();
             }
         }
@@ -204,7 +204,7 @@ impl<'a> Run<'a> {
     ) -> Result<(), FileError> {
         let backup = &mut self.manifest.partitions[partition as usize];
         if !buffer.is_empty() {
-            FileKind::Segment.append(self.medium, partition, &mut backup.segments, buffer)?;
+            FileKind::Segment.append(self.store, partition, &mut backup.segments, buffer)?;
             buffer.clear();
         }
         backup.last = last;
@@ -212,7 +212,7 @@ impl<'a> Run<'a> {
         if let Some(head) = head {
             backup.finish(head);
         }
-        self.manifest.save(self.medium)
+        self.manifest.save(self.store)
     }
 
     /// Reports `bytes` more, and waits until the rate allows for them.

@@ -21,7 +21,7 @@ impl HuntDefinition {
     /// when there are none.
     #[must_use]
     pub fn faults(&self) -> Vec<DefinitionFault> {
-        let mut faults = Faults(Vec::new());
+        let mut faults = Violations(Vec::new());
         if self.clues.is_empty() {
             faults.add("clues", "at least one clue is needed");
         }
@@ -65,7 +65,7 @@ impl HuntDefinition {
 
     /// Returns whether the times alone have no faults.
     pub(crate) fn has_valid_times(&self) -> bool {
-        let mut faults = Faults(Vec::new());
+        let mut faults = Violations(Vec::new());
         faults.times(self);
         faults.0.is_empty()
     }
@@ -73,9 +73,9 @@ impl HuntDefinition {
 
 /// A collector of faults. A part's path is formatted only if the part has a fault, because a
 /// definition can have hundreds of thousands of parts.
-struct Faults(Vec<DefinitionFault>);
+struct Violations(Vec<DefinitionFault>);
 
-impl Faults {
+impl Violations {
     fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
         self.0.push(DefinitionFault {
             path: path.to_string(),
@@ -457,7 +457,7 @@ mod tests {
         let mut clue = chain().clues.remove(0);
         clue.hints.push(crate::Hint::default());
         clue.hints[0].id = "h".into();
-        let mut faults = Faults(Vec::new());
+        let mut faults = Violations(Vec::new());
         let indexes = faults.ids(Unwritten, ["c0", "c1"].into_iter());
         faults.clue(Unwritten, &clue, &indexes);
         assert_eq!(faults.0, []);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use huntlog_backup::generations::{self, Generation};
-use huntlog_backup::{Directory, FileError, MANIFEST, Manifest, Medium as _};
+use huntlog_backup::{BackupStore as _, Directory, FileError, MANIFEST, Manifest};
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_storage::{InspectError, ReadOnlyError, ReadOnlyStorage};
 

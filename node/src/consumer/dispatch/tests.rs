@@ -183,7 +183,7 @@ impl World {
             nonce: 1,
             epoch: 0,
             credit: 3,
-            in_hand: self.in_flight.clone(),
+            in_flight: self.in_flight.clone(),
             announces_starts: self.announces_starts,
         };
         let first = WorkerMessage {

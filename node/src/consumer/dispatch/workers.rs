@@ -167,7 +167,7 @@ impl Dispatcher {
         }
         let mut claimed = HashSet::new();
         for receipt in attach
-            .in_hand
+            .in_flight
             .into_iter()
             .filter(|_| !planted!(InHandIgnored))
         {

@@ -1,9 +1,9 @@
 //! Leadership of the partition's Raft group.
 
-mod currency;
 mod digest_mismatch;
 mod drain;
 mod fast_failover;
+mod freshness;
 mod priority;
 mod stalls;
 mod state;

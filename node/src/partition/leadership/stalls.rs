@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use huntlog_proto::peer;
 use huntlog_raft::{NodeId, Obstacle};
 
-use super::currency::describe;
+use super::freshness::describe;
 use super::state::{LeaderState, Stalls};
 use crate::limits;
 

@@ -31,12 +31,12 @@ pub struct LeaderState {
     pub(super) is_drained: AtomicBool,
     /// The other drained nodes, as far as this node knows.
     pub(super) others_drained: Mutex<BTreeSet<NodeId>>,
-    pub(super) currency: Currency,
+    pub(super) freshness: Freshness,
     pub(super) stalls: Mutex<Stalls>,
 }
 
 /// The result of the last [`LeaderState::review`].
-pub(super) struct Currency {
+pub(super) struct Freshness {
     pub(super) started: Instant,
     pub(super) is_silent: AtomicBool,
     pub(super) outdated_since: watch::Sender<Option<Instant>>,
@@ -74,7 +74,7 @@ impl LeaderState {
             metrics,
             is_drained: AtomicBool::new(false),
             others_drained: Mutex::default(),
-            currency: Currency {
+            freshness: Freshness {
                 started: Instant::now(),
                 is_silent: AtomicBool::new(false),
                 outdated_since: watch::Sender::default(),

@@ -20,7 +20,7 @@ use crate::limits;
 #[expect(clippy::cast_possible_truncation, reason = "a second")]
 const CLOCK_SKEW_MAX_MS: i64 = limits::CLOCK_SKEW_MAX.as_millis() as i64;
 
-/// Returns this computer's wall clock, in milliseconds since 1970.
+/// Returns this host's wall clock, in milliseconds since 1970.
 pub(crate) fn wall_clock_ms() -> i64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read};
 
 use bytes::{Buf as _, Bytes};
-use huntlog_backup::{FileError, MANIFEST, Manifest, Medium, log_id};
+use huntlog_backup::{BackupStore, FileError, MANIFEST, Manifest, log_id};
 use huntlog_raft::MachineRules;
 use huntlog_storage::LogEntry;
 
@@ -13,7 +13,7 @@ use crate::restore::RestoreError;
 
 pub struct BackupSource<'a> {
     pub(super) origin: Origin,
-    medium: &'a dyn Medium,
+    store: &'a dyn BackupStore,
     manifest: Manifest,
 }
 
@@ -22,19 +22,19 @@ impl<'a> BackupSource<'a> {
     ///
     /// # Errors
     /// When neither is intact.
-    pub fn open(medium: &'a dyn Medium) -> Result<Self, RestoreError> {
-        let manifest = Manifest::load_either(medium).ok_or_else(|| {
-            RestoreError::Incomplete(format!("{} is not intact", medium.path(MANIFEST)))
+    pub fn open(store: &'a dyn BackupStore) -> Result<Self, RestoreError> {
+        let manifest = Manifest::load_either(store).ok_or_else(|| {
+            RestoreError::Incomplete(format!("{} is not intact", store.path(MANIFEST)))
         })?;
         let origin = Origin {
-            name: medium.path("").trim_end_matches('/').to_owned(),
+            name: store.path("").trim_end_matches('/').to_owned(),
             cluster_id: manifest.cluster_id.clone(),
             partitions: manifest.original_partitions(),
             total_partitions: manifest.total_partitions(),
         };
         Ok(Self {
             origin,
-            medium,
+            store,
             manifest,
         })
     }
@@ -62,7 +62,7 @@ impl<'a> BackupSource<'a> {
         };
         let fault = Cell::new(None);
         let mut snapshot = Pieces {
-            pieces: self.manifest.read_snapshot(self.medium, partition),
+            pieces: self.manifest.read_snapshot(self.store, partition),
             piece: Bytes::new(),
             fault: &fault,
         };
@@ -72,7 +72,7 @@ impl<'a> BackupSource<'a> {
                 fault.take().map_or(of_state, RestoreError::Backup)
             })?;
         }
-        let segments = self.manifest.read_segments(self.medium, partition);
+        let segments = self.manifest.read_segments(self.store, partition);
         log.chunks = Box::new(segments.zip(&backup.segments).map(|(entries, file)| {
             let entries = entries?.into_iter().map(|entry| LogEntry {
                 id: log_id(entry.id.unwrap_or_default()),

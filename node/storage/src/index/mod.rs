@@ -33,7 +33,7 @@ pub(crate) const REBUILD: &str = "rebuild-index";
 
 /// A fault of the index; the log is unharmed by it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum IndexFault {
+pub(crate) enum IndexError {
     /// The index lost or mixed up keys, or cannot be read; it has to be rebuilt.
     Damage(String),
     Disk {
@@ -43,10 +43,10 @@ pub(crate) enum IndexFault {
     },
 }
 
-impl IndexFault {
+impl IndexError {
     pub(crate) fn reason(self) -> String {
         match self {
-            IndexFault::Damage(reason) | IndexFault::Disk { reason, .. } => reason,
+            IndexError::Damage(reason) | IndexError::Disk { reason, .. } => reason,
         }
     }
 
@@ -55,7 +55,7 @@ impl IndexFault {
     }
 
     fn malformed(what: &str) -> Self {
-        IndexFault::Damage(format!("{what} is malformed"))
+        IndexError::Damage(format!("{what} is malformed"))
     }
 }
 
@@ -82,16 +82,16 @@ impl Changes {
 
 /// A sorted map of bytes with atomic batches.
 pub(crate) trait KeyValue: Send + Sync {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault>;
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError>;
     /// Calls `visit` for the keys of a range, ascending, until it returns `false`.
     fn scan(
         &self,
         range: Range<Vec<u8>>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), IndexFault>;
-    fn apply(&self, changes: Changes) -> Result<(), IndexFault>;
+    ) -> Result<(), IndexError>;
+    fn apply(&self, changes: Changes) -> Result<(), IndexError>;
     /// Makes everything applied so far durable.
-    fn sync(&self) -> Result<(), IndexFault>;
+    fn sync(&self) -> Result<(), IndexError>;
     /// Notes that the disk has failed, so that closing does not touch it again.
     fn forget(&self) {}
 }
@@ -107,11 +107,11 @@ impl Index {
         Self { store }
     }
 
-    pub(crate) fn apply(&self, changes: Changes) -> Result<(), IndexFault> {
+    pub(crate) fn apply(&self, changes: Changes) -> Result<(), IndexError> {
         self.store.apply(changes)
     }
 
-    pub(crate) fn sync(&self) -> Result<(), IndexFault> {
+    pub(crate) fn sync(&self) -> Result<(), IndexError> {
         self.store.sync()
     }
 
@@ -119,36 +119,36 @@ impl Index {
         self.store.forget();
     }
 
-    pub(crate) fn cursor(&self) -> Result<Option<Position>, IndexFault> {
+    pub(crate) fn cursor(&self) -> Result<Option<Position>, IndexError> {
         let Some(value) = self.store.get(&keys::cursor::KEY)? else {
             return Ok(None);
         };
         keys::cursor::decode(&value)
             .map(Some)
-            .ok_or_else(|| IndexFault::malformed("the cursor"))
+            .ok_or_else(|| IndexError::malformed("the cursor"))
     }
 
-    pub(crate) fn committed(&self, partition: PartitionId) -> Result<Option<LogId>, IndexFault> {
+    pub(crate) fn committed(&self, partition: PartitionId) -> Result<Option<LogId>, IndexError> {
         let Some(value) = self.store.get(&keys::committed::key(partition))? else {
             return Ok(None);
         };
         keys::committed::decode(&value)
             .map(Some)
-            .ok_or_else(|| IndexFault::malformed("a committed id"))
+            .ok_or_else(|| IndexError::malformed("a committed id"))
     }
 
-    pub(crate) fn claims(&self, partition: PartitionId) -> Result<RangeSet, IndexFault> {
+    pub(crate) fn claims(&self, partition: PartitionId) -> Result<RangeSet, IndexError> {
         let Some(value) = self.store.get(&keys::claims::key(partition))? else {
             return Ok(RangeSet::default());
         };
-        keys::claims::decode(&value).ok_or_else(|| IndexFault::malformed("a claim of records"))
+        keys::claims::decode(&value).ok_or_else(|| IndexError::malformed("a claim of records"))
     }
 
-    pub(crate) fn segment_entries(&self, segment: u64) -> Result<u64, IndexFault> {
+    pub(crate) fn segment_entries(&self, segment: u64) -> Result<u64, IndexError> {
         let Some(value) = self.store.get(&keys::segment::key(segment))? else {
             return Ok(0);
         };
-        keys::segment::decode(&value).ok_or_else(|| IndexFault::malformed("a segment's count"))
+        keys::segment::decode(&value).ok_or_else(|| IndexError::malformed("a segment's count"))
     }
 
     /// Locates consecutive entries from the start of `range`. Stops at the end of the range, at
@@ -159,7 +159,7 @@ impl Index {
         partition: PartitionId,
         range: Range<u64>,
         max_bytes: usize,
-    ) -> Result<Vec<(u64, Location)>, IndexFault> {
+    ) -> Result<Vec<(u64, Location)>, IndexError> {
         let mut found: Vec<(u64, Location)> = Vec::new();
         let mut fault = None;
         let mut bytes = 0;
@@ -170,7 +170,7 @@ impl Index {
             let (Some(index), Some(location)) =
                 (keys::entry::index_of(key), keys::entry::decode(value))
             else {
-                fault = Some(IndexFault::malformed("an entry's location"));
+                fault = Some(IndexError::malformed("an entry's location"));
                 return false;
             };
             bytes += location.length as usize;
@@ -191,7 +191,7 @@ impl Index {
         partition: PartitionId,
         range: Range<u64>,
         max_bytes: usize,
-    ) -> Result<Vec<(u64, Bytes)>, IndexFault> {
+    ) -> Result<Vec<(u64, Bytes)>, IndexError> {
         let mut found: Vec<(u64, Bytes)> = Vec::new();
         let mut bytes = 0;
         let mut open: Option<(u64, u16, keys::record::Assembly)> = None;
@@ -200,7 +200,7 @@ impl Index {
             ..keys::record::key(partition, range.end, 0).to_vec();
         self.store.scan(keys, &mut |key, value| {
             let Some((index, chunk)) = keys::record::place_of(key) else {
-                fault = Some(IndexFault::malformed("a record's key"));
+                fault = Some(IndexError::malformed("a record's key"));
                 return false;
             };
             match &mut open {
@@ -221,13 +221,13 @@ impl Index {
                         return false;
                     }
                     let Some(assembly) = keys::record::Assembly::begin(value) else {
-                        fault = Some(IndexFault::malformed("a record"));
+                        fault = Some(IndexError::malformed("a record"));
                         return false;
                     };
                     open = Some((index, 1, assembly));
                 }
                 _ => {
-                    fault = Some(IndexFault::Damage(format!(
+                    fault = Some(IndexError::Damage(format!(
                         "chunk {chunk} of the record of entry {index} has no predecessor"
                     )));
                     return false;
@@ -248,7 +248,7 @@ impl Index {
         &self,
         partition: PartitionId,
         range: Range<u64>,
-    ) -> Result<(), IndexFault> {
+    ) -> Result<(), IndexError> {
         for (from, to) in [
             (
                 keys::entry::key(partition, range.start).to_vec(),
@@ -279,13 +279,13 @@ fn close(
     open: Option<(u64, u16, keys::record::Assembly)>,
     found: &mut Vec<(u64, Bytes)>,
     bytes: &mut usize,
-) -> Result<(), IndexFault> {
+) -> Result<(), IndexError> {
     let Some((index, _, assembly)) = open else {
         return Ok(());
     };
     let record = assembly
         .finish()
-        .ok_or_else(|| IndexFault::Damage(format!("the record of entry {index} is incomplete")))?;
+        .ok_or_else(|| IndexError::Damage(format!("the record of entry {index} is incomplete")))?;
     *bytes += record.len();
     found.push((index, record));
     Ok(())

@@ -1,7 +1,7 @@
 //! A key-value store in memory, for simulations: batches stay atomic and in order, and the
 //! last ones can be lost.
 
-use super::{Change, Changes, IndexFault, KeyValue};
+use super::{Change, Changes, IndexError, KeyValue};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -83,7 +83,7 @@ impl std::fmt::Debug for SimIndex {
 }
 
 impl KeyValue for SimIndex {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
         Ok(self.state.lock().map.get(key).cloned())
     }
 
@@ -91,7 +91,7 @@ impl KeyValue for SimIndex {
         &self,
         range: Range<Vec<u8>>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), IndexFault> {
+    ) -> Result<(), IndexError> {
         if range.start >= range.end {
             return Ok(());
         }
@@ -103,14 +103,14 @@ impl KeyValue for SimIndex {
         Ok(())
     }
 
-    fn apply(&self, changes: Changes) -> Result<(), IndexFault> {
+    fn apply(&self, changes: Changes) -> Result<(), IndexError> {
         let mut state = self.state.lock();
         change(&mut state.map, &changes.0);
         state.pending.push(changes.0);
         Ok(())
     }
 
-    fn sync(&self) -> Result<(), IndexFault> {
+    fn sync(&self) -> Result<(), IndexError> {
         let mut state = self.state.lock();
         let State {
             durable, pending, ..

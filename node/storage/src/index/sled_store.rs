@@ -5,7 +5,7 @@
 //! message goes into the fault and is not printed, so a panic that a node does print is
 //! always an unexpected one.
 
-use super::{Changes, IndexFault, KeyValue};
+use super::{Changes, IndexError, KeyValue};
 use std::cell::Cell;
 use std::fs;
 use std::ops::Range;
@@ -31,11 +31,11 @@ pub(crate) struct SledStore {
 }
 
 impl SledStore {
-    pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, IndexFault> {
+    pub(crate) fn open(dir: &Path, cache_bytes: u64) -> Result<Self, IndexError> {
         let blobs = dir.join("blobs");
         if fs::read_dir(&blobs).is_ok_and(|mut entries| entries.next().is_some()) {
             tracing::error!(dir = %blobs.display(), "the index has blobs, which are never synced; it will be rebuilt");
-            return Err(IndexFault::Damage(format!(
+            return Err(IndexError::Damage(format!(
                 "{} is not empty",
                 blobs.display()
             )));
@@ -64,7 +64,7 @@ impl SledStore {
         &self,
         operation: &'static str,
         run: impl FnOnce(&sled::Db) -> sled::Result<T>,
-    ) -> Result<T, IndexFault> {
+    ) -> Result<T, IndexError> {
         let db = self.db.as_ref().expect("only dropping takes it out");
         guarded(operation, || run(db))
     }
@@ -117,8 +117,8 @@ fn caught<T>(run: impl FnOnce() -> T) -> std::thread::Result<T> {
     result
 }
 
-fn disk(operation: &'static str) -> impl Fn(std::io::Error) -> IndexFault {
-    move |error| IndexFault::Disk {
+fn disk(operation: &'static str) -> impl Fn(std::io::Error) -> IndexError {
+    move |error| IndexError::Disk {
         operation,
         kind: error.kind(),
         reason: error.to_string(),
@@ -129,12 +129,12 @@ fn disk(operation: &'static str) -> impl Fn(std::io::Error) -> IndexFault {
 fn guarded<T>(
     operation: &'static str,
     run: impl FnOnce() -> sled::Result<T>,
-) -> Result<T, IndexFault> {
+) -> Result<T, IndexError> {
     match caught(run) {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(sled::Error::Io(error))) => Err(disk(operation)(error)),
-        Ok(Err(error)) => Err(IndexFault::Damage(error.to_string())),
-        Err(panic) => Err(IndexFault::Damage(format!(
+        Ok(Err(error)) => Err(IndexError::Damage(error.to_string())),
+        Err(panic) => Err(IndexError::Damage(format!(
             "sled panicked: {}",
             crate::error::panic_message(&*panic)
         ))),
@@ -142,7 +142,7 @@ fn guarded<T>(
 }
 
 impl KeyValue for SledStore {
-    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexFault> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
         self.guarded("read", |db| Ok(db.get(key)?.map(|value| value.to_vec())))
     }
 
@@ -150,7 +150,7 @@ impl KeyValue for SledStore {
         &self,
         range: Range<Vec<u8>>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<(), IndexFault> {
+    ) -> Result<(), IndexError> {
         self.guarded("read", |db| {
             for item in db.range(range) {
                 let (key, value) = item?;
@@ -162,7 +162,7 @@ impl KeyValue for SledStore {
         })
     }
 
-    fn apply(&self, changes: Changes) -> Result<(), IndexFault> {
+    fn apply(&self, changes: Changes) -> Result<(), IndexError> {
         let mut batch = sled::Batch::default();
         for (key, value) in changes.0 {
             match value {
@@ -175,7 +175,7 @@ impl KeyValue for SledStore {
         self.guarded("update", |db| db.apply_batch(batch))
     }
 
-    fn sync(&self) -> Result<(), IndexFault> {
+    fn sync(&self) -> Result<(), IndexError> {
         self.guarded("flush", |db| db.flush())?;
         // sled's flush ends in sync_file_range, which leaves the disk's cache and the
         // file's size unsynced.
@@ -213,7 +213,7 @@ mod tests {
         assert!(
             matches!(
                 fault,
-                IndexFault::Disk {
+                IndexError::Disk {
                     operation: "read",
                     ..
                 }

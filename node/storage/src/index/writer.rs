@@ -1,6 +1,6 @@
 //! The writer of the index, in atomic steps.
 
-use super::{Changes, Index, IndexFault, IndexOperation, IndexUpdates, keys};
+use super::{Changes, Index, IndexError, IndexOperation, IndexUpdates, keys};
 use crate::limits::INDEX_BATCH_KEYS_MAX;
 use crate::segment::Position;
 use huntlog_ids::PartitionId;
@@ -26,7 +26,7 @@ impl<'a> IndexWriter<'a> {
         }
     }
 
-    pub(crate) fn updates(&mut self, updates: &IndexUpdates) -> Result<(), IndexFault> {
+    pub(crate) fn updates(&mut self, updates: &IndexUpdates) -> Result<(), IndexError> {
         for operation in &updates.operations {
             match operation {
                 IndexOperation::Put {
@@ -63,7 +63,7 @@ impl<'a> IndexWriter<'a> {
 
     /// Removes a range of entries with their records. The cursor advances only in a later step,
     /// so an interrupted removal is repeated at the next start.
-    fn remove(&mut self, partition: PartitionId, range: Range<u64>) -> Result<(), IndexFault> {
+    fn remove(&mut self, partition: PartitionId, range: Range<u64>) -> Result<(), IndexError> {
         self.flush()?;
         self.index.remove_range(partition, range.clone())?;
         let mut kept = self.index.claims(partition)?;
@@ -88,14 +88,14 @@ impl<'a> IndexWriter<'a> {
         self.claims.insert(partition, value);
     }
 
-    pub(crate) fn flush_if_full(&mut self) -> Result<(), IndexFault> {
+    pub(crate) fn flush_if_full(&mut self) -> Result<(), IndexError> {
         if self.changes.len() < INDEX_BATCH_KEYS_MAX {
             return Ok(());
         }
         self.flush()
     }
 
-    pub(crate) fn flush(&mut self) -> Result<(), IndexFault> {
+    pub(crate) fn flush(&mut self) -> Result<(), IndexError> {
         self.at_boundary();
         for (partition, value) in std::mem::take(&mut self.claims) {
             self.changes.put(&keys::claims::key(partition), &value);

@@ -3,10 +3,10 @@
 
 use super::report::{Finding, IndexInspection, RecordsInspection, Severity};
 use crate::error::OpenError;
-use crate::index::{DIR, Index, IndexFault, KeyValue, Location, REBUILD, SledStore};
+use crate::index::{DIR, Index, IndexError, KeyValue, Location, REBUILD, SledStore};
 use crate::recovery::{Context, ReplayError, Survey, frames};
 use crate::segment::{Frame, FrameKind, Position};
-use crate::segment_files::{EntryFault, SegmentFiles};
+use crate::segment_files::{EntryError, SegmentFiles};
 use crate::state::PartitionState;
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
@@ -129,7 +129,7 @@ impl Comparison<'_> {
         let cursor = self.index.cursor()?;
         inspection.cursor = cursor;
         if cursor.is_none() && !self.found.closed.is_empty() {
-            return Err(IndexFault::Damage("it is empty, and the log is not".to_owned()).into());
+            return Err(IndexError::Damage("it is empty, and the log is not".to_owned()).into());
         }
         let cursor = cursor.unwrap_or_default();
         for segment in &self.found.closed {
@@ -143,7 +143,7 @@ impl Comparison<'_> {
                         "it has {indexed} of the {entries} entries in segment {}",
                         segment.number
                     );
-                    return Err(IndexFault::Damage(reason).into());
+                    return Err(IndexError::Damage(reason).into());
                 }
             }
         }
@@ -195,7 +195,7 @@ impl Comparison<'_> {
         partition: PartitionId,
         state: &PartitionState,
         known: u64,
-    ) -> Result<u64, IndexFault> {
+    ) -> Result<u64, IndexError> {
         let mut entries = 0;
         for range in &state.history {
             let end = range.end.min(known);
@@ -204,7 +204,7 @@ impl Comparison<'_> {
                 let places = self.index.locate(partition, at..end, STEP_BYTES)?;
                 if places.is_empty() {
                     let reason = format!("entry {at} of partition {partition} is missing");
-                    return Err(IndexFault::Damage(reason));
+                    return Err(IndexError::Damage(reason));
                 }
                 self.follow(partition, state, &places)?;
                 at += places.len() as u64;
@@ -220,18 +220,18 @@ impl Comparison<'_> {
         partition: PartitionId,
         state: &PartitionState,
         places: &[(u64, Location)],
-    ) -> Result<(), IndexFault> {
+    ) -> Result<(), IndexError> {
         let read = match self.segments.read(partition, places) {
             Ok(read) => read,
-            Err(EntryFault::Index(fault)) => return Err(fault),
+            Err(EntryError::Index(fault)) => return Err(fault),
             // The damaged frame already has a finding. Halve the range, to check the frames
             // around it.
-            Err(EntryFault::Segment(_)) if places.len() > 1 => {
+            Err(EntryError::Segment(_)) if places.len() > 1 => {
                 let (left, right) = places.split_at(places.len() / 2);
                 self.follow(partition, state, left)?;
                 return self.follow(partition, state, right);
             }
-            Err(EntryFault::Segment(_)) => return Ok(()),
+            Err(EntryError::Segment(_)) => return Ok(()),
         };
         let bytes = read.iter().map(|entry| entry.payload.len() as u64).sum();
         (self.read)(bytes);
@@ -239,7 +239,7 @@ impl Comparison<'_> {
             .iter()
             .find(|entry| state.id_at(entry.id.index).is_some_and(|id| id != entry.id));
         match stale {
-            Some(stale) => Err(IndexFault::Damage(format!(
+            Some(stale) => Err(IndexError::Damage(format!(
                 "it still has entry {} of partition {partition}, which was truncated",
                 stale.id
             ))),
@@ -252,7 +252,7 @@ impl Comparison<'_> {
         &self,
         partition: PartitionId,
         state: &PartitionState,
-    ) -> Result<RecordsInspection, IndexFault> {
+    ) -> Result<RecordsInspection, IndexError> {
         let mut claims = self.index.claims(partition)?;
         claims.cut_below(state.history.first().map_or(0, |range| range.start));
         for range in claims.iter() {
@@ -262,7 +262,7 @@ impl Comparison<'_> {
                 let gap = found.iter().zip(at..).find(|((index, _), at)| index != at);
                 let missing = gap.map(|(_, at)| at).or(found.is_empty().then_some(at));
                 if let Some(missing) = missing {
-                    return Err(IndexFault::Damage(format!(
+                    return Err(IndexError::Damage(format!(
                         "the record of entry {missing} of partition {partition} is missing"
                     )));
                 }

@@ -3,9 +3,9 @@
 use super::PartitionLog;
 use crate::entry::LogEntry;
 use crate::error::ReadError;
-use crate::index::IndexFault;
+use crate::index::IndexError;
 use crate::segment::FRAME_HEADER_BYTES;
-use crate::segment_files::EntryFault;
+use crate::segment_files::EntryError;
 use crate::state::PartitionState;
 use std::ops::Range;
 
@@ -132,7 +132,7 @@ impl PartitionLog {
                         drop(live);
                         return Err(self
                             .pipeline()
-                            .fail_index(IndexFault::Damage(reason))
+                            .fail_index(IndexError::Damage(reason))
                             .into());
                     }
                     at += read.len() as u64;
@@ -141,10 +141,10 @@ impl PartitionLog {
                 }
                 // A concurrent truncation or release explains the error, so retry.
                 Err(_) if self.partition.live.read().generation != generation => {}
-                Err(EntryFault::Index(fault)) => {
+                Err(EntryError::Index(fault)) => {
                     return Err(self.pipeline().fail_index(fault).into());
                 }
-                Err(EntryFault::Segment(error)) => return Err(error),
+                Err(EntryError::Segment(error)) => return Err(error),
             }
         }
     }
@@ -168,17 +168,17 @@ impl PartitionLog {
         range: Range<u64>,
         max_bytes: usize,
         first: bool,
-    ) -> Result<Vec<LogEntry>, EntryFault> {
-        let index = self.pipeline().open_index().map_err(EntryFault::Segment)?;
+    ) -> Result<Vec<LogEntry>, EntryError> {
+        let index = self.pipeline().open_index().map_err(EntryError::Segment)?;
         let mut places = index
             .locate(self.partition.id, range.clone(), max_bytes)
-            .map_err(EntryFault::Index)?;
+            .map_err(EntryError::Index)?;
         let Some((_, place)) = places.first() else {
             let reason = format!(
                 "entry {} of partition {} is missing",
                 range.start, self.partition.id
             );
-            return Err(EntryFault::Index(IndexFault::Damage(reason)));
+            return Err(EntryError::Index(IndexError::Damage(reason)));
         };
         if !first && place.length as usize > max_bytes {
             return Ok(Vec::new());

@@ -3,7 +3,7 @@
 
 use super::PartitionLog;
 use crate::error::{FatalError, ReadError};
-use crate::index::IndexFault;
+use crate::index::IndexError;
 use crate::limits::RECORD_BYTES_MAX;
 use bytes::Bytes;
 use std::ops::Range;
@@ -89,7 +89,7 @@ impl PartitionLog {
                         "the record of entry {at} of partition {} is missing",
                         self.partition.id
                     );
-                    return Err(self.pipeline().fail_index(IndexFault::Damage(fault)).into());
+                    return Err(self.pipeline().fail_index(IndexError::Damage(fault)).into());
                 }
                 for (index, record) in read {
                     if index != at {

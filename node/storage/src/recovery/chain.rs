@@ -105,10 +105,10 @@ pub(super) fn follow(
     Ok(Some(Chain { heads, missing }))
 }
 
-type HeadFault = (Position, String);
+type HeadError = (Position, String);
 
 /// Reads a segment's first batch; the inner error says why it is not whole.
-fn read_head(context: &Context<'_>, number: u64) -> Result<Result<Head, HeadFault>, OpenError> {
+fn read_head(context: &Context<'_>, number: u64) -> Result<Result<Head, HeadError>, OpenError> {
     let mut reader = context.reader(number)?;
     let start = reader.position();
     let batch = match reader.next_batch().map_err(context.io("read", number))? {

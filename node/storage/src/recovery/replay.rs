@@ -3,7 +3,7 @@
 use super::context::Context;
 use crate::engine::take_in;
 use crate::error::OpenError;
-use crate::index::{Index, IndexFault, IndexUpdates, IndexWriter};
+use crate::index::{Index, IndexError, IndexUpdates, IndexWriter};
 use crate::options::OpenStep;
 use crate::segment::{Footer, Frame, FrameKind, LastHeader, Next, Position};
 use crate::state::PartitionState;
@@ -60,7 +60,7 @@ pub(super) fn link_at(
 pub(crate) enum ReplayError {
     Log(OpenError),
     /// The index is at fault and has to be rebuilt, unless the disk is full.
-    Index(IndexFault),
+    Index(IndexError),
 }
 
 /// Adds the frames that the index lacks: those after its cursor, then those of `first_batch`.
@@ -112,7 +112,7 @@ pub(crate) fn bring_up_to_date(
         let indexed = index.segment_entries(*number)?;
         if indexed != *entries {
             let reason = format!("it has {indexed} of the {entries} entries in segment {number}");
-            return Err(ReplayError::Index(IndexFault::Damage(reason)));
+            return Err(ReplayError::Index(IndexError::Damage(reason)));
         }
     }
     Ok(replayed)

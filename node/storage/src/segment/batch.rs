@@ -144,7 +144,7 @@ impl BatchBuilder {
 /// A frame and its offset in the segment.
 pub(super) type Placed = (u64, Frame);
 /// The offset and the description of a fault.
-pub(super) type Fault = (u64, &'static str);
+pub(super) type FormatError = (u64, &'static str);
 
 /// Splits a batch's body into its frames with their offsets; stops at the first one that is
 /// not whole.
@@ -152,7 +152,7 @@ pub(super) fn frames_of(
     header: &BatchHeader,
     body: &Bytes,
     seed: Seed,
-) -> (Vec<Placed>, Option<Fault>) {
+) -> (Vec<Placed>, Option<FormatError>) {
     let mut frames = Vec::new();
     let mut rest = body.clone();
     let mut offset = header.position.offset + HEADER_BYTES as u64;

@@ -1,6 +1,6 @@
 //! Sequential reading of a segment, and the search for batches that follow damage.
 
-use super::batch::{Fault, MAGIC, Placed, frames_of};
+use super::batch::{FormatError, MAGIC, Placed, frames_of};
 use super::{ALIGNMENT, BatchHeader, Frame, FrameKind, HEADER_BYTES, Position, Seed};
 use crate::files::{File, read_up_to};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ pub(crate) struct LastHeader {
 pub(crate) struct WrittenBatch {
     pub header: BatchHeader,
     pub frames: Vec<Placed>,
-    pub fault: Option<Fault>,
+    pub fault: Option<FormatError>,
 }
 
 #[derive(Debug)]

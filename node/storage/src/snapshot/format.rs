@@ -87,7 +87,7 @@ pub(super) enum Part {
 }
 
 /// A fault's byte offset in the file, and its description.
-pub(super) type Fault = (u64, &'static str);
+pub(super) type FormatError = (u64, &'static str);
 
 /// A decoder that verifies the bytes of a file as they arrive.
 #[derive(Debug, Default)]
@@ -114,7 +114,7 @@ impl Decoder {
     }
 
     /// Decodes the next part; `None` when more bytes are needed.
-    pub(super) fn next_part(&mut self) -> Result<Option<Part>, Fault> {
+    pub(super) fn next_part(&mut self) -> Result<Option<Part>, FormatError> {
         if self.ended {
             return match self.buffer.is_empty() {
                 true => Ok(None),
@@ -127,7 +127,7 @@ impl Decoder {
         }
     }
 
-    fn header(&mut self) -> Result<Option<Part>, Fault> {
+    fn header(&mut self) -> Result<Option<Part>, FormatError> {
         let known = self.buffer.len().min(MAGIC.len());
         if self.buffer[..known] != MAGIC[..known] {
             return Err((0, "this is not a snapshot that this release can read"));
@@ -165,7 +165,7 @@ impl Decoder {
         })))
     }
 
-    fn block(&mut self, crc: u32) -> Result<Option<Part>, Fault> {
+    fn block(&mut self, crc: u32) -> Result<Option<Part>, FormatError> {
         if self.buffer.len() < BLOCK_HEADER_BYTES {
             return Ok(None);
         }
@@ -229,7 +229,7 @@ mod tests {
         bytes
     }
 
-    fn decode(bytes: &[u8], piece: usize) -> Result<(Option<Header>, Vec<u8>, bool), Fault> {
+    fn decode(bytes: &[u8], piece: usize) -> Result<(Option<Header>, Vec<u8>, bool), FormatError> {
         let mut decoder = Decoder::default();
         let mut header = None;
         let mut state = Vec::new();

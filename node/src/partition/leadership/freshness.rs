@@ -15,17 +15,20 @@ impl LeaderState {
     /// quorum's silence counts instead. Raft's own state does not show silence: it names the
     /// old leader until another one is elected, which never happens without a quorum.
     pub fn is_silent(&self) -> bool {
-        self.currency.is_silent.load(Ordering::Relaxed)
+        self.freshness.is_silent.load(Ordering::Relaxed)
     }
 
     /// Returns for how long this replica has been known not to be current; `None` if it is.
     pub fn outdated_for(&self) -> Option<Duration> {
-        self.currency.outdated_since.borrow().map(|at| at.elapsed())
+        self.freshness
+            .outdated_since
+            .borrow()
+            .map(|at| at.elapsed())
     }
 
     /// Waits until this replica is known not to be current.
     pub async fn until_outdated(&self) {
-        let mut since = self.currency.outdated_since.subscribe();
+        let mut since = self.freshness.outdated_since.subscribe();
         // The sender is part of this, so the wait cannot fail.
         let _ = since.wait_for(Option::is_some).await;
     }
@@ -40,16 +43,16 @@ impl LeaderState {
     /// is wrong. Call it several times a second.
     pub fn review(&self) -> Option<(Condition, String)> {
         let contact = self.raft.leader_contact_age();
-        let silence = contact.unwrap_or_else(|| self.currency.started.elapsed());
+        let silence = contact.unwrap_or_else(|| self.freshness.started.elapsed());
         let is_silent = silence > self.quorum.silence_max();
         let applied = self.replica.tail().mark().next_index;
         let behind = self.raft.stalled_behind(applied);
 
-        self.currency.is_silent.store(is_silent, Ordering::Relaxed);
+        self.freshness.is_silent.store(is_silent, Ordering::Relaxed);
         let is_outdated = is_silent || behind.is_some();
         if is_outdated != self.outdated_for().is_some() {
             let since = is_outdated.then(Instant::now);
-            self.currency.outdated_since.send_replace(since);
+            self.freshness.outdated_since.send_replace(since);
         }
 
         let own = self.node_id;

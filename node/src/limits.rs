@@ -670,7 +670,7 @@ pub const ADMIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum size of the lines queued for standard error. Further lines are dropped and counted.
 pub const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
 /// Memory that a waiting line takes in addition to its bytes.
-pub const LOG_LINE_OVERHEAD_BYTES: usize = 64;
+pub const LOG_LINE_OVERHEAD_BYTES: usize = huntlog_json::output::MESSAGE_OVERHEAD_BYTES;
 /// Time to write the waiting lines at the end of the process, and after a panic.
 pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 

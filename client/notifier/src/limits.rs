@@ -74,5 +74,5 @@ pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const CLIENT_BUFFER_BYTES: usize = 32 << 10;
 pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 64;
 
-pub(crate) const LOG_QUEUE_LINES: usize = 4_096;
+pub(crate) const LOG_QUEUE_BYTES_MAX: usize = 4 << 20;
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(25);

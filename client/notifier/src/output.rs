@@ -1,9 +1,9 @@
 //! Standard output, and the log on standard error.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::time::Duration;
 
+use huntlog_json::output::OutputQueue;
 use huntlog_json::text::printable;
 use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::EnvFilter;
@@ -25,18 +25,16 @@ pub(crate) fn print_message(message: &str) {
     }
 }
 
-/// The log's queue. A write to a pipe blocks while nobody reads it, so a thread does the writing,
-/// and lines that do not fit are dropped and counted.
+/// The log's queue. Lines that do not fit are dropped and counted.
 #[derive(Clone)]
 struct Queue {
-    /// `None` ends the thread.
-    lines: SyncSender<Option<Vec<u8>>>,
+    lines: OutputQueue,
     dropped: Counter,
 }
 
 impl Write for Queue {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.lines.try_send(Some(line.to_vec())).is_err() {
+        if !self.lines.push(line.to_vec()) {
             self.dropped.inc();
         }
         Ok(line.len())
@@ -48,36 +46,28 @@ impl Write for Queue {
 }
 
 /// The running log. Dropping it waits up to a second for the lines in the queue.
-pub(crate) struct Log {
-    queue: Queue,
-    ended: Receiver<()>,
-}
+pub(crate) struct Log(OutputQueue);
 
 impl Log {
-    pub(crate) fn start(dropped: Counter) -> Self {
-        let (lines, queued) = mpsc::sync_channel::<Option<Vec<u8>>>(limits::LOG_QUEUE_LINES);
-        let (running, ended) = mpsc::channel();
-        std::thread::spawn(move || {
-            let _running = running;
-            for line in queued.iter().map_while(|line| line) {
-                let _ = io::stderr().write_all(&line);
-            }
-        });
-        let queue = Queue { lines, dropped };
-        let writer = queue.clone();
+    pub(crate) fn start(dropped: Counter) -> Result<Self, Failure> {
+        let lines = OutputQueue::start(io::stderr(), limits::LOG_QUEUE_BYTES_MAX, |_| ())
+            .map_err(Failure::io("starting the log's thread"))?;
+        let writer = Queue {
+            lines: lines.clone(),
+            dropped,
+        };
         tracing_subscriber::fmt()
             .with_env_filter(EnvFilter::try_from_env("HUNTLOG_LOG").unwrap_or("info".into()))
             .with_ansi(io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none())
             .with_target(false)
             .with_writer(move || writer.clone())
             .init();
-        Self { queue, ended }
+        Ok(Self(lines))
     }
 }
 
 impl Drop for Log {
     fn drop(&mut self) {
-        let _ = self.queue.lines.try_send(None);
-        let _ = self.ended.recv_timeout(Duration::from_secs(1));
+        self.0.flush(Duration::from_secs(1));
     }
 }

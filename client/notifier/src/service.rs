@@ -57,7 +57,7 @@ pub(crate) async fn run(path: &Path) -> Result<(), Failure> {
         workers: Mutex::default(),
         scoreboards: Scoreboards::default(),
     });
-    let _log = Log::start(service.metrics.log_lines_dropped.clone());
+    let _log = Log::start(service.metrics.log_lines_dropped.clone())?;
     let (ports, mut workers) = (ports(&config), JoinSet::new());
     service.listen(ports)?;
     service.apply(config, &mut workers)?;

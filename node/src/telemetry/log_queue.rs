@@ -1,15 +1,8 @@
-//! The queue of log lines for standard error.
-//!
-//! A write to a pipe blocks while nobody reads the pipe. So one thread does all writing,
-//! and the others put their lines into a bounded queue. A line that does not fit is dropped
-//! and counted.
+//! The queue of log lines for standard error. A line that does not fit is dropped and counted.
 
 use std::io::{self, Write};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender, SyncSender};
-use std::thread;
 
+use huntlog_json::output::OutputQueue;
 use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::fmt::MakeWriter;
 
@@ -18,46 +11,31 @@ use crate::limits;
 /// A queue of lines for the thread that writes them. Clones share one queue.
 #[derive(Clone, Debug)]
 pub struct LogQueue {
-    messages: Sender<Message>,
-    waiting_bytes: Arc<AtomicUsize>,
+    lines: OutputQueue,
     dropped: Counter,
-}
-
-#[derive(Debug)]
-enum Message {
-    Line(Vec<u8>),
-    /// A request that is answered once everything before it is written.
-    Flush(SyncSender<()>),
 }
 
 impl LogQueue {
     /// Starts a queue with its own thread, which writes the lines to `out`. Lines that do
     /// not fit are dropped and counted in `dropped`.
     pub fn start(out: impl Write + Send + 'static, dropped: Counter) -> io::Result<Self> {
-        let (messages, received) = mpsc::channel();
-        let queue = Self {
-            messages,
-            waiting_bytes: Arc::default(),
-            dropped,
-        };
-        let (waiting_bytes, dropped) = (queue.waiting_bytes.clone(), queue.dropped.clone());
-        thread::Builder::new()
-            .name("log".to_owned())
-            .spawn(move || write_lines(&received, &waiting_bytes, &dropped, out))?;
-        Ok(queue)
+        let (counter, mut reported) = (dropped.clone(), 0);
+        let lines = OutputQueue::start(out, limits::LOG_QUEUE_BYTES_MAX, move |_| {
+            let lines = counter.get();
+            if lines > reported {
+                reported = lines;
+                tracing::warn!(
+                    lines,
+                    "standard error was not read, and log lines were dropped"
+                );
+            }
+        })?;
+        Ok(Self { lines, dropped })
     }
 
     /// Queues a line to be written, if there is room for it.
     pub fn push(&self, line: Vec<u8>) {
-        let cost = cost(&line);
-        let with_it = |waiting: usize| {
-            let bytes = waiting + cost;
-            (bytes <= limits::LOG_QUEUE_BYTES_MAX).then_some(bytes)
-        };
-        let room = self
-            .waiting_bytes
-            .try_update(Ordering::Relaxed, Ordering::Relaxed, with_it);
-        if room.is_err() || self.messages.send(Message::Line(line)).is_err() {
+        if !self.lines.push(line) {
             self.dropped.inc();
         }
     }
@@ -65,42 +43,7 @@ impl LogQueue {
     /// Waits until the queued lines are written, but no longer than
     /// [`limits::LOG_FLUSH_TIMEOUT`].
     pub fn flush(&self) {
-        let (written, wait) = mpsc::sync_channel(1);
-        if self.messages.send(Message::Flush(written)).is_ok() {
-            // A timeout means that nobody is reading the output, so waiting longer is useless.
-            let _ = wait.recv_timeout(limits::LOG_FLUSH_TIMEOUT);
-        }
-    }
-}
-
-fn cost(line: &[u8]) -> usize {
-    line.len() + limits::LOG_LINE_OVERHEAD_BYTES
-}
-
-fn write_lines(
-    received: &Receiver<Message>,
-    waiting_bytes: &AtomicUsize,
-    dropped: &Counter,
-    mut out: impl Write,
-) {
-    let mut told = 0;
-    while let Ok(message) = received.recv() {
-        match message {
-            Message::Line(line) => {
-                let written = out.write_all(&line);
-                waiting_bytes.fetch_sub(cost(&line), Ordering::Relaxed);
-                let lines = dropped.get();
-                if written.is_ok() && lines > told {
-                    told = lines;
-                    tracing::warn!(
-                        lines,
-                        "standard error was not read, and log lines were dropped"
-                    );
-                }
-            }
-            // Sending fails if the flush has stopped waiting.
-            Message::Flush(written) => drop(written.send(())),
-        }
+        self.lines.flush(limits::LOG_FLUSH_TIMEOUT);
     }
 }
 
@@ -127,6 +70,7 @@ impl<'a> MakeWriter<'a> for LogQueue {
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead as _, BufReader, pipe};
+    use std::thread;
 
     use super::*;
 
@@ -142,7 +86,7 @@ mod tests {
             queue.push(line(number));
         }
         queue.flush();
-        assert!(queue.waiting_bytes.load(Ordering::Relaxed) <= limits::LOG_QUEUE_BYTES_MAX);
+        assert!(queue.lines.queued_bytes() <= limits::LOG_QUEUE_BYTES_MAX);
         let lost = usize::try_from(dropped.get()).expect("few");
         assert!(lost > 0 && lost < lines, "{lost} of {lines}");
 
@@ -153,7 +97,7 @@ mod tests {
             let read = BufReader::new(reader).lines().take(kept + 1);
             read.collect::<Result<Vec<_>, _>>().expect("text")
         });
-        while queue.waiting_bytes.load(Ordering::Relaxed) > limits::LOG_QUEUE_BYTES_MAX / 2 {
+        while queue.lines.queued_bytes() > limits::LOG_QUEUE_BYTES_MAX / 2 {
             thread::yield_now();
         }
         queue.push(line(lines));

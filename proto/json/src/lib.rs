@@ -18,6 +18,7 @@ pub mod input;
 mod moment;
 mod names;
 mod outcome;
+pub mod output;
 pub mod path;
 mod payload;
 mod scoreboard;

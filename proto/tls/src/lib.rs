@@ -15,6 +15,7 @@ mod connect;
 mod files;
 #[cfg(any(test, feature = "issue"))]
 pub mod issue;
+mod protocols;
 #[cfg(test)]
 mod tests;
 
@@ -23,5 +24,6 @@ pub use authorities::{Authorities, Side};
 pub use certificate::{Certificate, Chain, Holder, in_utc};
 pub use connect::{Connector, TlsRefused};
 pub use files::{FileError, Keys};
+pub use protocols::Protocols;
 pub use rustls;
 pub use tokio_rustls::{self, TlsAcceptor};

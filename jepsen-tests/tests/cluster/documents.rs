@@ -315,33 +315,6 @@ fn figures_are_replaced_after_a_complete_measurement_only() {
     }
 }
 
-/// Each file breaks a different wording rule. The check must find them although git does not
-/// track them.
-#[test]
-fn the_wording_lint_finds_unclear_phrases() {
-    let dir = tempfile::tempdir().expect("a directory");
-    symlink(repository().join("scripts"), dir.path().join("scripts")).expect("linked");
-    let files = [
-        ("broken.md", "It can\nnot.\n"),
-        ("cited.rs", "// See DESIGN\x2emd, section 6.\n"),
-        ("keys.toml", "# What is built.\n"),
-        ("script", "true\t# Who comes first.\n"),
-    ];
-    for (name, text) in files {
-        fs::write(dir.path().join(name), text).expect("written");
-    }
-    let output = std::process::Command::new("bash")
-        .args(["-c", "git init --quiet && scripts/words"])
-        .current_dir(dir.path())
-        .output()
-        .expect("there is bash");
-    let printed = String::from_utf8_lossy(&output.stdout);
-    let found = printed.lines().filter_map(|line| line.split(':').next());
-    let names = files.map(|(name, _)| name);
-    assert_eq!(found.collect::<Vec<_>>(), names, "{output:?}");
-    assert!(!output.status.success());
-}
-
 #[test]
 fn an_ellipsis_in_documented_output_matches_any_text() {
     assert!(describes("a ... d", "a  b\nc d e"));

@@ -272,21 +272,17 @@ mod tests {
 
     use super::*;
 
-    fn disk_of(size_bytes: u64) -> Option<(TempDir, LoopDisk)> {
-        if let Some(reason) = LoopDisk::unavailable() {
-            println!("skipped: no loop disks here: {reason}");
-            return None;
-        }
+    fn disk_of(size_bytes: u64) -> (TempDir, LoopDisk) {
+        assert_eq!(LoopDisk::unavailable(), None);
         let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
         let disk = LoopDisk::create(&dir.path().join("mount"), size_bytes).expect("a disk");
-        Some((dir, disk))
+        (dir, disk)
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn a_power_cut_loses_only_unsynced_data() {
-        let Some((_dir, disk)) = disk_of(16 << 20) else {
-            return;
-        };
+        let (_dir, disk) = disk_of(16 << 20);
         let path = |name: &str| disk.mount_point().join(name);
         let (synced, unsynced) = (path("synced"), path("unsynced"));
         for path in [&synced, &unsynced] {
@@ -337,10 +333,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn leftovers_of_a_killed_process_are_removed() {
-        let Some((_dir, disk)) = disk_of(8 << 20) else {
-            return;
-        };
+        let (_dir, disk) = disk_of(8 << 20);
         let (mount_point, image) = (disk.mount_point().to_owned(), disk.dir.path().join(IMAGE));
         LoopDisk::remove_leftovers();
         assert!(image.exists(), "a disk in use is no leftover");
@@ -354,10 +349,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn refilling_a_disk_leaves_the_requested_free_space() {
-        let Some((_dir, disk)) = disk_of(32 << 20) else {
-            return;
-        };
+        let (_dir, disk) = disk_of(32 << 20);
         let fits = |bytes: u64| {
             let file = File::create(disk.mount_point().join("probe")).expect("made");
             let all = rustix::fs::FallocateFlags::empty();
@@ -375,10 +369,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn a_dropped_disk_leaves_nothing_mounted() {
-        let Some((_dir, disk)) = disk_of(8 << 20) else {
-            return;
-        };
+        let (_dir, disk) = disk_of(8 << 20);
         let (mount_point, image) = (disk.mount_point().to_owned(), disk.dir.path().join(IMAGE));
         let mounted = |path: &Path| {
             let mounts = fs::read_to_string("/proc/self/mounts").expect("readable");

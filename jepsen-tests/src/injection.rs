@@ -177,16 +177,8 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs strace: scripts/test --ci"]
     fn a_failed_attach_reports_the_reason() {
-        if std::process::Command::new("strace")
-            .arg("-V")
-            .output()
-            .is_err()
-        {
-            let why = Injection::unavailable().expect("a reason");
-            assert!(why.starts_with("strace is not installed"), "{why}");
-            return;
-        }
         // The process does not exist, so that attaching fails.
         let refused = attach_once(u32::MAX >> 1).expect_err("there is no such process");
         assert!(

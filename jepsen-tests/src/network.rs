@@ -392,14 +392,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn leftover_removal_deletes_only_released_networks() {
-        let network = match Network::create(1) {
-            Ok(network) => network,
-            Err(why) => {
-                println!("skipped: no network namespaces here: {why}");
-                return;
-            }
-        };
+        let network = Network::create(1).expect("a network");
         let (bridge, node) = (path(&network.bridge()), path(&network.namespace(1)));
         Network::remove_leftovers();
         assert!(bridge.exists() && node.exists(), "it is in use");

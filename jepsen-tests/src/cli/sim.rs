@@ -94,7 +94,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                         let _ = print_head(outcome, &mut io::stdout().lock());
                     }
                     let mut tally = tally.lock().expect("no thread panics while it counts");
-                    tally.count_run(arguments.run_of(seed), outcome);
+                    tally.count_run(arguments.run_of(seed), outcome, &mut io::stdout().lock());
                 }
             });
         }

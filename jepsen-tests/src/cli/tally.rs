@@ -32,7 +32,12 @@ const NOT_VALID: [(Ending, &str); 3] = [
 impl Tally {
     /// Counts the result of a seed. If the seed is not valid, the result is also
     /// printed.
-    pub(super) fn count_run(&mut self, run: SeedRun, outcome: Result<Outcome, NoOutcome>) {
+    pub(super) fn count_run(
+        &mut self,
+        run: SeedRun,
+        outcome: Result<Outcome, NoOutcome>,
+        to: &mut impl Write,
+    ) {
         self.seeds += 1;
         let (ending, faults) = match outcome {
             Err(reason) => (Ending::Failed, vec![reason.to_string()]),
@@ -56,13 +61,12 @@ impl Tally {
             return;
         };
         self.not_valid.push((ending, run.seed));
-        let mut stdout = io::stdout().lock();
         // An error here means that the reader of the output is gone.
-        let _ = writeln!(stdout, "seed {} {output}", run.seed);
+        let _ = writeln!(to, "seed {} {output}", run.seed);
         for fault in faults.iter().take(8) {
-            let _ = writeln!(stdout, "  {fault}");
+            let _ = writeln!(to, "  {fault}");
         }
-        let _ = writeln!(stdout, "  repeat it: {}", run.repetition());
+        let _ = writeln!(to, "  repeat it: {}", run.repetition());
     }
 
     pub(super) fn ending(&self) -> Ending {
@@ -252,8 +256,12 @@ mod tests {
         assert!(lines.contains(&columns("fenced 0")), "{text}");
 
         let mut tally = Tally::default();
-        tally.count_run(run, Ok(one));
-        tally.count_run(run, Ok(outcome(&[("fenced", 3), ("duplicates", 9)])));
+        tally.count_run(run, Ok(one), &mut io::sink());
+        tally.count_run(
+            run,
+            Ok(outcome(&[("fenced", 3), ("duplicates", 9)])),
+            &mut io::sink(),
+        );
         let text = output(|to| tally.print(Duration::from_secs(1), to));
         assert!(text.contains("never happened: who\n"), "{text}");
         assert!(
@@ -277,13 +285,23 @@ mod tests {
             outcome
         };
         let mut tally = Tally::default();
-        tally.count_run(run(1), Ok(outcome(&[])));
+        tally.count_run(run(1), Ok(outcome(&[])), &mut io::sink());
         assert_eq!(tally.ending(), Ending::Valid);
-        tally.count_run(run(2), Ok(with("no verdict: 3 ok operations")));
+        tally.count_run(
+            run(2),
+            Ok(with("no verdict: 3 ok operations")),
+            &mut io::sink(),
+        );
         assert_eq!(tally.ending(), Ending::NoVerdict);
-        tally.count_run(run(3), Err(NoOutcome::Hangs(Duration::from_secs(120))));
+        tally.count_run(
+            run(3),
+            Err(NoOutcome::Hangs(Duration::from_secs(120))),
+            &mut io::sink(),
+        );
         assert_eq!(tally.ending(), Ending::Failed);
-        tally.count_run(run(4), Ok(with("I3: it was applied twice")));
+        let mut report = Vec::new();
+        tally.count_run(run(4), Ok(with("I3: it was applied twice")), &mut report);
+        assert!(report.starts_with(b"seed 4 FAILED\n  I3: it was applied twice\n"));
         assert_eq!(tally.ending(), Ending::Invalid);
         let text = output(|to| tally.print(Duration::from_secs(1), to));
         for line in [

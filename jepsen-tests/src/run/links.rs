@@ -330,10 +330,7 @@ mod tests {
     /// Runs `work` in the network's own namespace, with a runtime whose threads are
     /// there too.
     fn alone(work: impl FnOnce(&mut Network) + Send + 'static) {
-        if let Some(why) = Requirement::Namespaces.missing() {
-            println!("skipped: {why}");
-            return;
-        }
+        assert_eq!(Requirement::Namespaces.missing(), None);
         // These tests run one at a time.
         static ONE: Mutex<()> = Mutex::new(());
         let _only = ONE.lock().unwrap_or_else(PoisonError::into_inner);
@@ -356,6 +353,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn rules_hold_for_connections_that_go_through_the_harness() {
         alone(|network| {
             let links = Links::start(network, &[1, 2]).expect("links");
@@ -382,6 +380,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: scripts/test --ci"]
     fn an_added_node_gets_the_same_link_delay() {
         alone(|network| {
             let links = Links::start(network, &[1, 2]).expect("links");

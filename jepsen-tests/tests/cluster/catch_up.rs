@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::support::{
     Acknowledged, Filler, HUNT, Load, ask, bar, bring_up, check_all_nodes, check_all_nodes_from,
-    end_offset, endpoints_of, fill, is_possible, long_timeout_client, mebibyte, positions, run,
+    end_offset, endpoints_of, fill, long_timeout_client, mebibyte, positions, require, run,
     setting, start_cluster, start_nodes, start_waiting, start_waiting_with, until_within,
     with_node,
 };
@@ -308,9 +308,7 @@ async fn a_learner_with_a_slow_disk_is_not_flooded() {
     // entries alone would not bound memory.
     const BATCHES: u64 = 64;
     const EVENT_BYTES: usize = 1000 << 10;
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let mut acknowledged = fill(&cluster, BATCHES, |_| positions(4, EVENT_BYTES)).await;
     start_waiting(&mut cluster, 2).await;

@@ -40,7 +40,7 @@ fn hunt(id: &str, starts_in: i64, ends_in: i64) -> Event {
 }
 
 async fn clocks_apart(shift: &str) {
-    let Some(library) = libfaketime() else { return };
+    let library = libfaketime();
     let mut cluster = Cluster::prepare(3, "").expect("files");
     let shifted = cluster.node(2);
     shifted.set_env("LD_PRELOAD", &library);
@@ -126,7 +126,7 @@ async fn clocks_apart(shift: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_clock_before_1970_is_reported_and_does_no_harm() {
-    let Some(library) = libfaketime() else { return };
+    let library = libfaketime();
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let node = cluster.node(1);
     node.stop().await.expect("stopped");
@@ -143,7 +143,7 @@ async fn a_clock_before_1970_is_reported_and_does_no_harm() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_logs_time_follows_a_long_jump_once_an_operator_accepts_it() {
-    let Some(library) = libfaketime() else { return };
+    let library = libfaketime();
     let mut cluster = Cluster::start(1).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let play = async |hunt: &str| {

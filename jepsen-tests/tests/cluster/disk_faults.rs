@@ -17,8 +17,8 @@ use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::support::{
-    Load, assert_contains, bring_up, check_all_nodes, ended, events_at, fill, get, is_possible,
-    mebibyte, metric, no_node_panicked, open, request, spec_of, start_on_disks, until,
+    Load, assert_contains, bring_up, check_all_nodes, ended, events_at, fill, get, mebibyte,
+    metric, no_node_panicked, open, request, require, spec_of, start_on_disks, until,
 };
 
 /// The exit status of a node that failed while running. A supervisor starts it again.
@@ -41,9 +41,7 @@ fn open_segment(data_dir: &Path) -> String {
 /// Fills the leader's disk. The node runs out of space for its segments or, if a whole segment
 /// is preallocated, for its index.
 async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = start_on_disks(disk_bytes).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
@@ -111,9 +109,7 @@ async fn a_node_reports_no_space_for_the_index_and_recovers_with_space() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
     for (fault, of, output) in [
@@ -208,9 +204,7 @@ async fn longest_wait(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn a_disk_that_hangs_stops_neither_the_cluster_nor_its_node() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
@@ -251,9 +245,7 @@ async fn a_leader_whose_disk_hangs_under_load_gives_way() {
     const WAIT_MAX: Duration = Duration::from_secs(2);
     /// More callers than a leader can have entries in flight.
     const CALLERS: usize = 20;
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 50).await;
@@ -296,9 +288,7 @@ async fn a_leader_whose_disk_hangs_under_load_gives_way() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn a_slow_disk_on_one_node_does_not_stop_writes() {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;
@@ -327,9 +317,7 @@ async fn syncs(node: &NodeProcess) -> (f64, f64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn a_low_iops_disk_on_one_node_does_not_stop_writes() {
-    if !is_possible(Throttle::unavailable()) {
-        return;
-    }
+    require(Throttle::unavailable());
     let mut cluster = start_on_disks(1 << 30).await;
     let load = Load::start(&cluster, 8).await;
     load.progress(&cluster, 50).await;

@@ -131,7 +131,7 @@ fn describes(shown: &str, output: &str) -> bool {
 }
 
 /// Runs `blocks` in one shell and returns the output of each.
-async fn run(blocks: &[Block], python: Option<&Path>) -> Option<Vec<String>> {
+async fn run(blocks: &[Block], python: Option<&Path>) -> Vec<String> {
     let dir = checkout();
     let mut script = "set -euo pipefail\nip link set lo up\n".to_owned();
     for block in blocks {
@@ -147,14 +147,6 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Option<Vec<String>> {
         "--kill-child",
         "--mount-proc",
     ];
-    let possible = Command::new("unshare")
-        .args(namespaces)
-        .arg("true")
-        .output()
-        .await;
-    if !possible.is_ok_and(|output| output.status.success()) {
-        return None;
-    }
     let paths = ["stubs", "target/demo"].map(|path| dir.path().join(path));
     let inherited = std::env::var_os("PATH").unwrap_or_default();
     let paths = paths.into_iter().chain(python.map(Path::to_owned));
@@ -174,10 +166,10 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Option<Vec<String>> {
         .kill_on_drop(true)
         .output();
     let output = tokio::time::timeout(Duration::from_secs(120), running).await;
-    let output = output.expect("it ends").expect("there is unshare");
+    let output = output.expect("it ends").expect("this test needs unshare");
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{}: {printed}", output.status);
-    Some(printed.split("@@\n").skip(1).map(str::to_owned).collect())
+    printed.split("@@\n").skip(1).map(str::to_owned).collect()
 }
 
 /// Runs the commands of `page` and compares their output with the page.
@@ -187,7 +179,6 @@ async fn check(page: &str) {
 
 /// Runs `own`, the code blocks of `page`, and compares their output with the output on the
 /// page. The blocks use the README's cluster and hunt, unless the page starts or names another.
-#[expect(clippy::print_stderr, reason = "a test that is skipped says why")]
 async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     let mut all: Vec<Block> = match page {
         "README.md" | INSTALL_PAGE | LOCAL_PAGE | TUTORIAL_PAGE | TLS_PAGE | PARTITIONS_PAGE => {
@@ -216,10 +207,7 @@ async fn check_blocks(page: &str, own: Vec<Block>, python: Option<&Path>) {
     };
     let before = all.len();
     all.extend(own);
-    let Some(printed) = run(&all, python).await else {
-        eprintln!("skipped: this machine does not let a test have a network of its own");
-        return;
-    };
+    let printed = run(&all, python).await;
     assert_eq!(printed.len(), all.len(), "{page}");
     for (block, printed) in all.iter().zip(&printed).skip(before) {
         assert!(
@@ -272,18 +260,16 @@ async fn the_commands_for_access_work() {
     check(ACCESS_PAGE).await;
 }
 
-/// Skipped without Python, like the tests of the Python client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_python_producer_works() {
-    if let Some(python) = crate::support::interpreter() {
-        let page = CLIENTS_PAGE;
-        let mut all = blocks(page);
-        all.push(Block {
-            commands: PRODUCER_GOES_ON.to_owned(),
-            shown: String::new(),
-        });
-        check_blocks(page, all, python.parent()).await;
-    }
+    let python = crate::support::interpreter();
+    let page = CLIENTS_PAGE;
+    let mut all = blocks(page);
+    all.push(Block {
+        commands: PRODUCER_GOES_ON.to_owned(),
+        shown: String::new(),
+    });
+    check_blocks(page, all, python.parent()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

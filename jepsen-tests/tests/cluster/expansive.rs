@@ -217,12 +217,10 @@ async fn unlocking_all_clues_for_all_players_does_not_affect_other_clients() {
 /// Their record of the entry has the names of all unlocked clues, which makes the answer to
 /// the append too large to send.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all upgrade"]
 async fn an_upgraded_cluster_survives_an_oversized_unlock_record() {
     const PLAYERS: usize = 100;
-    let Some(old) = old_release("v0.1.0") else {
-        eprintln!("skipped: no binary of v0.1.0, which scripts/upgrade v0.1.0 builds");
-        return;
-    };
+    let old = old_release("v0.1.0");
     let mut cluster = Cluster::prepare(3, "").expect("files");
     for node in cluster.nodes_mut() {
         node.set_program(&old);

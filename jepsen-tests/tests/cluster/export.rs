@@ -5,8 +5,7 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use crate::support::{
-    append_batch, assert_contains, clue, hunt_of, is_possible, long_timeout_client, recorded_hunt,
-    run, run_text,
+    append_batch, assert_contains, clue, hunt_of, long_timeout_client, recorded_hunt, run, run_text,
 };
 
 /// Replays the export of `hunt`, and compares the scoreboards. Returns the export's messages.
@@ -132,12 +131,6 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
 #[ignore = "scripts/test --all slow"]
 async fn the_recorded_hunt_survives_a_round_trip() {
     let recording = recorded_hunt();
-    is_possible(
-        recording
-            .is_none()
-            .then_some("the recorded hunt is not on this machine"),
-    );
-    let Some(recording) = recording else { return };
     let cluster = Cluster::start(1).await.expect("a cluster");
     std::fs::copy(recording, cluster.dir().join("recorded.csv")).expect("copied");
     run_text(&cluster, "replay recorded.csv --hunt recorded --batch 512").await;

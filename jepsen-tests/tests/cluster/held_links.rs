@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use crate::support::{
-    HUNT, channel_to, client_of, direct_client, open_hunt, player_request, prepare_on, spec_of,
-    start_nodes,
+    HUNT, channel_to, client_of, direct_client, open_hunt, player_request, prepare_on, require,
+    spec_of, start_nodes,
 };
 
 /// A leader refuses reads once it has heard no quorum for a second, or for a lease if that is
@@ -23,9 +23,7 @@ const STEP: Duration = Duration::from_millis(40);
 /// I6: responses that the followers sent before the election confirm no read after it.
 #[test]
 fn old_responses_confirm_no_read_at_a_deposed_leader() {
-    if let Some(why) = Plan::namespaces_missing() {
-        return eprintln!("skipped: {why}");
-    }
+    require(Plan::namespaces_missing().as_deref());
     // The runtime's threads inherit this thread's namespace.
     let mut network = Network::create(3).expect("a network");
     network.enter().expect("entered");

@@ -78,10 +78,7 @@ async fn root_in_a_service_directory_transfers_ownership_or_warns() {
     let (etc, data) = (cluster.dir().join("etc"), cluster.node(1).spec().data_dir());
     for dir in [&etc, &data] {
         fs::create_dir_all(dir).expect("made");
-        // Only root can give a directory away.
-        if chown(dir, Some(SERVICE), Some(0)).is_err() {
-            return;
-        }
+        chown(dir, Some(SERVICE), Some(0)).expect("this test needs root");
     }
     let file = etc.join("new/node.toml");
     let init = ["config", "init", file.to_str().expect("UTF-8")];

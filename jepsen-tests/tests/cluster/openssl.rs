@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::security::startup::{check_says, prepare_with_files};
-use crate::support::{Answer, assert_contains, huntctl, is_possible, start_nodes, succeed};
+use crate::support::{Answer, assert_contains, huntctl, require, start_nodes, succeed};
 
 /// A script that replaces the certificates of a secured cluster by those that a company might
 /// have: RSA keys, an intermediate CA, and a client with only a common name. The arguments are
@@ -66,13 +66,13 @@ async fn s_client(dir: &Path, address: &str, flags: &str, text: &str) -> String 
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
-async fn has_openssl() -> bool {
+async fn require_openssl() {
     let help = Command::new("openssl")
         .args(["req", "-help"])
         .output()
         .await;
     let can_sign = help.is_ok_and(|help| String::from_utf8_lossy(&help.stderr).contains("-CAkey"));
-    is_possible((!can_sign).then_some("OpenSSL 3 is not installed"))
+    require((!can_sign).then_some("OpenSSL 3 is not installed"));
 }
 
 #[tokio::test]
@@ -82,9 +82,7 @@ async fn a_ca_with_an_unsupported_key_is_named_as_the_cause() {
         req -newkey $1 -keyout ca.key -out ca.pem -subj /CN=ca -addext basicConstraints=critical,CA:true
         req -key node.key -out node.pem -subj /CN=node -CA ca.pem -CAkey ca.key \
             -addext basicConstraints=CA:false -addext subjectAltName=IP:$2,URI:huntlog:node/1";
-    if !has_openssl().await {
-        return;
-    }
+    require_openssl().await;
     for key in ["ec -pkeyopt ec_paramgen_curve:P-521", "rsa-pss"] {
         let (cluster, _) = prepare_with_files(1, "required");
         let spec = cluster.nodes()[0].spec();
@@ -119,9 +117,7 @@ async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
         leaf alone -subj /CN=root -CA middle.pem -CAkey middle.key
         cat ca.pem middle.pem alone.pem > reversed.pem; cp alone.key reversed.key
         openssl pkey -in alone.key -aes256 -passout pass:secret -out locked.key; cp alone.pem locked.pem"#;
-    if !has_openssl().await {
-        return;
-    }
+    require_openssl().await;
     let mut cluster = Cluster::prepare(1, "").expect("files");
     let secrets = cluster.secure("[[identity]]\nname = 'spiffe://example.org/game'\nroles = []");
     let mut certify = Command::new("sh");
@@ -168,9 +164,7 @@ async fn a_clients_certificate_works_or_its_fault_is_named_in_plain_words() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn openssl_certificates_and_handshakes_interoperate() {
-    if !has_openssl().await {
-        return;
-    }
+    require_openssl().await;
     let mut cluster = Cluster::prepare(2, "").expect("files");
     let dir = cluster.secure("").file(".");
     let certifying = Command::new("sh")

@@ -8,8 +8,8 @@ use huntlog_jepsen::{Cluster, Injection, LoopDisk};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::support::{
-    Acknowledged, Load, Random, check_all_nodes, end_offset, is_possible, no_node_panicked,
-    setting, start_nodes, start_on_disks,
+    Acknowledged, Load, Random, check_all_nodes, end_offset, no_node_panicked, require, setting,
+    start_nodes, start_on_disks,
 };
 
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
@@ -21,22 +21,10 @@ const ROUNDS_PER_CLUSTER: u64 = 10;
 
 const ROUNDS: &str = "HUNTLOG_POWER_ROUNDS";
 
-/// Makes a cluster whose nodes have disks of their own. Prints the reason and returns `None` if
-/// this host cannot provide such disks.
-///
-/// # Panics
-/// When the disks are unavailable although `HUNTLOG_POWER_ROUNDS` is set.
-#[expect(clippy::print_stdout, reason = "a test that is skipped says why")]
-async fn cluster_on_disks() -> Option<Cluster> {
-    if let Some(reason) = LoopDisk::unavailable() {
-        assert!(
-            std::env::var_os(ROUNDS).is_none(),
-            "no loop disks here: {reason}"
-        );
-        println!("skipped: no loop disks here: {reason}");
-        return None;
-    }
-    Some(start_on_disks(DISK_BYTES).await)
+/// Makes a cluster whose nodes have disks of their own.
+async fn cluster_on_disks() -> Cluster {
+    require(LoopDisk::unavailable());
+    start_on_disks(DISK_BYTES).await
 }
 
 /// The votes of the nodes, as far as they are known.
@@ -149,9 +137,7 @@ async fn power_cuts_lose_and_repeat_nothing() {
         .with_style(ProgressStyle::with_template(style).expect("a template"));
     let mut checked = 0;
     for first in (0..rounds).step_by(usize::try_from(ROUNDS_PER_CLUSTER).expect("ten")) {
-        let Some(mut cluster) = cluster_on_disks().await else {
-            return;
-        };
+        let mut cluster = cluster_on_disks().await;
         let mut votes = Votes::default();
         let mut acknowledged = Acknowledged::new();
         for _ in first..rounds.min(first + ROUNDS_PER_CLUSTER) {
@@ -173,12 +159,8 @@ async fn power_cuts_lose_and_repeat_nothing() {
 /// and do nothing, acknowledged events are gone after the cut.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_loss_from_lying_disks_is_detected() {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
-    let Some(mut cluster) = cluster_on_disks().await else {
-        return;
-    };
+    require(Injection::unavailable());
+    let mut cluster = cluster_on_disks().await;
     let mut lies = Vec::new();
     for node in cluster.nodes() {
         let fault = "fdatasync,fsync:retval=0";

@@ -14,15 +14,8 @@ const FIRST_SIX: [&str; 6] = [
 ];
 
 /// Replays the recorded hunt, and calls `disturb` in the middle.
-#[allow(
-    clippy::print_stdout,
-    reason = "a test that is skipped says so, and why"
-)]
 async fn replay_through(cluster: &mut Cluster, disturb: impl AsyncFnOnce(&mut Cluster)) {
-    let Some(recording) = recorded_hunt() else {
-        println!("skipped: the recorded hunt is not on this machine");
-        return;
-    };
+    let recording = recorded_hunt();
     let endpoints = cluster.endpoints();
     let ledger = cluster.dir().join("ledger");
     let middle = cluster.dir().join("middle");

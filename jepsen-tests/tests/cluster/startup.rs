@@ -144,9 +144,10 @@ async fn a_listen_address_that_appears_late_is_waited_for() {
         command
     };
     let possible = in_namespaces("ip link").output().await;
-    if !possible.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: it needs namespaces (unshare) and ip");
-    }
+    assert!(
+        possible.is_ok_and(|output| output.status.success()),
+        "this test needs namespaces (unshare) and ip"
+    );
     let dir = tempfile::tempdir().expect("a directory");
     let running = in_namespaces(LATE_ADDRESS)
         .env("NODE", binary("huntlog-node").expect("built"))

@@ -177,18 +177,17 @@ async fn finalize_raises_the_data_version_of_a_directory() {
 /// An earlier release can read a directory written by this release until the upgrade is
 /// finalized. After that, the earlier release refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all upgrade"]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    for (name, level) in [
-        ("v0.1.0", 1),
-        ("v0.2.0", 2),
-        ("v0.3.0", 3),
-        ("v0.4.0", 4),
-        ("v0.10.0", 10),
-    ] {
-        match old_release(name) {
-            Some(old) => give_directory_back(&old, level).await,
-            None => eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds"),
-        }
+    give_directory_back(&old_release("v0.1.0"), 1).await;
+    give_directory_back(&old_release(&previous_release()), LATEST_LEVEL - 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all older-upgrades"]
+async fn older_releases_read_a_directory_until_it_is_finalized() {
+    for (name, level) in [("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4)] {
+        give_directory_back(&old_release(name), level).await;
     }
 }
 
@@ -222,11 +221,10 @@ async fn give_directory_back(old: &Path, level: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all upgrade"]
 async fn finalize_raises_every_partition_of_the_release_before() {
     let (previous, name) = (LATEST_LEVEL - 1, previous_release());
-    let Some(old) = old_release(&name) else {
-        return eprintln!("skipped: no binary of {name}, which scripts/upgrade {name} builds");
-    };
+    let old = old_release(&name);
     let mut cluster = prepare(3, 4, LONG_TIMERS);
     cluster
         .nodes_mut()
@@ -255,10 +253,9 @@ async fn finalize_raises_every_partition_of_the_release_before() {
 /// 0.10.0 runs another version of openraft. With the third voter down, a transfer needs the old
 /// leader's own vote, and an election needs a vote across the releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all upgrade"]
 async fn leadership_moves_to_and_from_the_release_before() {
-    let Some(old) = old_release("v0.10.0") else {
-        return eprintln!("skipped: no binary of v0.10.0, which scripts/upgrade v0.10.0 builds");
-    };
+    let old = old_release("v0.10.0");
     let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.node(1).set_program(&old);
     start(&mut cluster).await;

@@ -119,10 +119,7 @@ fn occupied(dir: &Path) -> PathBuf {
 /// A leftover network namespace must not make the run report that namespaces are missing.
 #[test]
 fn leftovers_of_a_dead_process_with_the_same_pid_are_removed() {
-    if let Some(why) = Plan::namespaces_missing() {
-        println!("skipped: {why}");
-        return;
-    }
+    assert_eq!(Plan::namespaces_missing(), None);
     let dir = TempDir::new().expect("a directory");
     occupied(dir.path());
     let run = run(dir.path(), 5, &["--nemesis", "none"]);
@@ -266,12 +263,8 @@ fn send(pid: u32, signal: Signal) {
 
 /// Starts a run of several minutes, stops it by `signal` once `begun` is true, and
 /// checks that it leaves nothing behind.
-#[expect(clippy::print_stdout, reason = "what was not tested is said")]
 fn interrupted_when(signal: Signal, begun: impl Fn(u32, &Path) -> bool) {
-    if !geteuid().is_root() {
-        println!("skipped: network namespaces need root");
-        return;
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let dir = TempDir::new().expect("a directory");
     fs::create_dir(temporary(dir.path())).expect("made");
     let mut running = run(dir.path(), 600, &["--nemesis", "power-cut"])
@@ -340,10 +333,6 @@ fn acknowledged_writes_lost_by_a_lying_disk_are_detected() {
         .output()
         .expect("it starts");
     let text = text_of(&output);
-    if text.contains("this machine lacks something") {
-        println!("skipped: {text}");
-        return;
-    }
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("I2 not lost"), "{text}");
     let history = dir.path().join("run/history.jsonl").display().to_string();

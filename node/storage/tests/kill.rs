@@ -42,12 +42,8 @@ fn payload_bytes(index: u64) -> usize {
 }
 
 /// Appends for ever, with writes in flight, and prints the acknowledged entries.
-#[test]
-fn child() {
-    let Ok(dir) = std::env::var(CHILD_DIR) else {
-        return;
-    };
-    let (storage, _) = Storage::open(Path::new(&dir), options()).unwrap();
+fn child(dir: &str) {
+    let (storage, _) = Storage::open(Path::new(dir), options()).unwrap();
     identify(&storage);
     let log = storage.partition(PartitionId(0));
     let term = log.vote().map_or(1, |vote| vote.term + 1);
@@ -119,7 +115,12 @@ fn child() {
 
 fn start(dir: &Path) -> Child {
     Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "child", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "sigkill_at_any_moment_loses_nothing_acknowledged",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(CHILD_DIR, dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -155,6 +156,9 @@ impl Acknowledged {
 
 #[test]
 fn sigkill_at_any_moment_loses_nothing_acknowledged() {
+    if let Ok(dir) = std::env::var(CHILD_DIR) {
+        return child(&dir);
+    }
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = Acknowledged::default();
     let mut total = 0;

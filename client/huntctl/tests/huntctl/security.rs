@@ -129,12 +129,9 @@ fn remote_destinations_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root: scripts/test --ci"]
 fn root_leaves_files_readable_to_the_service_user() {
     const SERVICE: u32 = 7650;
-    // Only root can give a file away.
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
     let home = Home::new();
     let path = |file: &str| home.0.path().join(file);
     let owner = |file: &str| fs::metadata(path(file)).map(|it| (it.uid(), it.gid())).ok();

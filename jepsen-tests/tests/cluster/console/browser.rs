@@ -5,7 +5,7 @@ use tokio::process::Command;
 
 use super::{Console, MARKUP, Site, command};
 use crate::past::ask_about_too_large_a_hunt;
-use crate::support::{recorded_hunt, repository, succeed};
+use crate::support::{repository, succeed};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all console"]
@@ -16,7 +16,7 @@ async fn pages_work_in_a_browser() {
         _worker,
     } = Site::start().await;
     let mut play = command(&cluster, "root", "play --hunt played --events 4000");
-    let clock = match recorded_hunt() {
+    let clock = match std::env::var_os("TEST_RECORDED_HUNT") {
         Some(recording) => {
             play = command(&cluster, "root", "replay --hunt played --batch 512");
             play.arg(recording);

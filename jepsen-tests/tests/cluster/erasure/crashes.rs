@@ -13,7 +13,7 @@ use super::stored::events_of;
 use super::{TEAM, compact, compact_command, stores_name};
 use crate::recovery::{play, text};
 use crate::support::{
-    assert_contains, is_possible, long_timeout_client, prepare, spec_of, start_nodes, succeed,
+    assert_contains, long_timeout_client, prepare, require, spec_of, start_nodes, succeed,
     take_snapshot, term_on,
 };
 
@@ -105,9 +105,7 @@ impl Victim {
 
 /// Interrupts each of `calls` in turn, and expects that both directories come of it.
 async fn sweep(disk_bytes: Option<u64>, calls: &[&str], action: &str) {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let (mut victim, mut results) = (Victim::new(disk_bytes).await, BTreeSet::new());
     for calls in calls {
         results.extend(victim.interrupt_each(calls, action).await);
@@ -131,17 +129,14 @@ async fn a_compaction_whose_file_operations_fail_once_leaves_a_whole_directory()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all erasure"]
 async fn a_power_cut_at_any_sync_of_a_compaction_leaves_a_whole_directory() {
-    if is_possible(LoopDisk::unavailable()) {
-        sweep(Some(512 << 20), &["fsync"], "signal=KILL").await;
-    }
+    require(LoopDisk::unavailable());
+    sweep(Some(512 << 20), &["fsync"], "signal=KILL").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all erasure"]
 async fn a_compaction_on_a_full_disk_says_so_and_leaves_a_whole_directory() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let (mut victim, mut results) = (Victim::new(Some(512 << 20)).await, BTreeSet::new());
     for free in [64 << 10, 1 << 20, 32 << 20, 65 << 20, 256 << 20] {
         let ballast = victim.cluster.disk(1).fill(free).expect("filled");

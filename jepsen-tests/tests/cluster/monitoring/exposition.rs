@@ -137,9 +137,7 @@ async fn every_metric_of_rules_and_dashboards_has_series() {
     assert!(text.len() < 300_000, "{} bytes", text.len());
     let forwarded = r#",port="peer",method="huntlog.v1.EventService/Append",code="OK"} 1"#;
     assert_contains!(text, forwarded);
-    let Some(prometheus) = &monitored.prometheus else {
-        return;
-    };
+    let prometheus = monitored.prometheus.as_ref().expect("it runs");
 
     let panels = panel_expressions(&admin);
     assert!(panels.len() > 40);

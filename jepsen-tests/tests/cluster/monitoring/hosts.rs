@@ -10,8 +10,8 @@ use huntlog_jepsen::{Cluster, LoopDisk};
 
 use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
-    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, get, is_possible,
-    libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer, resident_bytes,
+    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, get, libfaketime,
+    limit_descriptors, log_into_unread_pipe, open, open_writer, require, resident_bytes,
     start_nodes, start_waiting, until, with_node, write,
 };
 
@@ -21,10 +21,8 @@ fn run_program(program: &str, words: &[&str]) {
 }
 
 /// Gives a node the clock that `faketime` describes, from its next start on.
-fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
-    let Some(library) = libfaketime() else {
-        return false;
-    };
+fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) {
+    let library = libfaketime();
     cluster.node(id).set_env("LD_PRELOAD", &library);
     cluster.node(id).set_env("FAKETIME", faketime);
     if !faketime.contains('x') {
@@ -32,15 +30,12 @@ fn fake_clock(cluster: &mut Cluster, id: u64, faketime: &str) -> bool {
             .node(id)
             .set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     }
-    true
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.add_disk(1, 2 << 30).expect("a disk");
     let monitored = MonitoredCluster::admit(cluster).await;
@@ -58,9 +53,7 @@ async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn stalls_caused_by_hung_follower_disks_are_detected() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     for id in [2, 3] {
         cluster.add_disk(id, 4 << 30).expect("a disk");
@@ -100,9 +93,8 @@ impl Drop for Thaw<'_> {
 async fn a_steadily_filling_disk_is_detected() {
     let timers = "[raft]\nheartbeat_ms = 2000\nelection_min_ms = 5000\nelection_max_ms = 9000\n";
     let mut cluster = Cluster::prepare(1, timers).expect("files");
-    if !is_possible(LoopDisk::unavailable()) || !fake_clock(&mut cluster, 1, "+0 x15") {
-        return;
-    }
+    require(LoopDisk::unavailable());
+    fake_clock(&mut cluster, 1, "+0 x15");
     cluster.add_disk(1, 2 << 30).expect("a disk");
     start_nodes(&mut cluster).await;
     let _load = start_bench(&cluster, "--batch=1 --event-bytes=500000 --rate=10");
@@ -117,9 +109,7 @@ async fn a_steadily_filling_disk_is_detected() {
 #[ignore = "scripts/test --all conditions"]
 async fn clock_skew_and_a_time_jump_are_detected() {
     let mut cluster = Cluster::prepare(3, "").expect("files");
-    if !fake_clock(&mut cluster, 2, "-30") {
-        return;
-    }
+    fake_clock(&mut cluster, 2, "-30");
     let mut monitored = MonitoredCluster::admit(cluster).await;
     monitored.finds(ClockSkew, "30.0 s behind").await;
     create_hunt(&mut events_at(&monitored.cluster, 1).await).await;
@@ -263,10 +253,7 @@ impl Drop for MemoryGroup {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn memory_near_the_cgroup_limit_is_detected() {
-    let Some(group) = memory_group() else {
-        is_possible(Some("no memory cgroup of version 1 can be made"));
-        return;
-    };
+    let group = memory_group().expect("this test needs a memory cgroup of version 1");
     let mut monitored = MonitoredCluster::start(1, "").await;
     let node = monitored.cluster.node(1);
     let (pid, limit) = (node.pid().expect("it runs"), resident_bytes(node) / 10 * 11);

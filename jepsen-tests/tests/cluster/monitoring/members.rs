@@ -12,8 +12,8 @@ use crate::partitions::start_three;
 use crate::placement::{POOLS, Settings, ZONE, add_node, start_placed};
 use crate::support::{
     LONG_TIMERS, Load, ask, ask_text, assert_contains, edit_file, events_at, from_end, get,
-    is_possible, make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with,
-    started_by, until, with_node,
+    make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with, started_by, until,
+    with_node,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -110,19 +110,18 @@ async fn an_unfinished_upgrade_is_detected() {
     monitored
         .finds(UpgradeNotFinalized, "level 1 is active")
         .await;
-    let old = old_release("v0.1.0");
-    if is_possible(
-        old.is_none()
-            .then_some("scripts/upgrade v0.1.0 builds that release"),
-    ) {
-        let mut cluster = Cluster::prepare(3, "").expect("files");
-        cluster.node(3).set_program(&old.expect("it is built"));
-        let monitored = MonitoredCluster::admit(cluster).await;
-        monitored.finds(VersionSkew, "0.1.0 on node 3").await;
-        monitored
-            .finds(PartialAnswer, "0.1.0, has no diagnostics")
-            .await;
-    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all upgrade"]
+async fn version_skew_is_detected() {
+    let mut cluster = Cluster::prepare(3, "").expect("files");
+    cluster.node(3).set_program(&old_release("v0.1.0"));
+    let monitored = MonitoredCluster::admit(cluster).await;
+    monitored.finds(VersionSkew, "0.1.0 on node 3").await;
+    monitored
+        .finds(PartialAnswer, "0.1.0, has no diagnostics")
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -32,7 +32,7 @@ impl MonitoredCluster {
     }
 
     pub(super) async fn watch(cluster: Cluster) -> Self {
-        let prometheus = Prometheus::start(&cluster).await;
+        let prometheus = Some(Prometheus::start(&cluster).await);
         Self {
             prometheus,
             cluster,

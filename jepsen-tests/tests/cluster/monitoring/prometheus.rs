@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::support::{is_possible, repository, succeed, until};
+use crate::support::{repository, succeed, until};
 
-/// Finds `prometheus` or `promtool` where `scripts/test` unpacks them, or on the PATH.
-pub(super) fn program(name: &str) -> Option<PathBuf> {
+/// Finds `prometheus` or `promtool` where `.ci/install` unpacks them, or on the PATH.
+pub(super) fn program(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("a test has a binary");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let unpacked = own.ancestors().map(|dir| dir.join("prometheus/usr/bin"));
@@ -19,25 +19,22 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
         .chain(std::env::split_paths(&path))
         .map(|dir| dir.join(name));
     let found = places.find(|place| place.is_file());
-    is_possible(found.is_none().then_some("there is no Prometheus"));
-    found
+    found.expect("this test needs Prometheus")
 }
 
 pub(crate) fn shipped(name: &str) -> PathBuf {
     repository().join("cluster-configs").join(name)
 }
 
-/// Runs promtool, if it is there, and expects success.
+/// Runs promtool, and expects success.
 pub(crate) async fn promtool(arguments: [&str; 2], file: &Path) {
-    if let Some(program) = program("promtool") {
-        let mut command = Command::new(program);
-        command.args(arguments).arg(file);
-        // Prefer a RAM disk, because promtool creates and syncs a database for each test case.
-        if Path::new("/dev/shm").is_dir() {
-            command.env("TMPDIR", "/dev/shm");
-        }
-        succeed(command).await;
+    let mut command = Command::new(program("promtool"));
+    command.args(arguments).arg(file);
+    // Prefer a RAM disk, because promtool creates and syncs a database for each test case.
+    if Path::new("/dev/shm").is_dir() {
+        command.env("TMPDIR", "/dev/shm");
     }
+    succeed(command).await;
 }
 
 pub(super) struct Prometheus {
@@ -48,8 +45,8 @@ pub(super) struct Prometheus {
 impl Prometheus {
     /// Starts a Prometheus that scrapes every node of `cluster` each second, and waits for the
     /// first scrapes. It uses mutual TLS if the cluster is secured.
-    pub(super) async fn start(cluster: &Cluster) -> Option<Self> {
-        let program = program("prometheus")?;
+    pub(super) async fn start(cluster: &Cluster) -> Self {
+        let program = program("prometheus");
         let targets: Vec<_> = cluster
             .nodes()
             .iter()
@@ -88,7 +85,7 @@ impl Prometheus {
         };
         let scraped = async || (started.series("huntlog:up").await == targets.len()).then_some(());
         until(cluster, "the first scrapes", scraped).await;
-        Some(started)
+        started
     }
 
     /// Calls the HTTP API. Returns `None` while Prometheus is starting.

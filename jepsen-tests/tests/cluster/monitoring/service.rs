@@ -11,17 +11,15 @@ use super::monitored_cluster::MonitoredCluster;
 use crate::groups::Stage;
 use crate::groups::operating::start_with_gap;
 use crate::support::{
-    LONG_TIMERS, append_batch, ask_text, client_of, create_hunt, events_at, from_offset,
-    is_possible, open, open_writer, prepare, request, run, start_cluster, write,
+    LONG_TIMERS, append_batch, ask_text, client_of, create_hunt, events_at, from_offset, open,
+    open_writer, prepare, request, require, run, start_cluster, write,
 };
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_append_logs_one_line_with_its_latency_breakdown() {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 1000\nelection_max_ms = 2000\n";
     let cluster = start_cluster(2, timers).await;
     let mut monitored = MonitoredCluster {
@@ -94,9 +92,7 @@ async fn start_callers(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn slow_syncs_slow_appends_and_overload_are_detected() {
-    if !is_possible(Injection::unavailable()) {
-        return;
-    }
+    require(Injection::unavailable());
     let mut monitored = MonitoredCluster::start(1, LONG_TIMERS).await;
     let _callers = start_callers(&monitored, 1, 12, 1_000_000).await;
     let injection = Injection::attach(monitored.cluster.node(1), SLOW_SYNC, &[]).await;

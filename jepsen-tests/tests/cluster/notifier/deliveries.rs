@@ -15,9 +15,7 @@ use crate::support::{Answer, repository};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn worker_permissions_suffice_for_every_format() {
     let stage = Stage::start(1, 2, true).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let over_tls = |ca: &str| {
         let table = sink.endpoint("all", &format!("ca_file = '{ca}/ca.pem'"));
         table.replace("http:", "https:").replace(":7710", ":7711")
@@ -132,9 +130,7 @@ async fn worker_permissions_suffice_for_every_format() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reloads_and_stops_lose_and_duplicate_no_delivery() {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let announce = async |text| stage.append([event::announced("pier", "", text)]).await;
     let table = sink.endpoint("a", "kinds = ['announced']");
     stage.configure(PORT, &table);
@@ -208,9 +204,7 @@ async fn reloads_and_stops_lose_and_duplicate_no_delivery() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_events_lose_erased_texts_and_a_deleted_hunts_events_are_delivered() {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let tables = [
         sink.endpoint("a", "kinds = ['player_registered']\nconcurrency = 1"),
         sink.endpoint("discord", "format = 'discord'\nkinds = ['hunt_deleted']"),

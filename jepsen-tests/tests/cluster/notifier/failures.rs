@@ -65,9 +65,7 @@ async fn outages_of_a_minute_park_nothing() {
 /// Each endpoint is named after the way in which the sink answers it at first.
 async fn outages(duration: Duration) {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let broken = ["500", "400", "307", "close", "hang"];
     let table = |name| {
         sink.set_mode(name, name);
@@ -127,9 +125,7 @@ async fn outages(duration: Duration) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backlog_for_a_small_gateway_arrives_with_few_repeats_and_nothing_parked() {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     sink.set_mode("a", "gateway");
     let table = sink.endpoint("a", "ordering = 'player'\nretries = 1");
     stage.configure(PORT, &table);
@@ -147,9 +143,7 @@ async fn a_backlog_for_a_small_gateway_arrives_with_few_repeats_and_nothing_park
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let tables = [
         ("picky", "only poison 500", "retries = 2"),
         ("chat", "only poison 400", "retries = 2\nformat = 'slack'"),
@@ -238,7 +232,7 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
 #[ignore = "scripts/test --all notifier"]
 async fn every_event_arrives_in_order_under_one_id_while_processes_are_killed() {
     let mut stage = Stage::start(3, 2, false).await;
-    let sink = Sink::start(&stage).await.expect("Python");
+    let sink = Sink::start(&stage).await;
     sink.set_mode("a", "flaky");
     let table = sink.endpoint("a", "ordering = 'player'\ntimeout = '2s'\nretries = 20");
     let ports = [PORT, PORT + 1, PORT + 2];

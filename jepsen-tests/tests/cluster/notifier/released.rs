@@ -12,9 +12,7 @@ use crate::released::{add_fields, assert_kept};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_fields_of_the_scoreboard_and_of_webhooks_are_kept() {
     let stage = Stage::start(1, 1, false).await;
-    let Some(sink) = Sink::start(&stage).await else {
-        return;
-    };
+    let sink = Sink::start(&stage).await;
     let (hunt, site) = ("the reef", stage.site());
     let endpoint = sink.endpoint("solves", "effects = ['clue_solved']");
     let scoreboard = format!("[scoreboard]\nlisten = '{site}'\nhunts = ['{hunt}']\n");

@@ -9,8 +9,7 @@ use serde_json::Value;
 use tokio::process::{Child, Command};
 
 use super::Stage;
-use crate::support::interpreter;
-use crate::support::{is_possible, repository};
+use crate::support::{interpreter, repository};
 
 pub(super) const SECRET: &str = "whsec_AAECAwQFBgcICQoLDA0ODxAREhMUFRYX";
 pub(super) const NEW_SECRET: &str = "whsec_Hx4dHBsaGRgXFhUUExIREA8ODQwLCgkIBwYFBAMCAQA=";
@@ -22,21 +21,14 @@ pub(super) struct Sink {
 }
 
 impl Sink {
-    /// Returns `None` if there is no Python environment.
-    pub(super) async fn start(stage: &Stage) -> Option<Self> {
-        let python = interpreter();
-        is_possible(
-            python
-                .is_none()
-                .then_some("jepsen-tests/python/environment has not been run"),
-        );
+    pub(super) async fn start(stage: &Stage) -> Self {
         let (ip, dir) = (stage.ip.clone(), stage.cluster.dir().join("sink"));
         let spec = NodeSpec {
             dir: dir.clone(),
             ..stage.cluster.nodes()[0].spec().clone()
         };
         Secrets::generate(&dir).certify_node(&spec, valid_for(90));
-        let process = Command::new(python?)
+        let process = Command::new(interpreter())
             .arg(repository().join("jepsen-tests/python/sink.py"))
             .args([&ip, "7710", SECRET, NEW_SECRET])
             .current_dir(&dir)
@@ -48,7 +40,7 @@ impl Sink {
                 dir.join("requests.jsonl").exists().then_some(())
             })
             .await;
-        Some(Self { ip, dir, _process })
+        Self { ip, dir, _process }
     }
 
     /// Returns the table of an endpoint that posts to the sink's path `name`, and retries quickly.

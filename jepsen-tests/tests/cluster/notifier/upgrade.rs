@@ -31,9 +31,9 @@ async fn announcements(stage: &Stage) -> Vec<String> {
 #[ignore = "scripts/test --all upgrade"]
 async fn webhooks_and_a_groups_effects_go_on_through_an_upgrade_with_kills() {
     let mut stage = Stage::start_on(prepare_previous(3, 2), false).await;
-    let old = old_release(&previous_release()).expect("built");
+    let old = old_release(&previous_release());
     let new = std::mem::replace(&mut stage.program, old.with_file_name("huntlog-notifier"));
-    let sink = Sink::start(&stage).await.expect("Python");
+    let sink = Sink::start(&stage).await;
     sink.set_mode("a", "flaky");
     let settings = "kinds = ['custom']\nordering = 'player'\ntimeout = '2s'\nretries = 20";
     stage.configure(PORT, &sink.endpoint("a", settings));

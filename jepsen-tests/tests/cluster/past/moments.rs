@@ -69,10 +69,7 @@ async fn moments_and_amendments_stay_correct_across_leader_kills() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all past"]
 async fn a_thousand_moments_of_the_real_hunt_equal_a_fold_in_python() {
-    let (Some(recording), Some(python)) = (recorded_hunt(), interpreter()) else {
-        eprintln!("skipped: this needs the recorded hunt and jepsen-tests/python/environment");
-        return;
-    };
+    let (recording, python) = (recorded_hunt(), interpreter());
     let cluster = Cluster::start(1).await.expect("a cluster");
     let endpoints = cluster.endpoints();
     let mut replay = huntctl_on(&cluster, "replay --hunt real --sessions 3 --batch 32");

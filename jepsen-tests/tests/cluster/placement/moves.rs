@@ -23,7 +23,7 @@ use super::{
 };
 use crate::support::{
     HUNT, LONG_TIMERS, Load, bring_up, channel_to, check_all_nodes_from_each, end_offset_of, fill,
-    hunt_of_each, is_possible, long_timeout_client, no_node_logged_an_error, open_hunts,
+    hunt_of_each, long_timeout_client, no_node_logged_an_error, open_hunts, require,
     start_waiting_with, until_within, with_node,
 };
 
@@ -296,9 +296,7 @@ async fn a_move_is_abandoned_if_its_target_dies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
 async fn a_node_with_a_full_disk_gets_replicas_only_once_there_is_room() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = start_placed(3, 2, &[]).await;
     let load = Load::start(&cluster, 1).await;
     cluster.prepare_node(4, LONG_TIMERS).expect("files");

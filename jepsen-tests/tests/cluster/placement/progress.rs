@@ -5,16 +5,14 @@ use huntlog_jepsen::LoopDisk;
 use super::observe::{blocked_by, reports_under_replication, share, shown_so, voters};
 use super::{BALANCE_OFF, HEAL_AFTER, add_node, place, settled, settled_so, start_placed};
 use crate::support::{
-    Acknowledged, LONG_TIMERS, ask, check_all_nodes, each_event, hunt_of_each, is_possible,
-    long_timeout_client, make_node_3_differ, no_node_panicked, open_hunts, prepare, start_nodes,
+    Acknowledged, LONG_TIMERS, ask, check_all_nodes, each_event, hunt_of_each, long_timeout_client,
+    make_node_3_differ, no_node_panicked, open_hunts, prepare, require, start_nodes,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
 async fn a_node_whose_disk_hangs_is_reported_and_healed_once_there_is_a_spare() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = prepare(3, 3, LONG_TIMERS);
     cluster.add_disk(3, 2 << 30).expect("a disk");
     start_nodes(&mut cluster).await;

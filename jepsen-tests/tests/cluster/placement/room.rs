@@ -12,8 +12,8 @@ use super::{
     settled, settled_so, start_placed,
 };
 use crate::support::{
-    Acknowledged, LONG_TIMERS, ask, check_all_nodes, hunt_of_each, is_possible, metric_of,
-    no_node_panicked, until, until_within,
+    Acknowledged, LONG_TIMERS, ask, check_all_nodes, hunt_of_each, metric_of, no_node_panicked,
+    require, until, until_within,
 };
 
 /// The free space that a copy has to leave.
@@ -22,9 +22,7 @@ const RESERVE_BYTES: u64 = 1 << 30;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
 async fn a_copy_starts_only_if_it_fits_and_stops_when_space_runs_out() {
-    if !is_possible(LoopDisk::unavailable()) {
-        return;
-    }
+    require(LoopDisk::unavailable());
     let mut cluster = start_placed(3, 2, &[]).await;
     let all = cluster.endpoints();
     fill_hunts(&cluster, &hunt_of_each(2)[1..], 32).await;

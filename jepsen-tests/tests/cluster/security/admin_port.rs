@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::connections::{TIMEOUT, any_port_config, cramped_node, reader_with_token, shake_hands};
-use crate::support::{get, is_possible, prepare_on, start_cluster, start_nodes};
+use crate::support::{get, prepare_on, start_cluster, start_nodes};
 
 /// Sends a request of this method and `target`, with these `headers`. Returns the whole answer.
 async fn exchange(
@@ -104,26 +104,18 @@ async fn busy_scrapers_and_browsers_leave_a_connection_for_probes() {
     busy.shutdown().await;
 }
 
-/// Prepares a node in a network namespace, which only the calling thread reaches. Returns `None`
-/// where namespaces cannot be made.
-fn distant_node() -> Option<(Network, TempDir, Cluster)> {
-    let network = Network::create(1);
-    let reason = network.as_ref().err().map(ToString::to_string);
-    if !is_possible(reason.as_deref()) {
-        return None;
-    }
-    let network = network.ok()?;
+/// Prepares a node in a network namespace, which only the calling thread reaches.
+fn distant_node() -> (Network, TempDir, Cluster) {
+    let network = Network::create(1).expect("this test needs network namespaces");
     network.enter().expect("entered");
     let dir = TempDir::with_prefix("huntlog-test-").expect("a directory");
     let cluster = prepare_on(&network, dir.path(), 1, "");
-    Some((network, dir, cluster))
+    (network, dir, cluster)
 }
 
 #[tokio::test]
 async fn remote_callers_need_tls_and_an_identity() {
-    let Some((_network, _dir, mut cluster)) = distant_node() else {
-        return;
-    };
+    let (_network, _dir, mut cluster) = distant_node();
     let secrets = cluster.secure(&reader_with_token("scraper", "hlt_a"));
     let address = cluster.nodes()[0].spec().admin_address();
     secrets.issue("unknown", "client/unknown", valid_for(1));
@@ -172,9 +164,7 @@ async fn remote_callers_need_tls_and_an_identity() {
 
 #[tokio::test]
 async fn an_insecure_node_warns_and_refuses_a_token_in_the_clear() {
-    let Some((_network, _dir, mut cluster)) = distant_node() else {
-        return;
-    };
+    let (_network, _dir, mut cluster) = distant_node();
     cluster.secure(&reader_with_token("scraper", "hlt_a"));
     let plain = [
         ("HUNTLOG_TLS__MODE", "off"),

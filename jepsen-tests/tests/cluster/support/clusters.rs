@@ -30,7 +30,6 @@ pub(crate) async fn bring_up(cluster: &mut Cluster, id: u64) {
 /// Prepares nodes that run the [`previous_release`](super::previous_release), which must be built.
 pub(crate) fn prepare_previous(nodes: u64, partitions: u32) -> Cluster {
     let old = super::old_release(&super::previous_release());
-    let old = old.expect("scripts/upgrade has built the previous release");
     let mut cluster = prepare(nodes, partitions, LONG_TIMERS);
     for node in cluster.nodes_mut() {
         node.set_program(&old);

@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-#[expect(clippy::print_stdout, reason = "a test that is skipped says why")]
-pub(crate) fn is_possible(reason: Option<&str>) -> bool {
-    if let Some(reason) = reason {
-        println!("skipped: {reason}");
+/// Fails the test if something that it needs is `missing`. An early return would count as a pass.
+#[track_caller]
+pub(crate) fn require(missing: Option<&str>) {
+    if let Some(reason) = missing {
+        panic!("this test cannot run here: {reason}");
     }
-    reason.is_none()
 }
 
 pub(crate) fn repository() -> PathBuf {
@@ -15,20 +15,26 @@ pub(crate) fn repository() -> PathBuf {
     tests.parent().expect("it is in the repository").to_owned()
 }
 
-/// The path of the recorded hunt, if one is given.
-pub(crate) fn recorded_hunt() -> Option<PathBuf> {
-    std::env::var_os("TEST_RECORDED_HUNT").map(Into::into)
+/// The path of the recorded hunt.
+pub(crate) fn recorded_hunt() -> PathBuf {
+    let path = std::env::var_os("TEST_RECORDED_HUNT");
+    path.expect("this test needs TEST_RECORDED_HUNT").into()
 }
 
-/// Returns the binary of the release `name`, if `scripts/upgrade NAME` has built it.
-pub(crate) fn old_release(name: &str) -> Option<PathBuf> {
+/// Finds `file` in the build directory.
+fn in_target(file: &str) -> Option<PathBuf> {
+    let own = std::env::current_exe().expect("a test has a binary");
+    let mut places = own.ancestors().map(|dir| dir.join(file));
+    places.find(|place| place.is_file())
+}
+
+/// Returns the node's binary of the release `name`.
+pub(crate) fn old_release(name: &str) -> PathBuf {
     let mut releases = include_str!("../../../../scripts/releases").lines();
-    let release = releases.find_map(|line| line.strip_prefix(name));
-    let (commit, _level) = release?.trim().split_once(' ')?;
-    let own = std::env::current_exe().expect("this test");
-    let target = own.ancestors().find(|dir| dir.join("upgrade").is_dir())?;
-    let node = target.join(format!("upgrade/{commit}/target/release/huntlog-node"));
-    node.is_file().then_some(node)
+    let release = releases.find_map(|line| line.strip_prefix(name)?.trim().split_once(' '));
+    let (commit, _level) = release.expect("a known release");
+    in_target(&format!("upgrade/{commit}/target/release/huntlog-node"))
+        .unwrap_or_else(|| panic!("this test needs {name}, which `scripts/upgrade {name}` builds"))
 }
 
 /// The name of the first release with the feature level before the latest.
@@ -37,13 +43,15 @@ pub(crate) fn previous_release() -> String {
     format!("v{}", version.expect("a release"))
 }
 
-/// The path of libfaketime, which shifts a process's clock. Prints why a test is skipped without it.
-pub(crate) fn libfaketime() -> Option<String> {
-    let entries = std::fs::read_dir("/usr/lib").ok()?.flatten();
+/// The path of libfaketime, which shifts a process's clock.
+pub(crate) fn libfaketime() -> String {
+    let entries = std::fs::read_dir("/usr/lib").expect("readable").flatten();
     let mut paths = entries.map(|entry| entry.path().join("faketime/libfaketime.so.1"));
     let found = paths.find(|library| library.is_file());
-    is_possible(found.is_none().then_some("there is no libfaketime"));
-    found.map(|library| library.display().to_string())
+    found
+        .expect("this test needs libfaketime")
+        .display()
+        .to_string()
 }
 
 /// The number in the environment variable `name`.
@@ -51,10 +59,8 @@ pub(crate) fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |text| text.parse().expect("a number"))
 }
 
-/// The Python interpreter in the virtual environment that `scripts/test` makes, if it exists.
-pub(crate) fn interpreter() -> Option<PathBuf> {
-    let own = std::env::current_exe().expect("a test has a binary");
-    own.ancestors()
-        .map(|directory| directory.join("python/bin/python"))
-        .find(|python| python.is_file())
+/// The Python interpreter of the tests' virtual environment.
+pub(crate) fn interpreter() -> PathBuf {
+    in_target("python/bin/python")
+        .expect("this test needs `jepsen-tests/python/environment target/python`")
 }

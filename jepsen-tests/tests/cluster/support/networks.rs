@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use super::{is_possible, start_nodes};
+use super::{require, start_nodes};
 
 /// Prepares nodes in the namespaces of `network`, with their files in `dir`.
 pub(crate) fn prepare_on(network: &Network, dir: &Path, nodes: u64, extra: &str) -> Cluster {
@@ -22,11 +22,9 @@ pub(crate) fn prepare_on(network: &Network, dir: &Path, nodes: u64, extra: &str)
     Cluster::prepare_at(dir, (1..=nodes).map(spec).collect(), extra).expect("files")
 }
 
-/// Runs `test` on a new cluster, whose configurations end in `extra`. Skips it without namespaces.
+/// Runs `test` on a new cluster, whose configurations end in `extra`.
 pub(crate) fn on_network(nodes: u64, extra: &str, test: impl AsyncFnOnce(&Network, &mut Cluster)) {
-    if !is_possible(Plan::namespaces_missing().as_deref()) {
-        return;
-    }
+    require(Plan::namespaces_missing().as_deref());
     // The runtime's threads inherit this thread's namespace.
     let network = Network::create(nodes).expect("a network");
     network.enter().expect("entered");

@@ -112,11 +112,9 @@ fn check_what_ifs(replica: &Replica, guesses: &[Guess]) {
 }
 
 #[test]
+#[ignore = "needs TEST_RECORDED_HUNT: scripts/test --ci"]
 fn a_recorded_hunt_reproduces_its_published_results() {
-    let Some(path) = std::env::var_os("TEST_RECORDED_HUNT") else {
-        println!("skipped: TEST_RECORDED_HUNT is not set");
-        return;
-    };
+    let path = std::env::var_os("TEST_RECORDED_HUNT").expect("TEST_RECORDED_HUNT is set");
     let recording = std::fs::read_to_string(path).expect("TEST_RECORDED_HUNT is readable");
     let guesses = guesses(&recording);
     let mut replica = Replica::new();

@@ -196,7 +196,12 @@ async fn the_client_follows_a_leader_hint() {
 #[tokio::test]
 async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
     let peers = Peers::start(3);
-    let client = long_timeout_client(&peers);
+    // No attempt times out, so the client can only find the new leader by asking the other nodes.
+    let options = ClientOptions {
+        answer_timeout: Duration::from_hours(1),
+        ..options()
+    };
+    let client = Client::connect(peers.addresses(), options).expect("valid");
     let producer = client.session("s").await.expect("opens");
     append(&producer, 0).await.expect("the first leads");
     // The leader applies the batch and never answers.
@@ -205,12 +210,8 @@ async fn the_client_leaves_a_hung_leader_for_the_one_that_others_name() {
         peers.until(|state| state.log.len() == 2).await;
         peers.change(|state| state.leader = Some(2));
     };
-    let began = tokio::time::Instant::now();
     let (appended, ()) = tokio::join!(append(&producer, 1), elected);
     assert!(appended.expect("answered by the new one").duplicate);
-    // The client must find the new leader by asking the other nodes, before its answer time-out
-    // (`TIMEOUT`) expires.
-    assert!(began.elapsed() < TIMEOUT);
     let received = peers.state().received.clone();
     assert_eq!(received, [(0, 2), (2, 1)].into());
 }

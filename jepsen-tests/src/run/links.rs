@@ -321,8 +321,11 @@ mod tests {
     }
 
     fn passes(from: &mut StdStream, to: &mut StdStream) -> bool {
-        let limit = Some(Duration::from_millis(250));
-        to.set_read_timeout(limit).expect("not zero");
+        passes_within(Duration::from_secs(30), from, to)
+    }
+
+    fn passes_within(limit: Duration, from: &mut StdStream, to: &mut StdStream) -> bool {
+        to.set_read_timeout(Some(limit)).expect("not zero");
         from.write_all(b"x").expect("there is room");
         to.read_exact(&mut [0]).is_ok()
     }
@@ -368,7 +371,10 @@ mod tests {
                     true => (&mut near, &mut far),
                     false => (&mut far, &mut near),
                 };
-                assert!(!passes(from, to), "{rule:?}");
+                assert!(
+                    !passes_within(Duration::from_millis(250), from, to),
+                    "{rule:?}"
+                );
                 assert!(network.dropped_frames().expect("counted") > 0, "{rule:?}");
                 network.set_rules(&[]).expect("taken back");
                 to.set_read_timeout(Some(Duration::from_secs(10)))

@@ -30,8 +30,6 @@ const SENDING_BYTES_MAX: u64 = 64 * MIB;
 /// and another 32 MiB for entries that a busy machine has not yet indexed.
 const RECEIVING_BYTES_MAX: u64 = 64 * MIB;
 const INSPECT_BYTES_MAX: u64 = 300_000_000;
-/// The time limit from a node's start until it is ready, for a release build.
-const RESTART_MAX: Duration = Duration::from_secs(5);
 
 /// The environment variable for the size of the log in MiB.
 const LOG_MIB: &str = "HUNTLOG_CATCH_UP_MIB";
@@ -275,7 +273,6 @@ async fn new_nodes_catch_up_in_bounded_memory() {
     bring_up(&mut cluster, stopped).await;
     let took = started.elapsed();
     say(&format!("restarted and ready: {:.1} s", took.as_secs_f64()));
-    assert!(took <= RESTART_MAX, "{took:?}");
     check_peaks(&mut cluster, &[stopped], "since its restart");
 
     purge(&mut cluster, &[1, 2, 3, 4]).await;

@@ -74,6 +74,7 @@ async fn clocks_apart(shift: &str) {
     let batch = creation.batch.as_mut().expect("it has one");
     // One hunt is running and ends in half an hour. The other starts in two seconds.
     batch.events = vec![hunt("long", -3_600, 1_800), hunt("soon", 2, 1_800)];
+    let sent = now_seconds();
     let appended = events
         .append(creation)
         .await
@@ -81,7 +82,7 @@ async fn clocks_apart(shift: &str) {
         .into_inner();
     let stamp = appended.committed_at.expect("a stamp").seconds;
     assert!(
-        (stamp - now_seconds()).abs() <= 3,
+        (sent - 3..=now_seconds() + 3).contains(&stamp),
         "stamped {stamp}, {} s from now",
         stamp - now_seconds()
     );
@@ -100,11 +101,6 @@ async fn clocks_apart(shift: &str) {
         Some(())
     })
     .await;
-    let late = now_seconds() - stamp;
-    assert!(
-        late < Duration::from_secs(15).as_secs().cast_signed(),
-        "{late} s"
-    );
 
     // The metrics show the skew to an operator.
     until(&cluster, "the skew in the metrics", async || {

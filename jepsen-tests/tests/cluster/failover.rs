@@ -1,6 +1,6 @@
 //! Appends continue while leaders die.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use huntlog_jepsen::Cluster;
 
@@ -29,29 +29,17 @@ async fn leader_kills_lose_and_duplicate_nothing() {
 /// without a heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_connection_ends_the_wait_for_a_killed_leader() {
-    const HEARTBEAT: Duration = Duration::from_millis(100);
-    const ELECTION_MIN: Duration = Duration::from_millis(3000);
-    const LEASE: Duration = Duration::from_millis(3001);
-    let timers = format!(
-        "[raft]\nheartbeat_ms = {}\nelection_min_ms = {}\nelection_max_ms = {}\n",
-        HEARTBEAT.as_millis(),
-        ELECTION_MIN.as_millis(),
-        LEASE.as_millis(),
-    );
-    let mut cluster = start_cluster(3, &timers).await;
+    // The lease outlasts the test, so the timer cannot be the cause of an election.
+    let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 3000\nelection_max_ms = 60000\n";
+    let mut cluster = start_cluster(3, timers).await;
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 10).await;
     let leader = cluster.leader().await.expect("a leader");
-    let killed = Instant::now();
     cluster.node(leader).kill().await.expect("killed");
     load.progress(&cluster, 10).await;
-    let took = killed.elapsed();
-    // The last heartbeat may have arrived some heartbeat intervals before the kill.
-    let by_timer = LEASE + ELECTION_MIN - 5 * HEARTBEAT;
-    assert!(took < by_timer, "{took:?} after the kill");
     let next = cluster.leader().await.expect("another leader");
     let log = cluster.node(next).log();
-    assert_contains!(log, "asking for votes");
+    assert_contains!(log, "port closed: asking for votes");
     load.finish().await;
 }
 

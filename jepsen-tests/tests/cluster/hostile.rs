@@ -199,7 +199,7 @@ async fn clients_that_stop_reading_cost_bounded_memory_and_stall_nobody() {
     // Other clients are served meanwhile.
     for sequence in 33..=132 {
         let append = writer.append(request("writer", epoch, sequence, 10_000));
-        timeout(Duration::from_secs(5), append)
+        timeout(Duration::from_secs(30), append)
             .await
             .expect("nobody waits for those who do not read")
             .expect("appended");

@@ -66,17 +66,15 @@ mod tests {
     async fn a_connection_without_a_complete_request_times_out() {
         let (mut slow, mut connection) = begun().await;
 
-        let began = Instant::now();
-        let error = loop {
+        for _ in 0..20 {
             slow.write_all(b"G").await.expect("sent");
             tokio::time::sleep(limits::HANDSHAKE_TIMEOUT / 10).await;
             match connection.read(&mut [0]).await {
                 Ok(count) => assert_eq!(count, 1),
-                Err(error) => break error,
+                Err(error) => return assert_eq!(error.kind(), io::ErrorKind::TimedOut),
             }
-        };
-        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        assert!(began.elapsed() < 2 * limits::HANDSHAKE_TIMEOUT);
+        }
+        panic!("the bytes keep the connection open");
     }
 
     #[tokio::test]

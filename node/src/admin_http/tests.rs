@@ -177,7 +177,7 @@ async fn the_server_stops_despite_an_open_connection() {
     ask(&mut idle).await;
 
     node.stop.send(()).expect("still serving");
-    let deadline = limits::ADMIN_DRAIN_TIMEOUT * 5;
+    let deadline = limits::ADMIN_IDLE_TIMEOUT / 2;
     tokio::time::timeout(deadline, node.task)
         .await
         .expect("stops in time")

@@ -30,17 +30,17 @@ async fn wait_for_event(mut subscription: Streaming<SubscribeResponse>) {
 async fn sighup_reloads_the_files() {
     let (cluster, secrets) = secure_cluster(1, "").await;
     let node = &cluster.nodes()[0];
-    let twice = async {
-        for _ in 0..2 {
-            secrets.certify_node(node.spec(), valid_for(90));
-            send_signal(node.pid(), Signal::HUP);
-            wait_for_renewal(&cluster, node.spec(), &secrets).await;
+    let began = tokio::time::Instant::now();
+    for reloads in 1..=10 {
+        secrets.certify_node(node.spec(), valid_for(90));
+        send_signal(node.pid(), Signal::HUP);
+        wait_for_renewal(&cluster, node.spec(), &secrets).await;
+        let periodic_max = 2 + began.elapsed().as_secs() / RELOAD_INTERVAL.as_secs();
+        if reloads > periodic_max {
+            return;
         }
-    };
-    // The periodic reload cannot run twice within one interval, so the signal must be the cause.
-    timeout(RELOAD_INTERVAL, twice)
-        .await
-        .expect("reloaded by the signal");
+    }
+    panic!("the files were not reloaded more often than by the timer");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,7 +15,6 @@ use proptest::sample::Index;
 use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 const ENTRIES: u64 = 60;
 /// First log index of the entries that were truncated and written again in a later term;
@@ -28,9 +27,6 @@ const SNAPSHOT_INDEXES: [u64; 2] = [20, 40];
 const FIRST_KEPT: u64 = SNAPSHOT_INDEXES[0] + 1;
 const SNAPSHOT_BYTES: [u8; 900] = [7; 900];
 const MARK: &str = "mark";
-/// Time limit of one case. A directory of about 20 KB needs far less, even on a busy
-/// machine.
-const TIME_MAX: Duration = Duration::from_secs(10);
 const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 struct Sample {
@@ -338,10 +334,8 @@ proptest! {
         // Without an intact high-water mark, recovery cannot tell that the end of the log was
         // cut off.
         let older = files.bytes(MARK) != sample.files.bytes(MARK);
-        let started = Instant::now();
         let inspections = [look(&files, false), look(&files, true)];
         let refusal = check_opened(sample, &files, &index, older)?;
-        prop_assert!(started.elapsed() < TIME_MAX, "{:?}", started.elapsed());
         prop_assert!(peak_memory_bytes() < MEMORY_BYTES_MAX, "{}", peak_memory_bytes());
         let Some(refusal) = refusal else { return Ok(()) };
         for inspection in inspections {

@@ -19,6 +19,10 @@ use crate::disk::{DiskError, LoopDisk};
 use crate::node::{NodeProcess, ProcessError};
 use crate::secrets::{Secrets, tls_channel, write_access};
 
+/// Raft timeouts that are long enough to avoid spurious elections on a busy host.
+pub const LONG_TIMERS: &str =
+    "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
+
 /// The interval between checks of a node's status. The node is another process, so
 /// there is no event to await.
 const POLL: Duration = Duration::from_millis(20);
@@ -528,8 +532,6 @@ fn ports_free(spec: &NodeSpec) -> Result<(), ClusterError> {
 /// unoptimised nodes share the CPU cores. With short timers, a node that gets no CPU time for a
 /// while would be taken for dead. `huntlog-jepsen run` and `matrix` use the defaults.
 fn with_timers(extra: &str) -> String {
-    const LONG_TIMERS: &str =
-        "[raft]\nheartbeat_ms = 50\nelection_min_ms = 150\nelection_max_ms = 300\n";
     match extra.contains("[raft]") {
         true => extra.to_owned(),
         false => format!("{extra}\n{LONG_TIMERS}"),

@@ -32,7 +32,7 @@ mod throttle;
 pub mod upgrade;
 mod values;
 
-pub use cluster::{Cluster, ClusterError, channel};
+pub use cluster::{Cluster, ClusterError, LONG_TIMERS, channel};
 pub use command::CommandError;
 pub use config::NodeSpec;
 pub use disk::{DiskError, LoopDisk};

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -283,9 +284,8 @@ async fn an_interrupted_run_stops_and_removes_its_cluster() {
         assert!(Instant::now() < deadline, "three nodes have not started");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    let pid = running.id().expect("it runs").to_string();
-    let sent = Command::new("kill").args(["-INT", &pid]).status().await;
-    assert!(sent.expect("kill starts").success());
+    let pid = Pid::from_raw(running.id().expect("it runs").cast_signed());
+    kill_process(pid.expect("not 0"), Signal::INT).expect("it runs");
     let status = running.wait().await.expect("it ends");
     assert_eq!(status.code(), Some(1));
     assert_eq!(processes_of(dir.path()), 0);

@@ -64,6 +64,17 @@ impl User {
         nodes.iter().map(|node| node["pid"].as_i64()).collect()
     }
 
+    /// A single check would fail during an election.
+    fn wait_until_healthy(&self) {
+        for _ in 0..300 {
+            if self.run("cluster health").status.success() {
+                return;
+            }
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        self.succeed("cluster health");
+    }
+
     fn data(&self, path: &str) -> PathBuf {
         self.home.path().join(".local/share/huntlog").join(path)
     }
@@ -92,7 +103,7 @@ fn concurrent_and_repeated_starts_create_one_cluster() {
         (user.pids_after(up), other.join().expect("no panic"))
     });
     assert_eq!((&first, user.processes()), (&second, 3));
-    user.succeed("cluster health");
+    user.wait_until_healthy();
     user.fail("cluster up --nodes 5", 2, "--nodes 3 --partitions 3");
     user.fail("cluster up --name other --port PORT", 2, "another --port");
 
@@ -206,7 +217,7 @@ fn other_processes_are_never_signalled() {
     fs::write(&path, &record).expect("written");
     assert_eq!(codes, [Some(3), Some(3), Some(2)].repeat(4));
     assert!(bystander.wait().expect("it ends").success());
-    user.succeed("cluster health");
+    user.wait_until_healthy();
 }
 
 #[test]

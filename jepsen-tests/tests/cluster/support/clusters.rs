@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use huntlog_client::{Client, ClientOptions};
+pub(crate) use huntlog_jepsen::LONG_TIMERS;
 use huntlog_jepsen::{Cluster, NodeProcess, NodeSpec};
-
-/// Raft timeouts that are long enough to avoid spurious elections on a busy host.
-pub(crate) const LONG_TIMERS: &str =
-    "[raft]\nheartbeat_ms = 100\nelection_min_ms = 700\nelection_max_ms = 1000\n";
 
 /// Writes the configurations of a cluster, which end in `extra`.
 pub(crate) fn prepare(nodes: u64, partitions: u32, extra: &str) -> Cluster {

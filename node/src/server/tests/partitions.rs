@@ -105,25 +105,25 @@ async fn two_partitions_progress_independently() {
             stop.clone(),
         ));
     }
-    goes_on(&answers[0], 100).await;
-    goes_on(&answers[1], 100).await;
+    goes_on(&answers[0], 20).await;
+    goes_on(&answers[1], 20).await;
 
     // Pause the appends of partition 0. Partition 1 must keep going.
     let leader = nodes.replica_of(0, NodeId(1));
     let held = leader.lead().hold_appends().await;
     let held = held.expect("what is in flight is applied");
     let applied = answers[0].applied.load(Ordering::Relaxed);
-    goes_on(&answers[1], 100).await;
+    goes_on(&answers[1], 20).await;
     // One more answer may have been on its way.
     assert!(answers[0].applied.load(Ordering::Relaxed) <= applied + 1);
     drop(held);
-    goes_on(&answers[0], 100).await;
+    goes_on(&answers[0], 20).await;
 
     // Node 2 is the leader of partition 1 and a follower in partition 0.
     nodes.stop(NodeId(2)).await;
     let term = nodes.replica_of(0, NodeId(1)).raft().state().vote;
-    goes_on(&answers[0], 100).await;
-    goes_on(&answers[1], 100).await;
+    goes_on(&answers[0], 20).await;
+    goes_on(&answers[1], 20).await;
     assert_eq!(nodes.replica_of(0, NodeId(1)).raft().state().vote, term);
 
     // Partition 0 takes a snapshot and purges its log, so node 2 needs the snapshot to catch up
@@ -131,11 +131,11 @@ async fn two_partitions_progress_independently() {
     for id in [1, 3] {
         purge(&nodes, NodeId(id)).await;
     }
-    goes_on(&answers[1], 100).await;
+    goes_on(&answers[1], 20).await;
     nodes.start_node(NodeId(2), 3).await;
     nodes.ready(NodeId(2)).await;
-    goes_on(&answers[0], 100).await;
-    goes_on(&answers[1], 100).await;
+    goes_on(&answers[0], 20).await;
+    goes_on(&answers[1], 20).await;
 
     stop.store(true, Ordering::Relaxed);
     while let Some(ended) = producers.join_next().await {

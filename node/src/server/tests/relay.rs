@@ -31,6 +31,9 @@ impl Placed {
         let nodes = Nodes::start_with(4, |config| {
             config.cluster.partitions = 4;
             config.cluster.balance_after_seconds = 0;
+            // The nodes share two threads, which hundreds of streams can occupy for seconds. With
+            // a shorter lease, a node would take that for a silent leader and end the streams.
+            config.raft.election_max_ms = 10_000;
         })
         .await;
         let request = v1::SetPlacementRequest {
@@ -38,7 +41,7 @@ impl Placed {
             heal_after: None,
         };
         let mut admin = AdminServiceClient::new(nodes.client_endpoint(NodeId(1)).connect_lazy());
-        admin.set_placement(request).await.expect("set");
+        eventually(async || admin.set_placement(request).await).await;
         let partition = PartitionId(1);
         let relay = eventually(async || {
             let deadline = tokio::time::Instant::now() + crate::limits::HELLO_TIMEOUT;
@@ -96,10 +99,10 @@ impl Placed {
             start: Some(start),
             ..subscription(self.partition, Vec::new())
         };
-        let subscribed = EventServiceClient::new(channel.clone())
-            .subscribe(request)
-            .await;
-        subscribed.expect("relayed").into_inner()
+        let mut events = EventServiceClient::new(channel.clone());
+        eventually(async || events.subscribe(request.clone()).await)
+            .await
+            .into_inner()
     }
 
     async fn read(&self, channel: &Channel) -> Streaming<v1::ReadResponse> {
@@ -107,8 +110,10 @@ impl Placed {
             partition: self.partition,
             ..Default::default()
         };
-        let read = EventServiceClient::new(channel.clone()).read(request).await;
-        read.expect("relayed").into_inner()
+        let mut events = EventServiceClient::new(channel.clone());
+        eventually(async || events.read(request.clone()).await)
+            .await
+            .into_inner()
     }
 }
 

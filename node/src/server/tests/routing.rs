@@ -13,6 +13,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
 use tonic_types::StatusExt as _;
 
+use super::placement::eventually;
 use super::*;
 use crate::limits;
 
@@ -45,8 +46,9 @@ pub(super) async fn open_session(
         nonce: vec![1; 8].into(),
         epoch: 0,
     };
-    let opened = EventServiceClient::new(channel).open_session(request).await;
-    let epoch = opened.expect("opened").into_inner().epoch;
+    let mut events = EventServiceClient::new(channel);
+    let opened = eventually(async || events.open_session(request.clone()).await).await;
+    let epoch = opened.into_inner().epoch;
     move |sequence: u64, hunt: &str| {
         let clue = v1::Clue {
             id: "c".to_owned(),

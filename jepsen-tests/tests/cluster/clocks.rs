@@ -1,7 +1,7 @@
 //! Clocks that are an hour apart: no hunt ends early, and the log's time does not
 //! freeze.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use huntlog_client::event;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;

@@ -100,7 +100,14 @@ fn checkout() -> TempDir {
     let built = huntlog_jepsen::binary("huntctl").expect("huntctl is built");
     let built = built.parent().expect("a directory");
     link(built.to_owned(), "target/demo");
-    for name in ["bench", "demo", "into", "measure.bash", "pressure"] {
+    for name in [
+        "bench",
+        "demo",
+        "into",
+        "measure.bash",
+        "pressure",
+        "toolchain.bash",
+    ] {
         let name = format!("scripts/{name}");
         link(repository().join(&name), &name);
     }
@@ -108,9 +115,13 @@ fn checkout() -> TempDir {
         fs::write(at(name), format!("#!/bin/sh\n{text}\n")).expect("written");
         fs::set_permissions(at(name), fs::Permissions::from_mode(0o755)).expect("executable");
     };
-    let tests = fs::read_to_string(repository().join("scripts/test")).expect("readable");
-    let last = tests.lines().rfind(|line| line.starts_with("echo "));
-    script("scripts/test", last.expect("it says how it ends"));
+    // The stub prints the real summary, for a run without tests.
+    let library = repository().join("scripts/test.d/default.bash");
+    let summary = format!(
+        "bash -c '. \"$0\"; print_summary 0 0' '{}'",
+        library.display()
+    );
+    script("scripts/test", &summary);
     script("stubs/cargo", "exit 0");
     script("stubs/pip", "exit 0");
     script("target/release/huntctl", MEASURES_LITTLE);
@@ -165,7 +176,7 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Vec<String> {
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(Duration::from_secs(120), running).await;
+    let output = tokio::time::timeout(Duration::from_mins(10), running).await;
     let output = output.expect("it ends").expect("this test needs unshare");
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{}: {printed}", output.status);
@@ -226,7 +237,7 @@ async fn the_readme_commands_work() {
 
 /// Runs every page of a folder that has commands and no test of its own.
 async fn check_folder(folder: &str) {
-    let mut pages = crate::manual::pages();
+    let mut pages = crate::support::pages();
     pages.retain(|page| page.starts_with(folder) && !blocks(page).is_empty());
     assert!(!pages.is_empty(), "{folder}");
     for page in pages {

@@ -1,4 +1,6 @@
 //! Tests on real clusters: acknowledged events stay, whichever nodes die.
+//!
+//! Many need root or the tools of `.ci/install`, and fail without them.
 
 mod catch_up;
 mod clocks;
@@ -20,7 +22,6 @@ mod hostile;
 mod http;
 mod installed;
 mod keyed_cli;
-mod manual;
 mod members;
 mod monitoring;
 mod networks;
@@ -33,7 +34,6 @@ mod placement;
 mod power_loss;
 mod recorded_hunt;
 mod recovery;
-mod references;
 mod released;
 mod security;
 mod slow_clients;

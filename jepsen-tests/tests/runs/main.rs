@@ -1,6 +1,7 @@
 //! Tests of the command line: its refusals, and that a run leaves nothing behind.
 
 mod simulated;
+mod verdict;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,8 @@ use std::time::{Duration, Instant};
 use huntlog_jepsen::run::Plan;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
+
+use verdict::assert_valid_run;
 
 fn harness() -> Command {
     // Under `nohup` the test would inherit an ignored SIGHUP.
@@ -29,12 +32,8 @@ fn refused(words: &str, last: &[&str]) -> String {
 }
 
 fn run(out: &Path, seconds: u32, more: &[&str]) -> Command {
-    run_workload("log", out, seconds, more)
-}
-
-fn run_workload(workload: &str, out: &Path, seconds: u32, more: &[&str]) -> Command {
     let mut command = harness();
-    command.args(["run", "--workload", workload, "--rate", "50"]);
+    command.args(["run", "--workload", "log", "--rate", "50"]);
     command.arg("--time").arg(seconds.to_string());
     command.arg("--out").arg(out.join("run")).args(more);
     command
@@ -167,10 +166,7 @@ fn a_malformed_history_file_is_reported_with_its_line() {
 #[test]
 fn a_run_without_faults_is_valid_and_leaves_its_files() {
     let dir = TempDir::new().expect("a directory");
-    let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback"])
-        .output()
-        .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    assert_valid_run(&dir.path().join("run"), 5, "--workload log --nemesis none");
     let out = dir.path().join("run");
     for name in [
         "history.jsonl",
@@ -196,10 +192,11 @@ fn a_run_without_faults_is_valid_and_leaves_its_files() {
 #[test]
 fn a_run_over_tls_is_valid_and_prints_its_reproduction_command() {
     let dir = TempDir::new().expect("a directory");
-    let output = run(dir.path(), 5, &["--nemesis", "none", "--loopback", "--tls"])
-        .output()
-        .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    assert_valid_run(
+        &dir.path().join("run"),
+        5,
+        "--workload log --nemesis none --tls",
+    );
     assert!(dir.path().join("run/node1/node.pem").is_file());
     let page = fs::read_to_string(dir.path().join("run/summary.html")).expect("written");
     assert!(page.contains(" --loopback --tls --out DIR"));
@@ -208,11 +205,11 @@ fn a_run_over_tls_is_valid_and_prints_its_reproduction_command() {
 #[test]
 fn routing_sessions_write_to_every_partition() {
     let dir = TempDir::new().expect("a directory");
-    let more = ["--nemesis", "none", "--loopback", "--partitions", "3"];
-    let output = run_workload("spread", dir.path(), 5, &more)
-        .output()
-        .expect("it starts");
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    assert_valid_run(
+        &dir.path().join("run"),
+        5,
+        "--workload spread --nemesis none --partitions 3",
+    );
     let history = fs::read_to_string(dir.path().join("run/history.jsonl")).expect("written");
     for suffix in ["@1\"", "@2\""] {
         let mut answers = history.lines().filter(|line| line.contains("\"ok\""));

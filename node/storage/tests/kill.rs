@@ -64,7 +64,7 @@ fn child(dir: &str) {
         .map_or(0, |last| last.index + 1)
         .saturating_sub(2)
         .max(log.committed().map_or(0, |c| c.index + 1));
-    println!("cut {keep}");
+    writeln!(std::io::stdout(), "cut {keep}").unwrap();
     log.truncate_after(
         keep.checked_sub(1).and_then(|index| log.id_at(index)),
         say(format!("kept {keep}")),

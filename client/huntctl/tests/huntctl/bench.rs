@@ -151,6 +151,7 @@ async fn an_unreachable_metrics_address_exits_with_4() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = taken.local_addr().expect("bound").port().to_string();
@@ -161,6 +162,7 @@ async fn a_port_in_use_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_short_run_reports_every_figure_and_cleans_up() {
     let dir = spawn_dir();
     let arguments = [
@@ -231,6 +233,7 @@ async fn a_short_run_reports_every_figure_and_cleans_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn failover_loses_no_event_and_a_failed_assertion_exits_with_3() {
     let kills = ["bench", "failover", "--spawn", "3", "--kills", "2"];
     let condition = ["--assert", "lost=0,duplicated=0,recovery_median<1us"];
@@ -241,6 +244,7 @@ async fn failover_loses_no_event_and_a_failed_assertion_exits_with_3() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_load_over_partitions_is_delivered_and_read_back() {
     let line = "bench mix --spawn 1 --partitions 4 --batch 4 --rate 400 --warm-up 0s --duration 1s --verify --assert errors=0,rejected=0,undelivered=0 -o json";
     let output = huntctl(&Vec::from_iter(line.split(' '))).await;
@@ -250,6 +254,7 @@ async fn a_load_over_partitions_is_delivered_and_read_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_failover_of_some_partitions_measures_the_others_too() {
     let line = "bench failover --spawn 3 --partitions 4 --kills 1 --assert lost=0,others_max>0ms";
     let mut command = command(&Vec::from_iter(line.split(' ')));
@@ -271,6 +276,7 @@ fn processes_of(dir: &Path) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn an_interrupted_run_stops_and_removes_its_cluster() {
     let dir = spawn_dir();
     let arguments = ["bench", "append", "--spawn", "3", "--duration", "10m"];

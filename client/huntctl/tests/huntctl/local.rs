@@ -95,6 +95,7 @@ impl Drop for User {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn concurrent_and_repeated_starts_create_one_cluster() {
     let user = User::new(0);
     let up = "cluster up --port PORT --partitions 3 --tls";
@@ -133,6 +134,7 @@ fn concurrent_and_repeated_starts_create_one_cluster() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn purging_the_current_cluster_makes_a_running_one_current() {
     let (user, other) = (User::new(5), User::new(6));
     user.succeed("cluster up --nodes 1 --port PORT");
@@ -147,6 +149,7 @@ fn purging_the_current_cluster_makes_a_running_one_current() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn nodes_do_not_inherit_their_callers_file_lock() {
     let user = User::new(4);
     let path = user.home.path().join("lock");
@@ -163,6 +166,7 @@ fn nodes_do_not_inherit_their_callers_file_lock() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn a_failed_start_leaves_nothing() {
     let user = User::new(1);
     let is_clean = || user.processes() == 0 && !user.data("").exists();
@@ -189,6 +193,7 @@ fn a_failed_start_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn other_processes_are_never_signalled() {
     let user = User::new(2);
     user.succeed("cluster up --port PORT --nodes 1");
@@ -221,6 +226,7 @@ fn other_processes_are_never_signalled() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn other_clusters_and_contexts_are_left_alone() {
     let user = User::new(3);
     user.succeed("context add dev --endpoints 127.0.0.1:PORT");

@@ -114,6 +114,7 @@ async fn bad_input_is_refused_before_anything_runs() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn planned_configurations_pass_the_check() {
     let dir = directory(
         "players = 10_000\nevents = [{ name = 'a', rate = '1/s', size = '9 B' }]\ncluster = { nodes = 8, partitions = 6 }",
@@ -170,6 +171,7 @@ async fn a_load_that_no_cluster_carries_gets_no_recommendation_and_no_files() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn plan_predicts_plots_and_measures_a_handler_bottleneck() {
     let dir = directory(&format!("{SMALL}handler = '200ms'\nconcurrency = 2"));
     let output = huntctl(
@@ -192,6 +194,7 @@ async fn plan_predicts_plots_and_measures_a_handler_bottleneck() {
 }
 
 #[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_trial_survives_a_leader_kill_and_checks_the_p99_target() {
     // No election is that fast.
     let dir = directory(&format!("p99 = '20ms'\n{SMALL}handler = '1ms'"));

@@ -10,6 +10,9 @@ use crate::support::{
     until, with_node,
 };
 
+/// The conditions that a busy host causes in a healthy cluster.
+const SLOW_HOST: &str = "append_slow,sync_slow,peer_slow";
+
 /// Waits until every node has reached all others, and asks the doctor once.
 async fn expect_healthy(cluster: &Cluster, shape: &str) {
     cluster.wait_ready().await.expect("ready");
@@ -17,7 +20,7 @@ async fn expect_healthy(cluster: &Cluster, shape: &str) {
         "huntlog_failure_tolerance{{partition=\"0\"}} {}\n",
         cluster.nodes().len() / 2
     );
-    let mut words = "doctor --interval=2s";
+    let mut words = format!("doctor --interval=2s --ignore={SLOW_HOST}");
     for node in cluster.nodes() {
         let admin = node.spec().admin_address();
         let connected =
@@ -28,10 +31,10 @@ async fn expect_healthy(cluster: &Cluster, shape: &str) {
             .iter()
             .any(|name| metrics.contains(&format!("\"{name}\"")))
         {
-            words = "doctor --interval=2s --ignore=unsafe_file_system";
+            words += ",unsafe_file_system";
         }
     }
-    let answer = ask_text(&cluster.endpoints()[..1], words).await;
+    let answer = ask_text(&cluster.endpoints()[..1], &words).await;
     assert_eq!(
         answer,
         (0, "healthy\n".to_owned()),

@@ -1,6 +1,6 @@
 //! Tools, earlier releases and environment variables that a test finds on its host.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Fails the test if something that it needs is `missing`. An early return would count as a pass.
 #[track_caller]
@@ -8,11 +8,6 @@ pub(crate) fn require(missing: Option<&str>) {
     if let Some(reason) = missing {
         panic!("this test cannot run here: {reason}");
     }
-}
-
-pub(crate) fn repository() -> PathBuf {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    tests.parent().expect("it is in the repository").to_owned()
 }
 
 /// The path of the recorded hunt.

@@ -2,28 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use huntlog_client::proto::{EffectType, ErrorReason, EventType, RejectReason};
 
-use crate::support::{assert_contains, repository};
-
-/// Returns the paths of all Markdown files in the repository.
-pub(crate) fn pages() -> Vec<String> {
-    let listed = Command::new("git")
-        .args([
-            "ls-files",
-            "--cached",
-            "--others",
-            "--exclude-standard",
-            "*.md",
-        ])
-        .current_dir(repository())
-        .output();
-    let listed = String::from_utf8(listed.expect("there is git").stdout).expect("text");
-    assert_contains!(listed, "README.md");
-    listed.lines().map(str::to_owned).collect()
-}
+use crate::repository::{pages, repository};
 
 /// Returns a page's text without its code blocks.
 fn prose(page: impl AsRef<Path>) -> String {

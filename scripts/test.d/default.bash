@@ -1,0 +1,39 @@
+# shellcheck shell=bash
+# `scripts/test`: the tests that need only Rust and a C compiler. Their seeds are fixed.
+
+# test_crates ARGUMENT...: runs the tests of all crates. jemalloc is left out, since its build is long.
+# Many tests wait for timers, so even two cores have room for four.
+test_crates() {
+    workspace test --no-default-features --tests --no-fail-fast -- \
+        --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
+}
+
+# total WORD: adds up the tests that have `passed`, `failed` or are `ignored`.
+total() {
+    local count sum=0
+    while read -r count; do
+        sum=$((sum + count))
+    done < <(sed -n "s/^test result: .* \([0-9]*\) $1;.*/\1/p" "$scratch/results")
+    echo "$sum"
+}
+
+# print_summary PASSED LEFT_OUT
+print_summary() {
+    echo "test: $1 passed, $2 left out"
+    echo "The others need root, more tools or more time. To run everything: scripts/test --all"
+}
+
+run_default() {
+    local unbuilt
+    echo "test: building; the first build takes about 6 minutes on two cores, and the tests 3 more"
+    workspace build --no-default-features --bins --tests
+    took "the build"
+    if ! test_crates | tee "$scratch/results"; then
+        echo "test: FAILED; $(total passed) passed, and the failures are listed above" >&2
+        exit 1
+    fi
+    took "running the tests"
+    # These two targets are not compiled here, so their tests are counted in the source.
+    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/tests/{cluster,runs} | grep -c .)
+    print_summary "$(total passed)" $(($(total ignored) + unbuilt))
+}

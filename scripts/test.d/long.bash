@@ -1,0 +1,167 @@
+# shellcheck shell=bash
+# `scripts/test --all`: the parts that take too long for every change.
+
+parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http console notifier bugs seeds matrix disks catch-up)
+release_parts=(older-upgrades packages)
+chosen=()
+
+# Prints the lines of scripts/releases, but for this tree's version, from which there is no upgrade.
+earlier_releases() { grep -v -e '^#' -e "^v$(grep -m 1 -oP '^version = "\K[^"]+' Cargo.toml) " scripts/releases; }
+
+test_clusters() {
+    build_tests
+    workspace test --quiet --test cluster -- "$@" "${skips[@]}"
+}
+
+# Runs the ignored tests of one module on optimised nodes, whose directory is left in $release.
+test_release_clusters() {
+    cargo build --release --locked --quiet -p huntlog-node -p huntctl --bins
+    release=$(realpath "$target/release")
+    JEPSEN_BINARIES=$release test_clusters --ignored --test-threads 1 --nocapture "$@"
+}
+
+# Plants a bug in real nodes, and requires that one of ten runs of a minute finds it.
+find_stale_read() {
+    workspace build --quiet --bins --features planted-bugs
+    local run output
+    for run in {1..10}; do
+        output=$(JEPSEN_BUG=old-response-confirms-read "$target/debug/huntlog-jepsen" run \
+            --workload log --nemesis held-links --rate 100 --out "$scratch/held-$run") || true
+        if grep '^I6: ' <<<"$output"; then
+            return
+        fi
+    done
+    echo "test: no real run has found the planted stale read" >&2
+    return 1
+}
+
+# A real recovery has to find a planted bug for each of its invariants.
+find_recovery_bugs() {
+    local pair output
+    for pair in I22:backup-skips-read-index I22:backup-ignores-digest I23:cut-one-entry-late I24:fork-does-not-fence I25:cursor-id-ignored; do
+        output=$(JEPSEN_BUG=${pair#*:} workspace test --quiet --features planted-bugs \
+            --test cluster two_of_three_disks 2>&1) || true
+        grep --max-count 1 "${pair%:*}: " <<<"$output" ||
+            { echo "$output"$'\n'"test: no real run has found ${pair#*:}" >&2; return 1; }
+    done
+}
+
+# No simulated world moves all voters of a partition away from one that is cut off.
+find_dropped_vote() {
+    local output
+    output=$(JEPSEN_BUG=dropped-replica-votes workspace test --quiet --features planted-bugs \
+        --lib a_dropped_replica_neither_votes 2>&1) || true
+    grep --max-count 1 'I26: ' <<<"$output" ||
+        { echo "$output"$'\n'"test: no test has found dropped-replica-votes" >&2; return 1; }
+}
+
+# upgrade_from LINES: upgrades from the earlier releases that this sed program leaves.
+upgrade_from() {
+    local name
+    for name in $(earlier_releases | sed "$1" | cut -d ' ' -f 1); do
+        scripts/upgrade "$name"
+        scripts/upgrade "$name" --kills "$seed"
+    done
+}
+
+require_node_modules() { [[ -d jepsen-tests/browser/node_modules ]] || lacks "the npm packages that .ci/install installs"; }
+
+# Runs one of the parts that are too long for each run.
+long() {
+    case "$1" in
+        slow)
+            mapfile -t names < <(ignored_for "--all slow")
+            skip_without_recording the_real_hunt the_recorded_hunt
+            [[ -d /sys/fs/cgroup/blkio ]] || skip "a throttled disk, which needs cgroup v1" a_low_iops_disk
+            build_tests
+            scripts/python stubs -m slow
+            workspace test --quiet --test cluster --test runs --test huntctl -- --ignored "${names[@]}" "${skips[@]}"
+            ;;
+        faults)
+            test_clusters --ignored a_leader_whose_disk_hangs a_learner_with_a_slow_disk
+            "$target/debug/huntlog-jepsen" matrix --short --out "$scratch/short"
+            ;;
+        upgrade)
+            upgrade_from "1b; \$b; d"
+            jepsen-tests/python/environment "$target/python"
+            test_clusters --include-ignored --nocapture upgrade:: an_upgraded_cluster version_skew_is \
+                --skip write_the --skip older_releases
+            test_release_clusters released::
+            ;;
+        older-upgrades)
+            upgrade_from "1d; \$d"
+            test_clusters --ignored older_releases
+            ;;
+        conditions)
+            [[ -d /sys/fs/cgroup/memory ]] || skip "a memory limit, which needs cgroup v1" memory_near_the_cgroup
+            test_clusters --ignored --test-threads 3 monitoring:: --skip version_skew_is
+            ;;
+        security)
+            test_release_clusters security::
+            JEPSEN_BINARIES=$release "$target/debug/huntlog-jepsen" matrix --short --tls --out "$scratch/tls"
+            ;;
+        partitions) test_release_clusters partitions:: --skip monitoring:: ;;
+        placement) test_clusters --ignored --test-threads 1 placement:: --skip upgrade:: ;;
+        erasure) test_clusters --ignored --test-threads 2 erasure:: ;;
+        recovery)
+            build_tests
+            scripts/one-machine "$target/debug"
+            test_clusters --ignored --test-threads 1 recovery:: --skip write_the
+            ;;
+        networks) test_release_clusters networks:: ;;
+        past)
+            skip_without_recording the_real_hunt
+            test_release_clusters past::
+            ;;
+        python)
+            build_tests
+            scripts/python install
+            scripts/python slow
+            scripts/python faults
+            ;;
+        http)
+            require_node_modules
+            test_clusters --ignored --test-threads 1 http::
+            scripts/fuzz-http "$target/debug"
+            ;;
+        console)
+            has chromium || lacks "chromium for the part $1"
+            require_node_modules
+            test_clusters --ignored --nocapture console::
+            ;;
+        notifier)
+            has chromium || lacks "chromium for the part $1"
+            require_node_modules
+            jepsen-tests/python/environment "$target/python"
+            test_clusters --ignored --nocapture notifier:: --skip upgrade::
+            ;;
+        bugs)
+            scripts/prove --jobs 2
+            find_stale_read
+            find_recovery_bugs
+            find_dropped_vote
+            ;;
+        seeds) scripts/soak 1000 "$seed" 2 ;;
+        matrix)
+            # The workload `mixed` includes `log`, `claim` and `sessions`.
+            printf '%s\n' placement membership mixed spread group |
+                xargs --max-procs 3 -I {} scripts/jepsen matrix --workload {} --out "$scratch/{}"
+            ;;
+        disks) scripts/power-loss ;;
+        catch-up) scripts/catch-up ;;
+        packages) scripts/check-packages ;;
+    esac
+}
+
+run_long() {
+    choose_seed
+    for part in "${chosen[@]}"; do
+        echo "test: $part, at $(git rev-parse --short HEAD 2>/dev/null || echo "an unknown commit")"
+        long "$part"
+        took "$part"
+    done
+    for part in "${parts[@]}" "${release_parts[@]}"; do
+        [[ " ${chosen[*]} " == *" $part "* ]] || echo "left out: $part (scripts/test --all $part)"
+    done
+    took "the whole run" 0
+}

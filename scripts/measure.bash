@@ -87,7 +87,16 @@ spawn() {
 # Waits for the spawned benchmark to end, and returns its status.
 release() { cluster=(--spawn 3); wait "$owner"; }
 interrupt() { kill -INT "$owner"; release || true; }
-leader_id() { huntctl cluster status -o json | jq -r 'first(.. | .leader_id? // empty)'; }
+
+# Prints the leader's id. Waits during an election.
+leader_id() {
+    for _ in $(seq 300); do
+        { huntctl cluster status -o json || true; } | jq -er 'first(.. | .leader_id? // empty | select(. > 0))' && return
+        sleep 0.1
+    done
+    fail "there is no leader"
+}
+
 node_process() { pgrep -P "$owner" -f "/node$1/node.toml"; }
 
 # values FILTER NAME...: applies a jq filter to the array of these results. The figures, which are

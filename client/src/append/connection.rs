@@ -297,7 +297,7 @@ impl Connection {
         let result = match response.result {
             Some(v1::append_stream_response::Result::Appended(appended)) => Ok(appended),
             Some(v1::append_stream_response::Result::Failure(failure)) => {
-                let refusal = self.cluster.excuse_lag(refusal_of_failure(failure));
+                let refusal = self.cluster.retry_if_lagging(refusal_of_failure(failure));
                 self.streams.heed_quota(partition, &refusal);
                 Err(refusal)
             }

@@ -179,7 +179,7 @@ impl KeyedStream {
             let response = response.map_err(transport_refusal)?;
             let result = match response.result {
                 Some(InBand::Appended(appended)) => Ok(appended),
-                Some(InBand::Failure(it)) => Err(cluster.excuse_lag(refusal_of_failure(it))),
+                Some(InBand::Failure(it)) => Err(cluster.retry_if_lagging(refusal_of_failure(it))),
                 None => return Err(transport_refusal("a response has no result")),
             };
             let Some(caller) = self.in_flight.remove(&response.idempotency_key) else {

@@ -146,7 +146,7 @@ impl Cluster {
     }
 
     /// Makes a refusal transient if it only means that the node has yet to learn of a known pool.
-    pub(crate) fn excuse_lag(&self, refusal: Refusal) -> Refusal {
+    pub(crate) fn retry_if_lagging(&self, refusal: Refusal) -> Refusal {
         let in_pool = |partition: u64| {
             let original = self.partitions.get().copied().unwrap_or(u32::MAX);
             (u64::from(original)..u64::from(self.total())).contains(&partition)

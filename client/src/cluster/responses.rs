@@ -63,7 +63,7 @@ impl Cluster {
     /// Converts a failed call's status to a refusal. If the node belongs to another cluster,
     /// returns a WRONG_CLUSTER refusal instead.
     pub(crate) fn refusal_of(&self, address: &str, status: &Status) -> Refusal {
-        let refusal = self.excuse_lag(refusal_of_status(status));
+        let refusal = self.retry_if_lagging(refusal_of_status(status));
         // The node's cluster has replaced this client's.
         if refusal.reason == ErrorReason::HistoryForked {
             return refusal;

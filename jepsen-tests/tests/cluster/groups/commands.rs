@@ -15,7 +15,7 @@ pub(super) fn work(stage: &Stage, script: &str, flags: &str) -> Child {
     fs::write(stage.cluster.dir().join("handler"), script).expect("written");
     huntctl_on(&stage.cluster, &format!("group work g {flags}"))
         .args(["--exec", "sh handler"])
-        .stderr(fs::File::create(stage.cluster.dir().join("said")).expect("created"))
+        .stderr(fs::File::create(stage.cluster.dir().join("stderr")).expect("created"))
         .spawn()
         .expect("huntctl starts")
 }
@@ -86,7 +86,7 @@ async fn a_commands_exit_status_settles_its_delivery() {
         "g 0 8 1 1\n"
     );
     assert_eq!(stage.count_effects().await, 1);
-    let output = fs::read_to_string(stage.cluster.dir().join("said")).expect("written");
+    let output = fs::read_to_string(stage.cluster.dir().join("stderr")).expect("written");
     assert_contains!(
         output,
         "rejected: REJECT_REASON_HUNT_UNKNOWN",

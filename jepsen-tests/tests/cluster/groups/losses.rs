@@ -15,7 +15,7 @@ const LOST: &str = "retention has deleted events";
 /// Checks that a worker and every command tell of the group's loss, until it is acknowledged.
 async fn is_told_until_acknowledged(stage: &Stage) {
     let _worker = work(stage, "true", "-j 1");
-    let output = stage.cluster.dir().join("said");
+    let output = stage.cluster.dir().join("stderr");
     let has_warned = async || {
         fs::read_to_string(&output)
             .ok()

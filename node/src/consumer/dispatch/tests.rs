@@ -636,8 +636,8 @@ proptest! {
         let mut world = World::new(&keys, key_batch, budget_bytes);
         world.limits.group_keys_max = keys_max;
         world.step(Step::NewHost);
-        let calm = [Read, Deliver, End(2), End(1), End(0), ProgressCommit, Wait].repeat(4 * keys.len() + 8);
-        for step in steps.into_iter().chain(calm) {
+        let faultless = [Read, Deliver, End(2), End(1), End(0), ProgressCommit, Wait].repeat(4 * keys.len() + 8);
+        for step in steps.into_iter().chain(faultless) {
             world.step(step);
             world.check_memory();
         }

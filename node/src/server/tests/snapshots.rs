@@ -489,8 +489,8 @@ async fn a_failed_snapshot_write_is_not_fatal_and_is_retried() {
     std::fs::rename(&away, &dir).expect("moved back");
     let taken = partition.take_snapshot(TIMEOUT).await;
     assert!(taken.expect("there is a place again").log_index > first.log_index);
-    let calm = health.wait_for(|state| state.warnings.is_empty());
-    let calm = tokio::time::timeout(TIMEOUT, calm).await;
-    calm.expect("in time").expect("it runs");
+    let cleared = health.wait_for(|state| state.warnings.is_empty());
+    let cleared = tokio::time::timeout(TIMEOUT, cleared).await;
+    cleared.expect("in time").expect("it runs");
     nodes.stop_all().await;
 }

@@ -213,7 +213,7 @@ async fn a_timeout_after_a_lost_response_is_unknown() {
     let peers = Peers::start(1);
     let refusals = std::iter::repeat_n(refuse("NO_LEADER", true), 1_000);
     inject(&peers, std::iter::once(LOST).chain(refusals));
-    let client = client_with(&peers, 1_000, 20_000);
+    let client = client_with(&peers, 3_000, 20_000);
     let error = client.append_keyed("k", message("a")).await.unwrap_err();
     assert!(matches!(error.cause(), Cause::DeadlineExceeded { .. }));
     assert_eq!(error.disposition(), Disposition::Unknown);

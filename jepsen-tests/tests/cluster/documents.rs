@@ -91,7 +91,13 @@ fn checkout() -> TempDir {
     let at = |name: &str| dir.path().join(name);
     let link = |from: PathBuf, to: &str| symlink(from, at(to)).expect("linked");
     fs::create_dir(at("docs")).expect("made");
-    for name in ["cluster-configs", "client", "proto", "docs/organising"] {
+    for name in [
+        "Cargo.toml",
+        "cluster-configs",
+        "client",
+        "proto",
+        "docs/organising",
+    ] {
         link(repository().join(name), name);
     }
     for name in ["scripts", "stubs", "target", "target/release"] {
@@ -164,7 +170,7 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Vec<String> {
     let paths = paths.chain(std::env::split_paths(&inherited));
     let running = Command::new("unshare")
         .args(namespaces)
-        .args(["bash", "-c", &format!("exec 2>&1\n{script}")])
+        .args(["bash", "-c", &format!("exec >.transcript 2>&1\n{script}")])
         .current_dir(dir.path())
         .env("PATH", std::env::join_paths(paths).expect("no colons"))
         .env("CARGO_TARGET_DIR", dir.path().join("target"))
@@ -176,10 +182,12 @@ async fn run(blocks: &[Block], python: Option<&Path>) -> Vec<String> {
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = tokio::time::timeout(Duration::from_mins(10), running).await;
-    let output = output.expect("it ends").expect("this test needs unshare");
-    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{}: {printed}", output.status);
+    let output = tokio::time::timeout(Duration::from_mins(5), running).await;
+    let printed = fs::read(dir.path().join(".transcript")).unwrap_or_default();
+    let printed = String::from_utf8_lossy(&printed);
+    let output = output.unwrap_or_else(|_| panic!("the commands do not end: {printed}"));
+    let output = output.expect("this test needs unshare");
+    assert!(output.status.success(), "{output:?}: {printed}");
     printed.split("@@\n").skip(1).map(str::to_owned).collect()
 }
 

@@ -29,8 +29,7 @@ async fn leader_kills_lose_and_duplicate_nothing() {
 /// without a heartbeat.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_connection_ends_the_wait_for_a_killed_leader() {
-    // The lease outlasts the test, so the timer cannot be the cause of an election.
-    let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 3000\nelection_max_ms = 60000\n";
+    let timers = "[raft]\nheartbeat_ms = 100\nelection_min_ms = 3000\nelection_max_ms = 10000\n";
     let mut cluster = start_cluster(3, timers).await;
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 10).await;

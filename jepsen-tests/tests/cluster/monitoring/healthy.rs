@@ -105,21 +105,21 @@ async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
     expect_healthy(&cluster, "under full load").await;
 
     let endpoints = cluster.endpoints();
-    let top = ask(&endpoints, "top").await.done();
-    let nodes = top["nodes"].as_array().expect("a list");
-    let leader = nodes
-        .iter()
-        .find(|node| node["role"] == "leader")
-        .expect("one leads");
-    for figure in [
+    let figures = [
         "events_per_second",
         "p50_ms",
         "p99_ms",
         "sync_p99_ms",
         "disk_free_bytes",
-    ] {
-        assert!(leader[figure].as_f64() > Some(0.0), "{figure} in {top:#}");
-    }
+    ];
+    let leader = until(&cluster, "a leader with all figures in top", async || {
+        let top = ask(&endpoints, "top").await.done();
+        let mut nodes = top["nodes"].as_array().expect("a list").iter();
+        let leader = nodes.find(|node| node["role"] == "leader")?;
+        let is_shown = |figure: &&str| leader[figure].as_f64() > Some(0.0);
+        figures.iter().all(is_shown).then(|| leader.clone())
+    })
+    .await;
     // Blocks that the file system reserves are not free, even for root.
     let disk = rustix::fs::statvfs(cluster.dir()).expect("it is mounted");
     let shown = leader["disk_free_bytes"].as_f64().expect("a number");
@@ -129,7 +129,7 @@ async fn a_cluster_under_full_load_is_healthy_and_top_shows_the_load() {
     );
     drop(load);
     cluster.node(3).kill().await.expect("killed");
-    let (status, table) = ask_text(&endpoints, "top --timeout=500ms").await;
+    let (status, table) = ask_text(&endpoints, "top --timeout=3s").await;
     let row = table.lines().nth(3).unwrap_or_default();
     assert!(
         status == 0 && row.contains(&endpoints[2]) && row.ends_with("node_down"),

@@ -36,14 +36,14 @@ lint() {
     fi
 }
 
-# Runs the crates' tests that need root or a program, and their property tests with this run's seed.
+# Runs the crates' tests that the default leaves out, and their property tests with this run's seed.
 test_rest_of_crates() {
     local names
     skip_without_recording a_recorded_hunt_reproduces
-    mapfile -t names < <(ignored_for --ci)
+    select_ignored --ci
     RUST_TEST_THREADS=3 test_crates --ignored "${names[@]}" "${skips[@]}"
-    mapfile -t names < <(grep_rust -l 'proptest!' | xargs sed -n '/proptest!/,/^}/p' | grep -oP '^ +fn \K\w+')
-    test_crates "${names[@]}"
+    mapfile -t names < <(grep_rust -l 'proptest!' | xargs grep -h -A2 '#\[test\]' | grep -oP '^ +fn \K\w+')
+    test_crates "$in_process_clusters" "${names[@]}"
     workspace test --no-default-features --doc --quiet
 }
 

@@ -44,8 +44,15 @@ choose_seed() {
 
 grep_rust() { grep -r --include '*.rs' "$@" client jepsen-tests/{src,tests} node proto; }
 
-# ignored_for ARGUMENTS: prints the tests whose reason for being ignored is `scripts/test ARGUMENTS`.
-ignored_for() { grep_rust -h -A1 "#\[ignore = \".*scripts/test $1\"" | grep -oP 'fn \K\w+'; }
+# select_ignored ARGUMENTS: sets $names to the tests whose reason for being ignored ends in
+# `scripts/test ARGUMENTS`.
+select_ignored() {
+    local attribute="#\[ignore = \".*scripts/test $1\""
+    mapfile -t names < <(grep_rust -h -A1 "$attribute" | grep -oP 'fn \K\w+')
+    # An empty list would select every test.
+    ((${#names[@]} > 0 && ${#names[@]} == $(grep_rust "$attribute" | wc -l))) ||
+        lacks "each #[ignore] for $1 on the line before its test's name"
+}
 
 # skip WHY NAME...: reports tests that need something that cannot be installed, and adds them to
 # $skips. Without that they would fail.

@@ -1,6 +1,9 @@
 # shellcheck shell=bash
 # `scripts/test`: the tests that need only Rust and a C compiler. Their seeds are fixed.
 
+# These tests of the node's crate run whole clusters in real time, so they count as system tests.
+in_process_clusters=server::tests::
+
 # test_crates ARGUMENT...: runs the tests of all crates. jemalloc is left out, since its build is long.
 # Many tests wait for timers, so even two cores have room for four.
 test_crates() {
@@ -8,7 +11,7 @@ test_crates() {
         --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
 }
 
-# total WORD: adds up the tests that have `passed`, `failed` or are `ignored`.
+# total WORD: adds up the tests that have `passed`, or are `ignored` or `filtered out`.
 total() {
     local count sum=0
     while read -r count; do
@@ -19,21 +22,22 @@ total() {
 
 # print_summary PASSED LEFT_OUT
 print_summary() {
-    echo "test: $1 passed, $2 left out"
-    echo "The others need root, more tools or more time. To run everything: scripts/test --all"
+    echo "test: $1 Rust tests passed, $2 left out"
+    echo "The rest, with the lints and the Python tests, needs root and .ci/install: scripts/test --ci, or --all"
 }
 
 run_default() {
     local unbuilt
-    echo "test: building; the first build takes about 6 minutes on two cores, and the tests 3 more"
+    echo "test: building; the first build takes about 6 minutes on two cores, and the tests 2 more"
     workspace build --no-default-features --bins --tests
     took "the build"
-    if ! test_crates | tee "$scratch/results"; then
+    # --ci runs the property tests with all their cases.
+    if ! PROPTEST_CASES=${PROPTEST_CASES:-32} test_crates --skip "$in_process_clusters" | tee "$scratch/results"; then
         echo "test: FAILED; $(total passed) passed, and the failures are listed above" >&2
         exit 1
     fi
     took "running the tests"
     # These two targets are not compiled here, so their tests are counted in the source.
     unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/tests/{cluster,runs} | grep -c .)
-    print_summary "$(total passed)" $(($(total ignored) + unbuilt))
+    print_summary "$(total passed)" $(($(total ignored) + $(total "filtered out") + unbuilt))
 }

@@ -64,13 +64,20 @@ upgrade_from() {
     done
 }
 
-require_node_modules() { [[ -d jepsen-tests/browser/node_modules ]] || lacks "the npm packages that .ci/install installs"; }
+# Names a missing tool at the start, and not hours later.
+require_tools_of() {
+    [[ ! $1 =~ ^(conditions|notifier|upgrade)$ ]] || has promtool || lacks "Prometheus for the part $1; run .ci/install"
+    [[ ! $1 =~ ^(console|http|notifier)$ || -d jepsen-tests/browser/node_modules ]] ||
+        lacks "npm packages for the part $1; run .ci/install"
+    [[ ! $1 =~ ^(console|notifier)$ ]] || has chromium || lacks "chromium for the part $1"
+    [[ $1 != recovery ]] || has rclone || lacks "rclone for the part $1"
+}
 
 # Runs one of the parts that are too long for each run.
 long() {
     case "$1" in
         slow)
-            mapfile -t names < <(ignored_for "--all slow")
+            select_ignored "--all slow"
             skip_without_recording the_real_hunt the_recorded_hunt
             [[ -d /sys/fs/cgroup/blkio ]] || skip "a throttled disk, which needs cgroup v1" a_low_iops_disk
             build_tests
@@ -111,6 +118,7 @@ long() {
         networks) test_release_clusters networks:: ;;
         past)
             skip_without_recording the_real_hunt
+            jepsen-tests/python/environment "$target/python"
             test_release_clusters past::
             ;;
         python)
@@ -120,18 +128,13 @@ long() {
             scripts/python faults
             ;;
         http)
-            require_node_modules
             test_clusters --ignored --test-threads 1 http::
             scripts/fuzz-http "$target/debug"
             ;;
         console)
-            has chromium || lacks "chromium for the part $1"
-            require_node_modules
             test_clusters --ignored --nocapture console::
             ;;
         notifier)
-            has chromium || lacks "chromium for the part $1"
-            require_node_modules
             jepsen-tests/python/environment "$target/python"
             test_clusters --ignored --nocapture notifier:: --skip upgrade::
             ;;

@@ -16,6 +16,10 @@ pub(crate) fn assert_valid_run(out: &Path, mut seconds: u32, arguments: &str) {
             .args(arguments.split(' '))
             .args(["--time", &seconds.to_string(), "--out"])
             .arg(out)
+            // The default timers are too short for unoptimised nodes on a busy host.
+            .env("HUNTLOG_RAFT__HEARTBEAT_MS", "100")
+            .env("HUNTLOG_RAFT__ELECTION_MIN_MS", "700")
+            .env("HUNTLOG_RAFT__ELECTION_MAX_MS", "1000")
             .output()
             .expect("it starts");
         if output.status.code() != Some(NO_VERDICT) || seconds >= 60 {

@@ -36,7 +36,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves for this one. `scripts/test` proves it with a test.
+        // No simulated world has enough moves for this one. The part `bugs` proves it with a test.
         let is_simulated = |bug: &Bug| *bug != Bug::DroppedReplicaVotes;
         bugs.extend(Bug::ALL.into_iter().filter(is_simulated));
     }

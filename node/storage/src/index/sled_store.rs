@@ -13,10 +13,11 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const SEGMENT_BYTES: usize = 4 << 20;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct SledStore {
     /// The database; `None` only while the store is dropped.
@@ -40,6 +41,7 @@ impl SledStore {
                 blobs.display()
             )));
         }
+        wait_until_unlocked(&dir.join("db"));
         let db = guarded("open", || {
             sled::Config::new()
                 .path(dir)
@@ -68,6 +70,21 @@ impl SledStore {
         let db = self.db.as_ref().expect("only dropping takes it out");
         guarded(operation, || run(db))
     }
+}
+
+/// Waits for the threads of a database that this process has just closed. They can hold its lock
+/// a little longer, and a failure to open would lead to a needless rebuild of the index.
+fn wait_until_unlocked(path: &Path) {
+    // sled reports every error itself, also a lock that is still held after the timeout.
+    let Ok(file) = fs::File::open(path) else {
+        return;
+    };
+    let deadline = Instant::now() + UNLOCK_TIMEOUT;
+    while matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) && Instant::now() < deadline
+    {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    let _ = file.unlock();
 }
 
 impl Drop for SledStore {
@@ -192,8 +209,6 @@ impl KeyValue for SledStore {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
-
     use super::*;
 
     /// There is only one test, since the panic hook belongs to the whole process.
@@ -224,18 +239,18 @@ mod tests {
         // An open database holds its lock.
         let store = SledStore::open(&dir.path().join("closed"), 1 << 20).unwrap();
         drop(store);
-        // One of sled's threads may hold the lock a little longer.
-        let deadline = Instant::now() + Duration::from_secs(30);
-        let store = loop {
-            match SledStore::open(&dir.path().join("closed"), 1 << 20) {
-                Ok(store) => break store,
-                Err(fault) => assert!(Instant::now() < deadline, "{fault:?}"),
-            }
-            std::thread::yield_now();
-        };
+        // This thread stands for one of sled's, which holds the lock a little longer.
+        let lock_file = || fs::File::open(dir.path().join("closed/db")).unwrap();
+        let held = lock_file();
+        held.lock().unwrap();
+        std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(100));
+            drop(held);
+        });
+        let store = SledStore::open(&dir.path().join("closed"), 1 << 20).unwrap();
         store.forget();
         drop(store);
-        assert!(SledStore::open(&dir.path().join("closed"), 1 << 20).is_err());
+        assert!(lock_file().try_lock().is_err());
         let _ = panic::take_hook();
     }
 }

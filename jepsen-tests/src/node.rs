@@ -167,6 +167,8 @@ impl NodeProcess {
             .arg("run")
             .arg("--config")
             .arg(self.spec.config_file())
+            // An inherited value would make the node write into the user's own data.
+            .env_remove("HUNTLOG_NODE__DATA_DIR")
             .envs(self.environment.iter().cloned())
             .envs(environment.iter().copied())
             .stdin(Stdio::null())

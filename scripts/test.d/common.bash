@@ -4,6 +4,10 @@
 target=${CARGO_TARGET_DIR:-target}
 # Both would only slow this build down. A panic names its line without debug information.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# The user's settings are not for the nodes and clients that the tests start.
+for name in "${!HUNTLOG_@}"; do
+    [[ ! $name =~ __|^HUNTLOG_(CONTEXT|ENDPOINTS|LOG|TLS|TOKEN) ]] || unset "$name"
+done
 scratch=$(mktemp -d)
 background=()
 # A matrix prints only its verdicts. The causes are in its results, so those outlive a failure.

@@ -259,6 +259,7 @@ fn access_check_names_the_rule_that_decides() {
 }
 
 #[test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
 fn a_cluster_spawned_with_tls_needs_none_of_the_users_credentials() {
     let bench =
         "bench connect --connections 20 --spawn 3 --spawn-tls --context gone --token-file gone";

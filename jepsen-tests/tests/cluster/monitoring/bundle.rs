@@ -108,7 +108,7 @@ async fn a_bundle_contains_no_secrets() {
             "\"tls.mode\": \"off\"",
             "1.segment",
             "metrics-3.txt",
-            "\"raft.heartbeat_ms\": 50",
+            "\"raft.heartbeat_ms\": 100",
         ] {
             assert!(all.contains(part), "{part}");
         }

@@ -52,7 +52,8 @@ async fn unfinished_operator_actions_are_detected() {
     let new = start_waiting_with(
         &mut cluster,
         4,
-        &format!("{LONG_TIMERS}ignore_digests_through = 9999\n"),
+        &(LONG_TIMERS.replace("heartbeat_ms = 100", "heartbeat_ms = 50")
+            + "ignore_digests_through = 9999\n"),
     )
     .await;
     let monitored = MonitoredCluster::watch(cluster).await;
@@ -65,7 +66,7 @@ async fn unfinished_operator_actions_are_detected() {
     monitored
         .finds(
             SettingsDiffer,
-            "heartbeat_ms is 100 on node 4; 50 on node 1, 2, 3",
+            "heartbeat_ms is 100 on node 1, 2, 3; 50 on node 4",
         )
         .await;
     monitored

@@ -112,6 +112,8 @@ async fn unread_log_output_does_not_block_a_node() {
     start_nodes(&mut cluster).await;
     let spec = cluster.node(1).spec().clone();
     until(&cluster, "lines without room", async || {
+        // Each request logs many lines, so the queue fills whatever the timers are.
+        cluster.status(1).await;
         (metric_of(&spec, "huntlog_log_lines_dropped_total").await > 0.0).then_some(())
     })
     .await;

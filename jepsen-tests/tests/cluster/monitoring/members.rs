@@ -261,7 +261,9 @@ async fn a_zone_majority_and_dormant_replicas_are_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn slow_and_cut_links_to_a_node_are_detected() {
-    let mut cluster = Cluster::prepare(3, "").expect("files");
+    // A link counts as slow above half of `election_max_ms`.
+    let timers = "[raft]\nheartbeat_ms = 50\nelection_min_ms = 150\nelection_max_ms = 300\n";
+    let mut cluster = Cluster::prepare(3, timers).expect("files");
     let real = cluster.node(3).spec().peer_address();
     let relayed = real.replace(":7651", ":7654");
     let (delay, delayed) = watch::channel(Duration::ZERO);

@@ -28,7 +28,7 @@ print_summary() {
 
 run_default() {
     local unbuilt
-    echo "test: building; the first build takes about 6 minutes on two cores, and the tests 2 more"
+    echo "test: building; the first build takes about 7 minutes on two cores, and the tests 2 more"
     workspace build --no-default-features --bins --tests
     took "the build"
     # --ci runs the property tests with all their cases.

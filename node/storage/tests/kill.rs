@@ -64,7 +64,8 @@ fn child(dir: &str) {
         .map_or(0, |last| last.index + 1)
         .saturating_sub(2)
         .max(log.committed().map_or(0, |c| c.index + 1));
-    writeln!(std::io::stdout(), "cut {keep}").unwrap();
+    let mut out = std::io::stdout().lock();
+    writeln!(out, "cut {keep}").unwrap();
     log.truncate_after(
         keep.checked_sub(1).and_then(|index| log.id_at(index)),
         say(format!("kept {keep}")),
@@ -107,7 +108,6 @@ fn child(dir: &str) {
             }
         }
     });
-    let mut out = std::io::stdout().lock();
     for line in lines {
         writeln!(out, "{line}").unwrap();
     }

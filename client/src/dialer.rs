@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_proto::keepalive::{Activity, Keepalive};
+use huntlog_proto::resolver;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::codegen::http::Uri;
@@ -42,7 +44,11 @@ impl Dialer {
 
     /// Returns a dialer for plain TCP.
     pub(crate) fn tcp(connect_timeout: Duration) -> Self {
-        let mut tcp = HttpConnector::new();
+        // An error that names DNS has to come before the timeout of the whole attempt.
+        let resolve = move |name: Name| async move {
+            resolver::resolve(name.as_str(), connect_timeout / 2).await
+        };
+        let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(connect_timeout));
         Self::new(move |uri| {

@@ -18,7 +18,7 @@ pub struct ClientOptions {
     /// The time limit of a call or a batch, all attempts included; at most 30 minutes.
     pub timeout: Duration,
     /// The time limit for connecting to one node. A TLS handshake may take an additional
-    /// `answer_timeout`.
+    /// `answer_timeout`. A DNS look-up that takes longer continues, and serves a later attempt.
     pub connect_timeout: Duration,
     /// The time that a node may stay silent before the client tries another. A node that is sending
     /// data is not silent. Open reads and subscriptions wait at least three seconds. Appends fail

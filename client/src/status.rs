@@ -2,8 +2,10 @@
 //! failures as gRPC statuses, or in band: as messages of a stream.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::time::Duration;
 
+use huntlog_proto::resolver::LookupError;
 use huntlog_proto::v1::{self, ErrorReason};
 use huntlog_tls::TlsRefused;
 use tonic::{Code, Status};
@@ -108,7 +110,7 @@ pub(crate) fn is_transient(refusal: &Refusal) -> bool {
 }
 
 /// Converts a failed call's status to a refusal. If the status lacks huntlog's error details,
-/// as transport errors do, the disposition is UNKNOWN.
+/// as transport errors do, the disposition is UNKNOWN, unless the node's name was not resolved.
 #[must_use]
 pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
     if let Some(refusal) = tls_refusal(status) {
@@ -126,8 +128,10 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
             (Reason::parse(&info.reason), metadata)
         },
     );
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
     let disposition = match metadata.get("disposition").map(String::as_str) {
         Some("NOT_APPLIED") => Disposition::NotApplied,
+        _ if causes.any(|cause| cause.is::<LookupError>()) => Disposition::NotApplied,
         _ => Disposition::Unknown,
     };
     Refusal {

@@ -20,6 +20,7 @@ pub mod peer {
 pub mod codec;
 pub mod encoded;
 pub mod keepalive;
+pub mod resolver;
 
 const REASON_PREFIX: &str = "ERROR_REASON_";
 

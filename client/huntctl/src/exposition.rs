@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_client::ByteStream;
+use huntlog_proto::resolver;
 use huntlog_tls::Connector;
 use huntlog_tls::rustls::pki_types::ServerName;
 use huntlog_tls::tokio_rustls::TlsConnector;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// The longest wait for a node's answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,6 +160,7 @@ impl Scraper {
 
     /// Fetches the metrics of the node whose admin port is at `address`.
     pub(crate) async fn fetch_metrics(&self, address: &str) -> Result<Exposition, String> {
+        resolver::refresh(address, resolver::LOOKUP_TIMEOUT).await;
         match tokio::time::timeout(TIMEOUT, self.get(address, "/metrics")).await {
             Ok(Ok((200, text))) => Ok(Exposition::parse(&text)),
             Ok(Ok((status, text))) => Err(format!(
@@ -179,7 +180,7 @@ impl Scraper {
 
     /// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends with the connection.
     async fn get(&self, address: &str, path: &str) -> io::Result<(u16, String)> {
-        let stream = TcpStream::connect(address).await?;
+        let stream = resolver::connect(address).await?;
         // A node accepts any IP address as `Host`, but a name only if it is in `admin.hosts`.
         let remote = stream.peer_addr()?;
         let mut request = format!("GET {path} HTTP/1.0\r\nHost: {remote}\r\n");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, ConfigError, Reason, proto};
+use huntlog_proto::resolver;
 
 use crate::failure::Failure;
 
@@ -80,12 +81,18 @@ pub(crate) async fn survey(
     client: &Client,
     options: &ClientOptions,
 ) -> Result<Vec<NodeReport>, ConfigError> {
+    let lookup_timeout = options.timeout;
     let within = async |seconds| {
         let options = ClientOptions {
             timeout: options.timeout.min(Duration::from_secs(seconds)),
             ..options.clone()
         };
-        survey_from(client.known_nodes().into_iter().collect(), &options).await
+        survey_from(
+            client.known_nodes().into_iter().collect(),
+            &options,
+            lookup_timeout,
+        )
+        .await
     };
     // A dead node is reported quickly. One that its leader hears may only be behind a long queue.
     let reports = within(1).await?;
@@ -106,10 +113,11 @@ pub(crate) async fn survey(
 }
 
 /// Fetches the status of the nodes at the `wanted` addresses, and of every member listed in
-/// their answers.
+/// their answers. DNS has a timeout of its own, so that a slow look-up does not count as a dead node.
 pub(crate) async fn survey_from(
     mut wanted: BTreeSet<String>,
     options: &ClientOptions,
+    lookup_timeout: Duration,
 ) -> Result<Vec<NodeReport>, ConfigError> {
     let mut asked = BTreeSet::new();
     let mut reports = Vec::new();
@@ -119,6 +127,7 @@ pub(crate) async fn survey_from(
             .map(|address| Ok((address.clone(), only(address, options)?)))
             .collect::<Result<Vec<_>, ConfigError>>()?;
         let answers = clients.into_iter().map(|(address, client)| async move {
+            resolver::refresh(&address, lookup_timeout).await;
             NodeReport {
                 address,
                 status: client.status().await,

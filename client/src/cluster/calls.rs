@@ -4,6 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_proto::resolver;
 use huntlog_proto::v1::ErrorReason;
 use tonic::{Response, Status};
 
@@ -89,6 +90,9 @@ impl Cluster {
                 }
             };
 
+            if !refusal.has_reason() {
+                refusal.message = resolver::explain(&address, &refusal.message);
+            }
             attempt_timeout = self.next_attempt_timeout(attempt_timeout, began);
 
             // Give up if the failure is final, or if no time is left.

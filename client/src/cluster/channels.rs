@@ -11,7 +11,7 @@ use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::group_service_client::GroupServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
-use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER, RECEIPTS_HEADER, keepalive};
+use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER, RECEIPTS_HEADER, keepalive, resolver};
 use tonic::Request;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
@@ -20,8 +20,8 @@ use super::Cluster;
 use crate::dialer::{Dialer, NodeEndpoint};
 use crate::limits;
 
-/// One channel for each node, with the activity of its connection.
-pub(crate) type Channels = Mutex<HashMap<Arc<str>, (Channel, Arc<Activity>)>>;
+/// One channel for each node, with the activity of its connection and the node's generation.
+pub(crate) type Channels = Mutex<HashMap<Arc<str>, (Channel, Arc<Activity>, u64)>>;
 
 /// One attempt of a call.
 #[derive(Debug, Clone)]
@@ -109,6 +109,16 @@ impl Cluster {
         NodeEndpoint { endpoint, dialer }
     }
 
+    /// Looks up the names of all nodes in the background, so that a failover does not wait for DNS.
+    pub(super) fn prefetch_names(&self) {
+        // A custom dialer resolves names in its own way.
+        if self.options.dialer.is_none() {
+            for address in self.addresses() {
+                resolver::prefetch(&address);
+            }
+        }
+    }
+
     /// Returns the headers of every request: the token and, once it is known, the cluster's id,
     /// so that no other cluster accepts the request.
     pub(crate) fn request_headers(&self) -> MetadataMap {
@@ -146,17 +156,26 @@ impl Cluster {
         timeout: Duration,
     ) -> Attempt {
         let mut channels = channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if !channels.contains_key(address) {
+        let generation = self.directory().generation(address);
+        if channels
+            .get(address)
+            .is_none_or(|(.., made_in)| *made_in != generation)
+        {
+            channels.remove(address);
             let directory = self.directory();
             channels.retain(|address, _| directory.knows(address));
         }
-        let (channel, activity) = channels
+        let (channel, activity, _) = channels
             .entry(Arc::clone(address))
             .or_insert_with(|| {
                 let mut way = self.way(address);
                 way.endpoint = way.endpoint.initial_stream_window_size(stream_window_bytes);
                 let activity = Arc::default();
-                (way.connect_lazy(Arc::clone(&activity)), activity)
+                (
+                    way.connect_lazy(Arc::clone(&activity)),
+                    activity,
+                    generation,
+                )
             })
             .clone();
         Attempt {

@@ -20,6 +20,8 @@ struct Node {
     suspect_until: Duration,
     /// Whether the node belongs to another cluster, according to its last response.
     foreign: bool,
+    /// Raised whenever the wrong node has responded. Connections of an earlier generation are replaced.
+    generation: u64,
 }
 
 /// The nodes to prefer for one partition.
@@ -74,6 +76,7 @@ impl Directory {
             strikes: 0,
             suspect_until: Duration::ZERO,
             foreign: false,
+            generation: 0,
         });
         self.nodes.len() - 1
     }
@@ -150,7 +153,20 @@ impl Directory {
             self.nodes[index].foreign = true;
             self.nodes[index].suspect_until = now + limits::FOREIGN;
         }
+        self.reconnect(address);
         self.pass_over_everywhere(address);
+    }
+
+    /// Makes the next call to `address` resolve the name and connect again.
+    pub(crate) fn reconnect(&mut self, address: &str) {
+        if let Some(index) = self.find(address) {
+            self.nodes[index].generation += 1;
+        }
+    }
+
+    pub(crate) fn generation(&self, address: &str) -> u64 {
+        self.find(address)
+            .map_or(0, |index| self.nodes[index].generation)
     }
 
     /// Returns the nodes that belong to another cluster, and whether all known nodes do.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use huntlog_proto::resolver;
 use huntlog_proto::v1::{
     GetStatusRequest, GetStatusResponse, LocateHuntRequest, PartitionStatus, Role,
 };
@@ -93,6 +94,11 @@ impl Cluster {
             return Ok(());
         }
         let ask = async || {
+            self.prefetch_names();
+            // An outdated address from an earlier client could lead to another cluster.
+            if self.options.dialer.is_none() {
+                resolver::refresh(address, self.options.connect_timeout / 4).await;
+            }
             let response = self.status_of(address, timeout).await?;
             // The client adopts the first cluster id that a node reports. An error here means
             // that this node reports a different id. It is safe to ignore, because the next
@@ -156,7 +162,7 @@ impl Cluster {
         self.is_placed
             .fetch_or(status.placement_replicas > 0, Ordering::Relaxed);
         self.learn_leaders(address, &status);
-        let mut partitions = status.partitions.into_iter();
+        let (responder, mut partitions) = (status.node_id, status.partitions.into_iter());
         // A node without a cluster knows no members.
         let Some(status) = partitions.find(|p| p.partition == MEMBERS_PARTITION) else {
             return Ok(false);
@@ -170,6 +176,15 @@ impl Cluster {
         if !members.is_empty() {
             let leads = status.ready && status.role() == Role::Leader;
             self.directory().learn_members(&members, leads);
+            self.prefetch_names();
+        }
+        let owners = status
+            .members
+            .iter()
+            .filter(|member| member.client_address == address);
+        let owners: Vec<_> = owners.map(|member| member.node_id).collect();
+        if !owners.is_empty() && !owners.contains(&responder) {
+            self.directory().reconnect(address);
         }
         Ok(status.ready)
     }

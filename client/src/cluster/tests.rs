@@ -16,7 +16,14 @@ fn endpoints_are_host_and_port() {
             "{good}"
         );
     }
-    for bad in ["", "node", "node:port", "a b:1", "https://x:1/y", ":7650"] {
+    for bad in [
+        "",
+        "node",
+        "node:port",
+        "a 127.0.0.2:1",
+        "https://x:1/y",
+        ":7650",
+    ] {
         let error = Cluster::new([bad], ClientOptions::default()).expect_err(bad);
         assert!(
             matches!(error, ConfigError::InvalidEndpoint { .. }),
@@ -33,7 +40,7 @@ fn an_out_of_range_option_is_named() {
         timeout: Duration::from_hours(1),
         ..ClientOptions::default()
     };
-    let error = Cluster::new(["a:1"], options).expect_err("too long");
+    let error = Cluster::new(["127.0.0.1:1"], options).expect_err("too long");
     assert!(
         error.to_string().contains("timeout (in ms) is 3600000"),
         "{error}"
@@ -42,7 +49,7 @@ fn an_out_of_range_option_is_named() {
 
 #[tokio::test]
 async fn connections_to_removed_members_are_closed() {
-    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    let cluster = Cluster::new(["127.0.0.1:1"], ClientOptions::default()).expect("one endpoint");
     let status = |member: &str| GetStatusResponse {
         partitions: vec![PartitionStatus {
             ready: true,
@@ -62,21 +69,21 @@ async fn connections_to_removed_members_are_closed() {
         addresses.sort_unstable();
         addresses
     };
-    connect("a:1");
+    connect("127.0.0.1:1");
     cluster
-        .learn_members("a:1", status("b:1"))
+        .learn_members("127.0.0.1:1", status("127.0.0.2:1"))
         .expect("a leader");
-    assert_eq!(connect("b:1"), ["a:1", "b:1"]);
+    assert_eq!(connect("127.0.0.2:1"), ["127.0.0.1:1", "127.0.0.2:1"]);
     cluster
-        .learn_members("b:1", status("c:1"))
+        .learn_members("127.0.0.2:1", status("127.0.0.3:1"))
         .expect("a leader");
     // The given endpoint stays.
-    assert_eq!(connect("c:1"), ["a:1", "c:1"]);
+    assert_eq!(connect("127.0.0.3:1"), ["127.0.0.1:1", "127.0.0.3:1"]);
 }
 
 #[tokio::test]
 async fn a_timed_out_call_reports_the_last_refusal() {
-    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    let cluster = Cluster::new(["127.0.0.1:1"], ClientOptions::default()).expect("one endpoint");
     cluster.id.set("known".to_owned()).expect("not yet set");
     for repeat in [Repeat::Idempotent, Repeat::OnlyIfNotApplied] {
         let attempts = AtomicU64::new(0);
@@ -106,7 +113,7 @@ async fn a_timed_out_call_reports_the_last_refusal() {
 
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_call_reports_a_refused_connection() {
-    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    let cluster = Cluster::new(["127.0.0.1:1"], ClientOptions::default()).expect("one endpoint");
     cluster.id.set("known".to_owned()).expect("not yet set");
     let attempts = AtomicU64::new(0);
     let call = cluster.call(0, Duration::from_secs(1), Repeat::Idempotent, async |_| {
@@ -117,21 +124,25 @@ async fn a_timed_out_call_reports_a_refused_connection() {
     });
     let error = call.await.expect_err("there is no time for more");
     assert!(
-        error.to_string().contains("a:1: connection refused"),
+        error
+            .to_string()
+            .contains("127.0.0.1:1: connection refused"),
         "{error}"
     );
 }
 
 #[test]
 fn the_partition_count_is_learned_only_from_a_member() {
-    let cluster = Cluster::new(["a:1"], ClientOptions::default()).expect("one endpoint");
+    let cluster = Cluster::new(["127.0.0.1:1"], ClientOptions::default()).expect("one endpoint");
     for (id, partition_count) in [("", 1), ("formed", 4)] {
         let status = GetStatusResponse {
             cluster_id: id.to_owned(),
             partition_count,
             ..Default::default()
         };
-        cluster.learn_members("a:1", status).expect("not foreign");
+        cluster
+            .learn_members("127.0.0.1:1", status)
+            .expect("not foreign");
     }
     assert_eq!(cluster.partitions.get(), Some(&4));
 }
@@ -150,15 +161,18 @@ fn most_voters_answered_counts_only_the_newest_membership() {
             .collect(),
         ..PartitionStatus::default()
     };
-    let (old, new) = (["a:1", "b:1", "c:1"], ["c:1", "d:1", "e:1"]);
+    let (old, new) = (
+        ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"],
+        ["127.0.0.3:1", "127.0.0.4:1", "127.0.0.5:1"],
+    );
     let mut views = Vec::new();
     assert!(!most_voters_responded(&views));
-    for departed in ["a:1", "b:1"] {
+    for departed in ["127.0.0.1:1", "127.0.0.2:1"] {
         views.push((departed.into(), view(3, &old)));
     }
     assert!(most_voters_responded(&views), "as far as those two know");
-    views.push(("d:1".into(), view(4, &new)));
+    views.push(("127.0.0.4:1".into(), view(4, &new)));
     assert!(!most_voters_responded(&views), "one of three");
-    views.push(("e:1".into(), view(3, &old)));
+    views.push(("127.0.0.5:1".into(), view(3, &old)));
     assert!(most_voters_responded(&views));
 }

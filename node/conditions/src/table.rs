@@ -125,6 +125,14 @@ conditions! {
         next_step: "Put it back into service once its maintenance is over.",
         command: "huntctl node undrain --node {address}",
     }
+    DnsFailing = "dns_failing", Warning as Warning {
+        meaning: "A node's DNS look-ups of other members fail or are slow",
+        impact: "The node uses the last addresses that it has found. It is late to find a member \
+            that moves, and late to rejoin after a restart. While look-ups fail, it can do neither.",
+        next_step: "Check that the name in the message exists, and that each name server of the \
+            node's machine responds.",
+        command: "cat /etc/resolv.conf",
+    }
     ClockSkew = "clock_skew", Warning as Warning {
         meaning: "A node's clock is far from the others'",
         impact: "Hunts start and end by the median of the clocks, which is wrong if a majority of \

@@ -9,7 +9,9 @@ use futures::future::BoxFuture;
 use http::Uri;
 use huntlog_ids::NodeId;
 use huntlog_proto::keepalive::{Activity, Keepalive};
+use huntlog_proto::resolver;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::{Channel, Endpoint};
@@ -43,11 +45,16 @@ impl Dial for Tcp {
         uri: Uri,
         _: Option<NodeId>,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let mut tcp = HttpConnector::new();
+        // An error that names DNS has to come before the timeout of the whole attempt.
+        let resolve = |name: Name| async move {
+            resolver::resolve(name.as_str(), limits::PEER_CONNECT_TIMEOUT / 2).await
+        };
+        let mut tcp = HttpConnector::new_with_resolver(tower::service_fn(resolve));
         tcp.set_nodelay(true);
         tcp.set_connect_timeout(Some(limits::PEER_CONNECT_TIMEOUT));
-        Box::pin(async {
-            let stream = connect_twice(tcp, uri).await.map_err(io::Error::other)?;
+        Box::pin(async move {
+            let stream = connect_twice(|| tcp.call(uri.clone())).await;
+            let stream = stream.map_err(io::Error::other)?;
             Ok(Box::new(stream.into_inner()) as Box<dyn ByteStream>)
         })
     }
@@ -55,16 +62,13 @@ impl Dial for Tcp {
 
 /// Connects, and races a second attempt if the first is slow. The kernel retransmits a lost SYN
 /// only after one second (RFC 6298, section 2.1), which is too long for a new leader.
-async fn connect_twice(
-    mut tcp: HttpConnector,
-    uri: Uri,
-) -> Result<<HttpConnector as Service<Uri>>::Response, <HttpConnector as Service<Uri>>::Error> {
-    let mut first = tcp.call(uri.clone());
+async fn connect_twice<F: Future + Unpin>(mut connect: impl FnMut() -> F) -> F::Output {
+    let mut first = connect();
     match tokio::time::timeout(limits::PEER_CONNECT_AGAIN, &mut first).await {
         Ok(connected) => connected,
         Err(_) => tokio::select! {
             connected = first => connected,
-            connected = tcp.call(uri) => connected,
+            connected = connect() => connected,
         },
     }
 }

@@ -65,7 +65,7 @@ pub use members::{Members, MembersChange, ProposeError};
 pub use membership_wire::{member_from_proto, member_to_proto};
 pub use options::RaftTimings;
 pub use peer_service::{LeaderConnection, PeerRaft};
-pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose};
+pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose, describe_failure};
 pub use proposal::{EntryResults, Proposal, ProposalError, Stopped};
 pub use slow_transfers::SlowTransfers;
 pub use snapshot::SnapshotDescription;

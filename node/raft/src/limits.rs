@@ -48,6 +48,9 @@ pub fn peer_port_window_bytes(partitions: u32) -> (u32, u32) {
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The delay after which a second connection attempt starts alongside a slow first one.
 pub const PEER_CONNECT_AGAIN: Duration = Duration::from_millis(200);
+/// The least time for which a connection to the wrong node is kept, so that a lasting refusal does
+/// not cost a handshake for each heartbeat.
+pub const PEER_RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Timeout for a peer to respond to a vote request or a heartbeat. Within this time a vote counts
 /// even if it arrives after the shortest election timeout.
 pub const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,6 +1,7 @@
 //! The connections of a node to its peers.
 
 use std::collections::BTreeMap;
+use std::error::Error as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,8 +10,9 @@ use futures::future::{BoxFuture, WeakShared};
 use huntlog_ids::NodeId;
 use huntlog_machine::{LEVEL_PARTITIONS, LEVEL_POOLS, LevelRange};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
-use huntlog_proto::{keepalive, peer};
+use huntlog_proto::{keepalive, peer, resolver};
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -60,7 +62,8 @@ pub enum Purpose {
 pub struct Peers {
     identity: RwLock<LocalIdentity>,
     dialer: Arc<dyn Dial>,
-    channels: Mutex<BTreeMap<Destination, Channel>>,
+    /// The channels, each with the time of its creation.
+    channels: Mutex<BTreeMap<Destination, (Channel, Instant)>>,
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
     /// The calls of [`Self::refuses`] that are in flight.
     probes: Mutex<BTreeMap<NodeId, WeakShared<BoxFuture<'static, bool>>>>,
@@ -85,6 +88,18 @@ enum Lost {
     /// The peer rejects this node's requests because the cluster, the data directory or the
     /// protocol version does not match.
     Refusing,
+}
+
+/// Describes a failed call to `address`. A transport's status says little without its root cause.
+pub fn describe_failure(address: &str, status: &Status) -> String {
+    let mut text = status.message().to_owned();
+    let causes = std::iter::successors(status.source(), |&cause| cause.source());
+    if let Some(root) = causes.last().map(ToString::to_string)
+        && !text.contains(&root)
+    {
+        text = format!("{text}: {root}");
+    }
+    resolver::explain(address, &text)
 }
 
 impl Peers {
@@ -139,7 +154,7 @@ impl Peers {
         purpose: Purpose,
     ) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
-        if let Some(channel) = channels.get(&(address.to_owned(), peer, purpose)) {
+        if let Some((channel, _)) = channels.get(&(address.to_owned(), peer, purpose)) {
             return Ok(channel.clone());
         }
         let (stream_window_bytes, connection_window_bytes) = match purpose {
@@ -166,8 +181,19 @@ impl Peers {
             .initial_connection_window_size(connection_window_bytes);
         let is_corked = matches!(purpose, Purpose::Replication | Purpose::Control) && self.corks();
         let channel = connect_lazy(&endpoint, self.dialer.clone(), peer, is_corked);
-        channels.insert((address.to_owned(), peer, purpose), channel.clone());
+        channels.insert(
+            (address.to_owned(), peer, purpose),
+            (channel.clone(), Instant::now()),
+        );
         Ok(channel)
+    }
+
+    /// Drops the connections to `address`, where the wrong node has responded. The next request
+    /// resolves the name and connects again. Requests in flight continue.
+    pub fn reconnect(&self, address: &str) {
+        self.channels.lock().retain(|(known, ..), (_, created)| {
+            known != address || created.elapsed() < limits::PEER_RECONNECT_PAUSE
+        });
     }
 
     /// Whether Raft's connections are [`crate::Corked`]. A single partition has nothing to combine.
@@ -249,10 +275,16 @@ impl Peers {
             Code::FailedPrecondition => Lost::Refusing,
             _ => Lost::Away,
         };
+        if matches!(
+            status.code(),
+            Code::FailedPrecondition | Code::Unimplemented
+        ) {
+            self.reconnect(address);
+        }
         if lost.insert(peer, how) == Some(how) {
             return;
         }
-        let reason = status.message();
+        let reason = describe_failure(address, status);
         match how {
             Lost::Refusing => {
                 tracing::error!(peer = peer.0, address, reason, "a peer refuses this node")

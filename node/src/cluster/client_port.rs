@@ -7,11 +7,12 @@
 //! wrong, but it may be reachable only from the clients' network. An operator can therefore
 //! override the check in that case.
 
+use huntlog_proto::resolver;
 use huntlog_proto::v1::GetStatusRequest;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 
 use crate::limits;
-use huntlog_raft::{NodeId, Peers, Purpose};
+use huntlog_raft::{NodeId, Peers, Purpose, describe_failure};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ClientPort {
@@ -26,6 +27,9 @@ pub(super) enum ClientPort {
 /// Asks the node at `address` for its status. The node with the data directory `uuid` is
 /// expected there.
 pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) -> ClientPort {
+    // An earlier check may have reached another node under this name.
+    peers.reconnect(address);
+    resolver::refresh(address, resolver::LOOKUP_TIMEOUT).await;
     let channel = match peers.channel(None, address, Purpose::Control) {
         Ok(channel) => channel,
         Err(error) => return ClientPort::Silent(error.to_string()),
@@ -43,7 +47,7 @@ pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) ->
         // With separate certificates for peers, this node can lack an identity at client ports.
         // TLS has then at least proved that a node of that host name responds.
         Ok(Err(status)) if status.code() == tonic::Code::Unauthenticated => ClientPort::Itself,
-        Ok(Err(status)) => ClientPort::Silent(status.message().to_owned()),
+        Ok(Err(status)) => ClientPort::Silent(describe_failure(address, &status)),
         Err(_) => ClientPort::Silent("no response".to_owned()),
     }
 }

@@ -5,6 +5,7 @@ use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
+    describe_failure,
 };
 
 use crate::limits;
@@ -52,7 +53,19 @@ pub(super) async fn probe_peer(
         node_id: own.node_id.0,
         node_uuid: own.node_uuid.clone(),
     };
-    response_in_time(client.hello(request)).await
+    let response = response_in_time(client.hello(request)).await;
+    let is_wrong_node = match &response {
+        Ok(found) => {
+            found.node_id != id.0
+                || !["", &found.node_uuid].contains(&to_node_uuid)
+                || !["", &own.cluster_id].contains(&found.cluster_id.as_str())
+        }
+        Err(status) => status.code() == tonic::Code::Unimplemented,
+    };
+    if is_wrong_node {
+        peers.reconnect(address);
+    }
+    response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
 }
 
 /// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.

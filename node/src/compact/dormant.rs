@@ -6,8 +6,8 @@ use std::time::Instant;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use huntlog_machine::RecordHeader;
-use huntlog_proto::peer;
-use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers, Purpose};
+use huntlog_proto::{peer, resolver};
+use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers, Purpose, describe_failure};
 use huntlog_storage::{PartitionLog, Vote};
 use tonic::Status;
 
@@ -53,13 +53,14 @@ pub async fn ask_to_drop(
             committed_log_index: log.committed().map_or(0, |it| it.index),
         };
         let failed = |cause: &dyn std::fmt::Display| format!("node {id}: {cause}");
+        resolver::refresh(&node.peer_address, resolver::LOOKUP_TIMEOUT).await;
         let client = peers.client(*id, &node.peer_address, Purpose::Control);
         let mut client = client.map_err(|error| failed(&error))?;
         let response =
             tokio::time::timeout(4 * limits::HELLO_TIMEOUT, client.confirm_drop(request));
         let response = response.await.map_err(|_| failed(&"no response"))?;
         let response = response
-            .map_err(|status| failed(&status.message()))?
+            .map_err(|status| failed(&describe_failure(&node.peer_address, &status)))?
             .into_inner();
         Ok::<_, String>(match response.term {
             _ if !response.obstacle.is_empty() => Verdict::Keep(response.obstacle),

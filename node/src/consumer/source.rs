@@ -15,7 +15,7 @@ use prost::Message as _;
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError};
-use crate::routing::{GROUPS_READER, NodeContext, RemoteNode, describe};
+use crate::routing::{GROUPS_READER, NodeContext, RemoteNode};
 use crate::wire::{encode_committed, filter_to_proto};
 
 /// An event that was read.
@@ -191,7 +191,10 @@ impl Source {
             filter: Some(narrow),
             consistency: Some(v1::Consistency { level: Some(stale) }),
         };
-        let lost = |status| holder.holder_lost(describe(&status));
+        let lost = |status| {
+            holder.note_failure(peers, &status);
+            holder.holder_lost(holder.describe(&status))
+        };
         let mut client = EventServiceClient::new(holder.channel(peers, Purpose::Read)?);
         let request = holder.request(peers, GROUPS_READER, read);
         let mut pages = client.read(request).await.map_err(lost)?;

@@ -74,6 +74,7 @@ impl Hop {
 
     /// Converts an error from the other node, or from the connection to it.
     pub(crate) fn failure(&self, status: &Status) -> ApiError {
+        self.to.note_failure(&self.peers, status);
         self.to.failure(status, self.operation())
     }
 

@@ -18,5 +18,5 @@ pub(crate) use context::{NodeContext, Service};
 pub(crate) use forward_guard::ForwardGuard;
 pub(crate) use hop::{Hop, Rights};
 pub(crate) use relay::QueryError;
-pub(crate) use remote::{DEPOSED, RemoteNode, describe, forward_result};
+pub(crate) use remote::{DEPOSED, RemoteNode, forward_result};
 pub(crate) use route::{Route, not_hosted};

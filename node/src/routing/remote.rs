@@ -2,8 +2,9 @@
 
 use std::error::Error;
 
+use huntlog_proto::v1::ErrorReason;
 use huntlog_proto::{CLUSTER_ID_HEADER, ERROR_DOMAIN};
-use huntlog_raft::{MemberNode, NodeId, Peers, Purpose};
+use huntlog_raft::{MemberNode, NodeId, Peers, Purpose, describe_failure};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
@@ -42,6 +43,14 @@ impl RemoteNode {
         request
     }
 
+    /// Drops the connections if `status` shows that they lead to another node.
+    pub(crate) fn note_failure(&self, peers: &Peers, status: &Status) {
+        let reason = status.get_details_error_info().map(|info| info.reason);
+        if reason.as_deref() == Some(ErrorReason::WrongNode.name()) {
+            peers.reconnect(&self.node.peer_address);
+        }
+    }
+
     /// Converts an error from the node, or from the connection to it.
     pub(crate) fn failure(&self, status: &Status, operation: Operation) -> ApiError {
         if is_from_huntlog(status) {
@@ -54,12 +63,16 @@ impl RemoteNode {
             ));
         }
         match operation {
-            Operation::Read => self.holder_lost(describe(status)),
+            Operation::Read => self.holder_lost(self.describe(status)),
             _ if status.code() == Code::DeadlineExceeded || is_timeout(status) => {
                 ApiError::Deadline
             }
-            _ => self.unreachable(!was_never_sent(status), describe(status)),
+            _ => self.unreachable(!was_never_sent(status), self.describe(status)),
         }
+    }
+
+    pub(crate) fn describe(&self, status: &Status) -> String {
+        describe_failure(&self.node.peer_address, status)
     }
 
     pub(crate) fn holder_lost(&self, cause: String) -> ApiError {
@@ -104,17 +117,4 @@ fn is_timeout(status: &Status) -> bool {
 
 fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
     std::iter::successors(status.source(), |&cause| cause.source())
-}
-
-/// Describes a status together with its causes, because a transport's status says little by
-/// itself.
-pub(crate) fn describe(status: &Status) -> String {
-    let mut text = status.message().to_owned();
-    for cause in causes(status) {
-        let cause = cause.to_string();
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
 }

@@ -14,8 +14,8 @@ use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
     await_partitions, become_ready, keep_earlier_metrics, measure_log, sample, watch_clock,
-    watch_digests, watch_jobs, watch_leader, watch_members, watch_platform, watch_raft,
-    watch_tasks, watch_writes,
+    watch_digests, watch_jobs, watch_leader, watch_members, watch_names, watch_platform,
+    watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
@@ -45,6 +45,8 @@ impl BringUp {
     /// the node.
     pub(super) async fn run(self) -> Result<(), NodeError> {
         let was_formed = self.changer.state().identity().formed();
+        let (mut tasks, initial) = (Tasks::default(), initial_members(&self.config));
+        tasks.spawn(watch_names(self.changer.state().clone(), initial));
         self.join_cluster().await?;
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
         let budgets = Budgets::default();
@@ -55,7 +57,6 @@ impl BringUp {
         self.start_partitions(&clock, &budgets).await?;
         self.begin_service();
 
-        let mut tasks = Tasks::default();
         for partition in partitions.all().values() {
             let mut own = Tasks::default();
             let health = self.context.health().clone();

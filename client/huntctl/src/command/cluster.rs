@@ -6,6 +6,7 @@ use crate::nodes::{NodeReport, check_admitted, survey};
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
 use huntlog_json::time::format_time_if;
+use huntlog_proto::resolver;
 use serde_json::{Value, json};
 
 use super::args::ClusterCommand;
@@ -152,7 +153,9 @@ fn check_responded(reports: &[NodeReport]) -> Result<(), Failure> {
         reports.iter().filter_map(NodeReport::refusal),
     ));
     if reports.iter().all(|report| report.status.is_err()) {
-        return Err(Failure::Unavailable("no node responds".to_owned()));
+        let explain = |text: String, report: &NodeReport| resolver::explain(&report.address, &text);
+        let message = reports.iter().fold("no node responds".to_owned(), explain);
+        return Err(Failure::Unavailable(message));
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
-        | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled => {
+        | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing => {
             nodes(&|it| it.report_of(condition))
         }
         PartitionQuarantined => nodes(&node::quarantined),

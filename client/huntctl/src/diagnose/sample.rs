@@ -7,6 +7,7 @@ use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
 use huntlog_json::time::wall_ns;
+use huntlog_proto::resolver::LOOKUP_TIMEOUT;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
@@ -92,7 +93,7 @@ impl Sampler {
     pub(super) async fn sample_after(&mut self, interval: Duration) -> Result<Sample, Failure> {
         sleep_until(self.last_taken + interval).await;
         let known = self.endpoints.iter().chain(self.last.keys()).cloned();
-        let reports = survey_from(known.collect(), &self.options).await?;
+        let reports = survey_from(known.collect(), &self.options, LOOKUP_TIMEOUT).await?;
         let given = self.endpoints.iter();
         let given = given.filter_map(|address| reports.iter().find(|it| it.address == *address));
         let meant = given

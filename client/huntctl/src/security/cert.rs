@@ -5,9 +5,9 @@ use std::io;
 use crate::nodes::only;
 use huntlog_client::CallError;
 use huntlog_client::proto::ErrorReason;
+use huntlog_proto::resolver;
 use huntlog_tls::{Chain, TlsRefused};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 
 use super::args::CertCommand;
 use super::authority::{self, certificate_json};
@@ -98,7 +98,7 @@ async fn fetch_chain(destination: &Destination, node: &str) -> Result<Chain, Fai
     let (host, _) = node.rsplit_once(':').unwrap_or_default();
     let handshake = async {
         connector
-            .connect(host, TcpStream::connect(node).await?)
+            .connect(host, resolver::connect(node).await?)
             .await
     };
     let ended = tokio::time::timeout(destination.options.timeout, handshake).await;
@@ -108,7 +108,8 @@ async fn fetch_chain(destination: &Destination, node: &str) -> Result<Chain, Fai
             Err(Failure::Refused(format!("{node}: {error}")))
         }
         Err(error) => Err(Failure::Unavailable(format!(
-            "{node}: {error}; check the address, and that the node runs"
+            "{node}: {}; check the address, and that the node runs",
+            resolver::explain(node, &error.to_string())
         ))),
     }
 }

@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
+use huntlog_proto::resolver::{self, LookupError};
 use hyper_util::client::legacy::connect::dns::Name;
 
 /// Resolves a name, and checks the very addresses that are then dialled, so that a second answer
@@ -10,8 +12,17 @@ use hyper_util::client::legacy::connect::dns::Name;
 pub(super) async fn resolve(
     name: Name,
     allow_private: bool,
+    has_tls: bool,
+    timeout: Duration,
 ) -> io::Result<std::vec::IntoIter<SocketAddr>> {
-    let addresses = Vec::from_iter(tokio::net::lookup_host((name.as_str(), 0)).await?);
+    // The last connection may have been days ago.
+    resolver::refresh(name.as_str(), timeout).await;
+    // The name may be gone. Without TLS, another server at its old address would get the events.
+    if !has_tls && let Some(failed @ LookupError::Failed(..)) = resolver::trouble(name.as_str()) {
+        return Err(io::Error::other(failed));
+    }
+    let addresses = resolver::resolve(name.as_str(), Duration::ZERO).await;
+    let addresses: Vec<_> = addresses.map_err(io::Error::other)?.collect();
     check(addresses.iter().map(SocketAddr::ip), allow_private).map_err(io::Error::other)?;
     Ok(addresses.into_iter())
 }

@@ -22,6 +22,7 @@ mod worker;
 use huntlog_client::event;
 use huntlog_client::proto::{self, effect::Effect};
 use huntlog_json::time::{timestamp_of_ns, wall_ns};
+use huntlog_proto::resolver;
 use hyper::StatusCode;
 
 use message::Message;
@@ -68,5 +69,9 @@ pub(crate) async fn send_example(endpoint: &Endpoint) -> Result<StatusCode, Fail
     };
     let id = format!("example-{:016x}", rand::random::<u64>());
     let message = compose(endpoint, id, event, &chat::Context::default());
+    // There is no retry that a slow look-up could serve.
+    if let Some(host) = endpoint.proxy.as_ref().unwrap_or(&endpoint.url).host() {
+        resolver::refresh(host, resolver::LOOKUP_TIMEOUT).await;
+    }
     Ok(Sender::new(endpoint).send(&message).await?.0)
 }

@@ -179,7 +179,11 @@ impl Sender {
 fn connector(endpoint: &Endpoint) -> Connector {
     // A proxy resolves the endpoint's name itself, so only the proxy's own name is resolved here.
     let allow_private = endpoint.allow_private || endpoint.proxy.is_some();
-    let resolver = tower::service_fn(move |name| address::resolve(name, allow_private));
+    let has_tls = endpoint.url.scheme_str() == Some("https");
+    // A slow look-up has to fail before the request's timeout, which would count against the event.
+    let timeout = endpoint.timeout / 3;
+    let resolver =
+        tower::service_fn(move |name| address::resolve(name, allow_private, has_tls, timeout));
     let mut tcp = HttpConnector::new_with_resolver(BoxCloneSyncService::new(resolver));
     tcp.enforce_http(false);
     tcp.set_nodelay(true);

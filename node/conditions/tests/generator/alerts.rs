@@ -13,6 +13,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
     let (delay, expression): (_, &str) = match condition {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
+        DnsFailing => ("5m", &reported),
         PartitionQuarantined => ("0m", &reported),
         // The delay lets a rolling restart pass.
         UnderReplicated | MoveBlocked => ("5m", &format!("max by (job) ({reported})")),

@@ -139,7 +139,11 @@ impl LeaderStreams {
         let (requests, outgoing) = mpsc::channel(limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX);
         let name = &self.caller.identity.name;
         let request = leader.request(context.peers(), name, ReceiverStream::new(outgoing));
-        let opening = Box::pin(async move { client.append_stream(request).await });
+        let (peers, node) = (context.peers().clone(), leader.clone());
+        let opening = Box::pin(async move {
+            let opened = client.append_stream(request).await;
+            opened.inspect_err(|status| node.note_failure(&peers, status))
+        });
         self.opened += 1;
         self.links.push(LeaderStream {
             number: self.opened,

@@ -44,6 +44,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 pub(in crate::cluster) struct Round {
     /// The members that responded, this node included.
     pub(in crate::cluster) members: BTreeMap<NodeId, peer::MemberNode>,
+    /// The other members, each with the reason why it did not respond.
+    pub(in crate::cluster) missing: Vec<String>,
     /// The feature levels that each member reads.
     levels: BTreeMap<NodeId, LevelRange>,
     /// The existing cluster that a member has reported, if any, and its members. This node
@@ -124,13 +126,8 @@ pub async fn form(
         }
         if !reported && started.elapsed() > REPORT_AFTER {
             reported = true;
-            let missing: Vec<_> = initial
-                .iter()
-                .filter(|(id, _)| !round.members.contains_key(id))
-                .map(|(id, node)| format!("{id} at {}", node.peer_address))
-                .collect();
             tracing::warn!(
-                ?missing,
+                missing = ?round.missing,
                 "the cluster is not formed yet: waiting for its initial members"
             );
         }
@@ -156,34 +153,38 @@ pub(in crate::cluster) async fn ask_around(
         if *id == own.node_id {
             return (*id, node, None);
         }
-        let response = probe_peer(own, peers, &node.peer_address, Recipient::Node(*id))
-            .await
-            .ok();
-        (*id, node, response)
+        let response = probe_peer(own, peers, &node.peer_address, Recipient::Node(*id)).await;
+        (*id, node, Some(response))
     }))
     .await;
     let mut round = Round {
         members: BTreeMap::new(),
+        missing: Vec::new(),
         levels: BTreeMap::from([(own.node_id, own.levels)]),
         cluster: None,
     };
     for (id, node, response) in responses {
-        let uuid = if id == own.node_id {
-            own.node_uuid.clone()
-        } else {
-            let Some(response) = response else { continue };
-            round.levels.insert(id, reported_levels(&response));
-            check_response(own, id, &node.peer_address, &response)?;
-            if !response.cluster_id.is_empty() {
-                check_membership(own, &response)?;
-                match &round.cluster {
-                    Some((other, _)) if *other != response.cluster_id => {
-                        return Err(FormationError::Split(other.clone(), response.cluster_id));
-                    }
-                    _ => round.cluster = Some((response.cluster_id, response.members)),
-                }
+        let uuid = match response {
+            None => own.node_uuid.clone(),
+            Some(Err(status)) => {
+                let (address, cause) = (&node.peer_address, status.message());
+                round.missing.push(format!("{id} at {address} ({cause})"));
+                continue;
             }
-            response.node_uuid
+            Some(Ok(response)) => {
+                round.levels.insert(id, reported_levels(&response));
+                check_response(own, id, &node.peer_address, &response)?;
+                if !response.cluster_id.is_empty() {
+                    check_membership(own, &response)?;
+                    match &round.cluster {
+                        Some((other, _)) if *other != response.cluster_id => {
+                            return Err(FormationError::Split(other.clone(), response.cluster_id));
+                        }
+                        _ => round.cluster = Some((response.cluster_id, response.members)),
+                    }
+                }
+                response.node_uuid
+            }
         };
         round.members.insert(
             id,

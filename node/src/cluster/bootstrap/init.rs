@@ -75,13 +75,8 @@ impl ClusterState {
             self.adopt_cluster(&cluster_id, members, true, FIRST_LEVEL)?;
             return Ok(Initialized::Before);
         }
-        if round.members.len() < listed.len() {
-            let silent = listed
-                .iter()
-                .filter(|(id, _)| !round.members.contains_key(id))
-                .map(|(id, node)| format!("{id} at {}", node.peer_address))
-                .collect();
-            return Err(InitError::Silent(silent));
+        if !round.missing.is_empty() {
+            return Err(InitError::Silent(round.missing));
         }
         let warnings = self.check_client_ports(&round).await?;
         let level = round.common_level()?;

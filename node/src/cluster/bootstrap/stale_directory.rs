@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future;
-use huntlog_proto::peer;
-use huntlog_raft::{MemberNode, NodeId, PartitionId, Peers};
+use huntlog_proto::{peer, resolver};
+use huntlog_raft::{LocalIdentity, MemberNode, NodeId, PartitionId, Peers};
 use huntlog_storage::Storage;
 
 use super::error::{FormationError, WITHOUT_QUORUM};
@@ -50,6 +50,17 @@ pub enum StaleDirectory {
     Identity(#[from] IdentityFault),
 }
 
+/// Sends a hello after the look-up of `address`, so that a slow name server cannot skip the check.
+async fn ask(
+    own: &LocalIdentity,
+    peers: &Peers,
+    address: &str,
+    recipient: Recipient<'_>,
+) -> Result<peer::HelloResponse, tonic::Status> {
+    resolver::refresh(address, resolver::LOOKUP_TIMEOUT).await;
+    probe_peer(own, peers, address, recipient).await
+}
+
 /// Asks the members what they remember of this node, before Raft sees the log. Members that do
 /// not respond are skipped.
 ///
@@ -78,7 +89,7 @@ pub async fn refuse_stale_directory(
     let questions = known
         .chain(configured)
         .filter(|(id, node, _)| **id != own.node_id && asked.insert(&node.peer_address))
-        .map(|(_, node, recipient)| probe_peer(&own, peers, &node.peer_address, recipient));
+        .map(|(_, node, recipient)| ask(&own, peers, &node.peer_address, recipient));
     let responses = future::join_all(questions).await;
     let mut responding = Vec::new();
     for response in responses.into_iter().flatten() {

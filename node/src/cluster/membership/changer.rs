@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use huntlog_machine::FIRST_LEVEL;
 use huntlog_proto::peer;
+use huntlog_proto::resolver;
 use huntlog_raft::{
     LocalIdentity, MemberNode, Members, MembersChange, NodeId, PROTOCOL_VERSION, PartitionId,
     ProposeError, RaftStatus, Stopped, member_to_proto,
@@ -77,6 +78,8 @@ impl MemberChanger {
         replaces: Option<NodeId>,
         force: bool,
     ) -> Result<Added, MemberError> {
+        resolver::prefetch(&node.client_address);
+        resolver::refresh(&node.peer_address, resolver::LOOKUP_TIMEOUT).await;
         let (permit, members) = self.begin(partition).await?;
         let own = self.state.identity().local();
         let removed = replaces.filter(|old| members.has_removed(*old));

@@ -10,7 +10,9 @@ use std::time::Duration;
 pub(super) use fatal::{watch_digests, watch_raft, watch_tasks};
 pub(super) use gauges::{keep_earlier_metrics, measure_log, sample};
 pub(super) use readiness::{await_partitions, become_ready, watch_leader};
-pub(super) use warnings::{watch_clock, watch_jobs, watch_members, watch_platform, watch_writes};
+pub(super) use warnings::{
+    watch_clock, watch_jobs, watch_members, watch_names, watch_platform, watch_writes,
+};
 
 /// Interval at which gauges without change notifications are updated.
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);

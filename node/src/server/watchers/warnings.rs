@@ -1,10 +1,13 @@
 //! Tasks that raise and clear the node's health conditions.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use huntlog_proto::resolver;
 use huntlog_raft::blocking::spawn_blocking;
+use huntlog_raft::{MemberNode, NodeId};
 use huntlog_storage::Storage;
 
 use super::METRICS_INTERVAL;
@@ -34,6 +37,27 @@ pub(in crate::server) async fn watch_members(cluster: Arc<ClusterState>, health:
             format!("partitions {partitions:?} have not applied the last membership change of node {node}; see `huntctl member list`")
         });
         health.set_warning(Condition::PartitionsBehind, message);
+    }
+}
+
+/// Keeps the other members' names resolved, and warns while their look-ups fail or are slow. Until
+/// the partitions have started, the members are the `initial` ones.
+pub(in crate::server) async fn watch_names(
+    cluster: Arc<ClusterState>,
+    initial: BTreeMap<NodeId, MemberNode>,
+) {
+    loop {
+        tokio::time::sleep(METRICS_INTERVAL).await;
+        let mut members = cluster.partitions().members();
+        if members.is_empty() {
+            members.clone_from(&initial);
+        }
+        members.remove(&cluster.identity().local().node_id);
+        let addresses = || members.values().map(|node| node.peer_address.as_str());
+        addresses().for_each(resolver::prefetch);
+        let trouble = addresses().find_map(resolver::trouble);
+        let message = trouble.map(|trouble| trouble.to_string());
+        (cluster.own().health).set_warning(Condition::DnsFailing, message);
     }
 }
 

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use http_body_util::BodyExt as _;
 use huntlog_client::proto::{self, event_outcome::Outcome};
 use huntlog_client::{AppendError, Appended, Cause, Disposition, Reason, Refusal};
+use huntlog_proto::resolver;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::{Request, header};
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use tokio::net::TcpStream;
 
 /// The fields that a benchmark needs of a response, or of a problem.
 #[derive(Debug, Default, Deserialize)]
@@ -98,7 +98,7 @@ impl HttpCaller {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                let socket = TcpStream::connect(&self.address).await?;
+                let socket = resolver::connect(&self.address).await?;
                 socket.set_nodelay(true)?;
                 let (connection, transport) = handshake(TokioIo::new(socket)).await?;
                 tokio::spawn(transport);

@@ -206,6 +206,12 @@ bugs! {
     MemberDropsReplica "member-drops-replica" => "I26",
     /// A node that has dropped a replica votes as if its log had always been empty.
     DroppedReplicaVotes "dropped-replica-votes" => "I26",
+    /// The election timer runs while votes are being synced.
+    ElectionsNeverBackOff "elections-never-back-off" => "I41",
+    /// A leader keeps leading although a quorum cannot call it.
+    UncallableLeaderStays "uncallable-leader-stays" => "I31",
+    /// The log's time waits for clocks that are behind it.
+    LogTimeStandsStill "log-time-stands-still" => "I42",
 }
 
 /// The error for a name that no bug has.

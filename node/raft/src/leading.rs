@@ -149,7 +149,7 @@ impl Leading {
     }
 }
 
-fn lacks_entries(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> bool {
+pub(crate) fn lacks_entries(metrics: &RaftMetrics<TypeConfig>, id: NodeId) -> bool {
     let matched = metrics.replication.as_ref().and_then(|all| all.get(&id));
     matched.is_some_and(|matched| matched.map(|id| id.index) < metrics.last_log_index)
 }

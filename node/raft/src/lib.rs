@@ -18,6 +18,7 @@ mod commit_notices;
 mod contacts;
 mod corked;
 mod dial;
+mod election_backoff;
 mod entry;
 mod following;
 mod group;

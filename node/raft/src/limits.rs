@@ -51,8 +51,10 @@ pub const PEER_CONNECT_AGAIN: Duration = Duration::from_millis(200);
 /// The least time for which a connection to the wrong node is kept, so that a lasting refusal does
 /// not cost a handshake for each heartbeat.
 pub const PEER_RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// Timeout for a peer to respond to a vote request or a heartbeat. Within this time a vote counts
-/// even if it arrives after the shortest election timeout.
+/// Timeout for a peer to respond to a vote request, which it has to sync first. Within this time a
+/// vote counts even if it arrives after the election timeout.
+pub const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a peer to respond to a heartbeat or a leadership transfer.
 pub const PEER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The silence after which a peer is pinged: a replication stream has no deadline of its
 /// own.

@@ -3,6 +3,8 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds, RangeInclusive};
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
@@ -11,6 +13,7 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::oneshot;
 
+use super::election_backoff::ElectionBackoff;
 use super::entry::{decode_payload, encode_payload};
 use super::types::{
     Entry, EntryData, LeaderId, LogId, Payload, TypeConfig, Vote, plain_log_id, raft_log_id,
@@ -21,11 +24,15 @@ use crate::limits;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: PartitionLog,
+    pub(crate) backoff: Arc<ElectionBackoff>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: PartitionLog) -> Self {
-        Self { log }
+        Self {
+            log,
+            backoff: Arc::default(),
+        }
     }
 
     /// Reads the entries of `range` that fit in `max_bytes`, at least one if there is any.
@@ -231,10 +238,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             committed: vote.committed,
         };
         self.log.save_vote(vote, done);
-        saved.await
+        self.backoff.while_saving_vote(vote.term, saved).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        if let Some(id) = committed {
+            self.backoff.note_commit(id.leader_id.term);
+        }
         self.log
             .save_committed(committed.as_ref().map(plain_log_id));
         Ok(())
@@ -266,10 +276,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 payload: encode_payload(&entry.payload),
             })
             .collect();
-        self.log.append(
-            entries,
-            Box::new(move |result| callback.io_completed(result.map_err(io::Error::other))),
-        );
+        let (backoff, started) = (self.backoff.clone(), Instant::now());
+        let done: Done = Box::new(move |result| {
+            backoff.note_sync(started.elapsed());
+            callback.io_completed(result.map_err(io::Error::other));
+        });
+        self.log.append(entries, done);
         Ok(())
     }
 

@@ -16,6 +16,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::election_backoff::ElectionBackoff;
 use super::following::{Following, Heartbeat};
 use super::in_flight::{InFlight, SnapshotStep};
 use super::peer_wire::{
@@ -39,6 +40,7 @@ pub struct PeerRaft {
     pub(crate) partition: PartitionId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) following: Arc<Following>,
+    pub(crate) backoff: Arc<ElectionBackoff>,
     /// A single permit, which limits this Raft group to one incoming snapshot: queued, in transfer,
     /// or being installed.
     installs: Arc<Semaphore>,
@@ -75,6 +77,7 @@ impl PeerRaft {
         partition: PartitionId,
         peers: Arc<Peers>,
         following: Following,
+        backoff: Arc<ElectionBackoff>,
     ) -> Self {
         Self {
             raft,
@@ -84,6 +87,7 @@ impl PeerRaft {
             partition,
             peers,
             following: Arc::new(following),
+            backoff,
             installs: Arc::new(Semaphore::new(1)),
             leader: watch::Sender::new(None),
         }
@@ -380,6 +384,7 @@ impl PeerRaft {
         use peer::transfer_leader_response::Refused;
         let from_leader = vote_from_proto(request.from_leader).map_err(invalid)?;
         self.check_term(&from_leader)?;
+        self.backoff.note_transfer();
         let request = TransferLeaderRequest::new(
             from_leader,
             NodeId(request.to_node_id),

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use super::contacts::Contacts;
 use super::following::Following;
-use super::leading::{Leading, Obstacle};
+use super::leading::{Leading, Obstacle, lacks_entries};
 use super::loader::Loader;
 use super::log_store::LogStore;
 use super::machine_rules::MachineRules;
@@ -44,6 +44,7 @@ use timers::Elections;
 pub struct RaftGroup {
     raft: Raft,
     node_id: NodeId,
+    timings: RaftTimings,
     peer_raft: PeerRaft,
     contacts: Arc<Contacts>,
     snapshots: Arc<SnapshotSource>,
@@ -114,15 +115,11 @@ impl RaftGroup {
             snapshots: source.clone(),
         };
         let term = log.vote().map_or(0, |vote| vote.term);
-        let raft = Raft::new(
-            parts.node_id,
-            options,
-            network,
-            LogStore::new(log),
-            state_machine,
-        )
-        .await
-        .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
+        let log = LogStore::new(log);
+        let backoff = log.backoff.clone();
+        let raft = Raft::new(parts.node_id, options, network, log, state_machine)
+            .await
+            .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
         source.note_started();
         // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
         // reports term 0, as if the node had forgotten its vote.
@@ -137,10 +134,12 @@ impl RaftGroup {
                 parts.partition,
                 parts.peers.clone(),
                 Following::new(parts.timings, parts.peers.slow_transfers.clone()),
+                backoff,
             ),
             watch: RaftWatch::start(raft.server_metrics()),
             raft,
             node_id: parts.node_id,
+            timings: parts.timings,
             contacts,
             snapshots: source,
             leading,
@@ -310,6 +309,11 @@ impl RaftGroup {
         if !self.state().members().voters_to_be.contains(&target) {
             return Ok(false);
         }
+        // The target refuses unless it syncs the last entry within an election timeout.
+        let synced = self.wait(|metrics| !lacks_entries(metrics, target));
+        let limit = self.election_step_time().min(limits::PEER_RESPONSE_TIMEOUT);
+        drop(tokio::time::timeout(limit, synced).await);
+        self.peer_raft.backoff.note_transfer();
         let begun = self.raft.trigger().transfer_leader(target).await;
         begun.map(|()| true).map_err(stopped)
     }

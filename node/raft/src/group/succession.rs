@@ -28,7 +28,7 @@ impl RaftGroup {
             (metrics.vote, metrics.membership_config.clone())
         };
         let own = &self.peer_raft;
-        if ballot(&vote) != *leader || !own.may_stand() || !own.leader_refuses(&vote).await {
+        if ballot(&vote) != *leader || !self.may_stand() || !own.leader_refuses(&vote).await {
             return Ok(false);
         }
         let others = stored

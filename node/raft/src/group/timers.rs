@@ -1,6 +1,7 @@
 //! A Raft group's heartbeats and elections.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use openraft::ServerState;
@@ -32,7 +33,7 @@ impl RaftGroup {
             let _ = tokio::task::unconstrained(self.raft.trigger().heartbeat()).now_or_never();
         }
         let elects = !is_dormant
-            && self.peer_raft.may_stand()
+            && self.may_stand()
             && !self.elections.abstains.load(Ordering::Relaxed)
             && !following.is_behind_transfer();
         // The switch wakes Raft's core.
@@ -57,9 +58,19 @@ impl RaftGroup {
         leads
     }
 
-    /// Starts an election now.
+    /// Whether this replica may start an election now.
+    pub(super) fn may_stand(&self) -> bool {
+        self.peer_raft.may_stand() && !self.peer_raft.backoff.is_paused(self.timings)
+    }
+
+    /// Returns the time to allow for one step of an election, judged by this node's last sync.
+    pub fn election_step_time(&self) -> Duration {
+        self.peer_raft.backoff.step_time()
+    }
+
+    /// Starts an election now, unless one is in progress.
     pub async fn ask_for_votes(&self) -> Result<(), Stopped> {
-        if !self.peer_raft.may_stand() {
+        if !self.may_stand() {
             return Ok(());
         }
         self.raft.trigger().elect(true).await.map_err(stopped)

@@ -228,7 +228,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut client = self.client(Purpose::Control)?;
         let message = vote_request_to_proto(&request, self.header(), self.network.partition);
-        let (limit, call) = (limits::PEER_RESPONSE_TIMEOUT, client.vote(message));
+        let (limit, call) = (limits::VOTE_TIMEOUT, client.vote(message));
         let response = self.within(limit, call).await?;
         vote_response_from_proto(response).map_err(|error| malformed(&error).into())
     }

@@ -18,7 +18,7 @@ impl LeaderState {
     ///
     /// # Errors
     /// When this node does not lead, or `successors` contains no other voter. Also when the
-    /// wrong node takes over, or no node does within [`limits::LEADER_TRANSFER_TIMEOUT`].
+    /// wrong node takes over, or no node does in time.
     pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
         let voters = self.raft.state().members().voters_to_be;
         let successors = successors.intersection(&voters).copied().collect();
@@ -134,7 +134,9 @@ impl LeaderState {
         if !self.raft.transfer_leader(target).await? {
             return Err(AdminError::NoOtherVoter);
         }
-        let limit = limits::LEADER_TRANSFER_TIMEOUT;
+        // Slow disks get up to twice the time.
+        let usual = limits::LEADER_TRANSFER_TIMEOUT;
+        let limit = (3 * self.raft.election_step_time()).clamp(usual, 2 * usual);
         // Also stop waiting if this node itself is re-elected in a later term.
         let changed = raft.wait_for(|state| {
             let leader = state.leader?;

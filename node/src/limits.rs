@@ -551,6 +551,10 @@ pub const PEER_CONNECTIONS_MAX: usize = 256;
 pub const PEER_STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The shortest Raft timer that the configuration accepts, in milliseconds.
 pub const RAFT_TIMER_MIN_MS: u64 = 5;
+/// The padding of a hello that tests a path. It fills an Ethernet frame.
+pub const HELLO_PADDING_BYTES: usize = 1_500;
+/// Interval at which a follower tests its path to the leader.
+pub const CALL_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Deadline of a short request to another node, such as a hello.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 

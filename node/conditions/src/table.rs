@@ -93,7 +93,7 @@ conditions! {
         impact: "The node refuses the partition's appends and linearizable reads, so its \
             clients have to use another one. It stays ready while another partition has a leader.",
         next_step: "Check the network between its peer port and those of the others, in both \
-            directions.",
+            directions: routes, firewalls, and packets of the full size (MTU).",
         command: "huntctl cluster status",
     }
     CommitStalled = "commit_stalled", Critical as Reason {

@@ -42,6 +42,8 @@ pub(crate) struct Intake {
     responded: Option<Instant>,
     /// Whether it was then waiting for its disk.
     is_syncing: bool,
+    /// Whether it then reported that it cannot call this node.
+    pub(crate) cannot_call: bool,
 }
 
 impl Intake {
@@ -88,6 +90,7 @@ impl Contacts {
         let mut intakes = self.intakes.lock();
         let intake = intakes.entry(peer).or_default();
         (intake.responded, intake.is_syncing) = (Some(Instant::now()), response.syncing);
+        intake.cannot_call = response.cannot_call;
         if response.receiving {
             intake.advanced = intake.responded;
         }

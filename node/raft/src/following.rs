@@ -53,6 +53,8 @@ pub(crate) struct Following {
     timings: RaftTimings,
     slow_transfers: SlowTransfers,
     state: Mutex<State>,
+    /// The leader that this node cannot call, and asks to give way.
+    pub(crate) uncallable: Mutex<Option<NodeId>>,
 }
 
 #[derive(Default)]
@@ -95,6 +97,7 @@ impl Following {
             timings,
             slow_transfers,
             state: Mutex::default(),
+            uncallable: Mutex::default(),
         }
     }
 

@@ -28,7 +28,7 @@ impl RaftTimings {
 
     /// Returns the time without a response from a quorum after which a leader no longer holds off
     /// elections. It is long enough for an election to finish between two leases.
-    pub(crate) fn quorum_timeout(self) -> Duration {
+    pub fn quorum_timeout(self) -> Duration {
         limits::PEER_RESPONSE_TIMEOUT.max(4 * self.lease())
     }
 

@@ -189,6 +189,7 @@ impl PeerRaft {
         Ok(peer::AppendEntriesResponse {
             receiving: self.is_receiving(vote.leader_id.node_id),
             syncing: self.log.durable_index() < self.log.last().map(|id| id.index),
+            cannot_call: *self.following.uncallable.lock() == Some(vote.leader_id.node_id),
             ..append_result_to_proto(result)
         })
     }

@@ -77,8 +77,8 @@ pub struct Peers {
     pub slow_transfers: SlowTransfers,
 }
 
-/// The address, the expected peer and the purpose of a connection.
-type Destination = (String, Option<NodeId>, Purpose);
+/// The address, the expected peer and the purpose of a connection. A test connection has no purpose.
+type Destination = (String, Option<NodeId>, Option<Purpose>);
 
 /// The reason why a peer does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,16 +153,45 @@ impl Peers {
         address: &str,
         purpose: Purpose,
     ) -> Result<Channel, tonic::transport::Error> {
+        self.channel_for(peer, address, Some(purpose))
+    }
+
+    /// Returns a client for testing the path to `peer`. Its connection carries nothing else, because a
+    /// packet that is too large for the path blocks all later ones.
+    ///
+    /// # Errors
+    /// When `address` is not a `host:port`.
+    pub fn test_client(
+        &self,
+        peer: NodeId,
+        address: &str,
+    ) -> Result<PeerServiceClient<Channel>, tonic::transport::Error> {
+        self.channel_for(Some(peer), address, None)
+            .map(PeerServiceClient::new)
+    }
+
+    /// Makes the next test of the path to `peer` open a new connection.
+    pub fn close_test_client(&self, peer: NodeId, address: &str) {
+        let destination = (address.to_owned(), Some(peer), None);
+        self.channels.lock().remove(&destination);
+    }
+
+    fn channel_for(
+        &self,
+        peer: Option<NodeId>,
+        address: &str,
+        purpose: Option<Purpose>,
+    ) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
         if let Some((channel, _)) = channels.get(&(address.to_owned(), peer, purpose)) {
             return Ok(channel.clone());
         }
         let (stream_window_bytes, connection_window_bytes) = match purpose {
-            Purpose::Read => (
+            Some(Purpose::Read) => (
                 limits::FORWARDED_READ_WINDOW_BYTES,
                 limits::FORWARDED_READS_WINDOW_BYTES,
             ),
-            Purpose::Work => (
+            Some(Purpose::Work) => (
                 limits::FORWARDED_READ_WINDOW_BYTES,
                 limits::FORWARDED_WORK_WINDOW_BYTES,
             ),
@@ -179,7 +208,8 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes);
-        let is_corked = matches!(purpose, Purpose::Replication | Purpose::Control) && self.corks();
+        let is_corked =
+            matches!(purpose, Some(Purpose::Replication | Purpose::Control)) && self.corks();
         let channel = connect_lazy(&endpoint, self.dialer.clone(), peer, is_corked);
         channels.insert(
             (address.to_owned(), peer, purpose),

@@ -62,7 +62,8 @@ impl SlowTransfers {
         last.filter(|at| at.elapsed() < limits::PEER_RESPONSE_TIMEOUT)
     }
 
-    pub(crate) fn is_arriving(&self, sender: NodeId) -> bool {
+    /// Whether a slow message is arriving from `sender`.
+    pub fn is_arriving(&self, sender: NodeId) -> bool {
         self.last_from(sender).is_some()
     }
 }

@@ -1,6 +1,8 @@
 //! Hellos: requests outside Raft by which nodes exchange their identities, their clocks, and
 //! what they remember of each other's progress.
 
+use std::time::Duration;
+
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
 use huntlog_raft::{
@@ -52,6 +54,7 @@ pub(super) async fn probe_peer(
         cluster_id: own.cluster_id.clone(),
         node_id: own.node_id.0,
         node_uuid: own.node_uuid.clone(),
+        ..peer::HelloRequest::default()
     };
     let response = response_in_time(client.hello(request)).await;
     let is_wrong_node = match &response {
@@ -66,6 +69,36 @@ pub(super) async fn probe_peer(
         peers.reconnect(address);
     }
     response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
+}
+
+/// Tests that this node can call the member `id`, also with packets of the full size.
+///
+/// # Errors
+/// The cause, in words.
+pub(super) async fn test_call(
+    peers: &Peers,
+    id: NodeId,
+    node: &MemberNode,
+    timeout: Duration,
+) -> Result<(), String> {
+    let address = &node.peer_address;
+    let mut client = peers
+        .test_client(id, address)
+        .map_err(|error| error.to_string())?;
+    let request = peer::HelloRequest {
+        protocol_version: PROTOCOL_VERSION,
+        node_id: peers.identity().node_id.0,
+        padding: vec![0; limits::HELLO_PADDING_BYTES].into(),
+        ..peer::HelloRequest::default()
+    };
+    let status = match tokio::time::timeout(timeout, client.hello(request)).await {
+        Ok(Ok(response)) if response.get_ref().node_uuid == node.uuid => return Ok(()),
+        Ok(Ok(_)) => tonic::Status::unavailable("another node responds"),
+        Ok(Err(status)) => status,
+        Err(_) => tonic::Status::deadline_exceeded("no response"),
+    };
+    peers.close_test_client(id, address);
+    Err(describe_failure(address, &status))
 }
 
 /// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.

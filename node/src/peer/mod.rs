@@ -357,6 +357,12 @@ impl PeerService for PeerServer {
         self.admit_question(&caller, Some(asker.node_id))?;
         self.state.note_greeting(&asker);
         let own = self.state.identity().local();
+        if !asker.padding.is_empty() {
+            return Ok(Response::new(peer::HelloResponse {
+                node_uuid: own.node_uuid,
+                ..peer::HelloResponse::default()
+            }));
+        }
         let known = match self.state.partitions().members() {
             members if !members.is_empty() => members,
             _ => {

@@ -21,7 +21,7 @@ use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
     follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_members,
     raise_to_founding_level, reconcile_members, refuse_stale_directory, remember_peers,
-    watch_placement, write_first_members,
+    test_calls_to_leaders, watch_placement, write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
@@ -228,6 +228,7 @@ impl BringUp {
         let health = || self.context.health().clone();
         let metrics = || self.context.metrics().clone();
         tasks.spawn(pace_heartbeats(partitions(), peers(), self.timings()));
+        tasks.spawn(test_calls_to_leaders(cluster.clone(), self.timings()));
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
         tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));
         tasks.spawn(follow_members(

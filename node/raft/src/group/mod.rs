@@ -6,7 +6,7 @@ mod status;
 mod succession;
 mod timers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -255,6 +255,28 @@ impl RaftGroup {
     pub fn has_heard_from(&self, node: NodeId, age: Duration) -> bool {
         self.contacts.intake(node).responded_within(age)
             || self.peer_raft.following.accepted_within(node, age)
+    }
+
+    /// Sets the leader that this node cannot call. The responses to its heartbeats report that.
+    pub fn report_uncallable(&self, leader: Option<NodeId>) {
+        *self.peer_raft.following.uncallable.lock() = leader;
+    }
+
+    /// Returns the voters that report that they cannot call this leader, if they are a quorum
+    /// together with the silent ones.
+    pub fn quorum_that_cannot_call(&self) -> Option<BTreeSet<NodeId>> {
+        let voters = Some(self.state()).filter(RaftStatus::leads)?.voters();
+        let (mut reporting, mut silent) = (BTreeSet::new(), 0);
+        for id in voters.iter().filter(|id| **id != self.node_id) {
+            let intake = self.contacts.intake(*id);
+            if !intake.responded_within(self.timings.quorum_timeout()) {
+                silent += 1;
+            } else if intake.cannot_call && !planted!(UncallableLeaderStays) {
+                reporting.insert(*id);
+            }
+        }
+        let is_quorum = 2 * (reporting.len() + silent) > voters.len();
+        (is_quorum && !reporting.is_empty()).then_some(reporting)
     }
 
     /// Returns the greatest possible age of this node's state, given that it has applied `applied`

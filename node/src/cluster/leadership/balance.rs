@@ -13,7 +13,7 @@ use huntlog_raft::{Ballot, NodeId, PartitionId};
 use tokio::time::Instant;
 
 use super::spread::{Seat, spread_leaders};
-use crate::cluster::probe::{probe_member, runs_partition};
+use crate::cluster::probe::{probe_member, runs_partition, test_call};
 use crate::cluster::roster::table::Table;
 use crate::cluster::state::ClusterState;
 use crate::limits;
@@ -108,6 +108,11 @@ async fn is_willing(
     let Some(member) = partition.raft().state().node(node).cloned() else {
         return false;
     };
+    // Otherwise a node that large packets do not reach would get back what it has given up.
+    let tested = test_call(cluster.peers(), node, &member, limits::HELLO_TIMEOUT);
+    if tested.await.is_err() {
+        return false;
+    }
     let own = cluster.identity().local();
     let response = probe_member(&own, cluster.peers(), node, &member).await;
     response.is_ok_and(|response| {

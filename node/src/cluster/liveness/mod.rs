@@ -1,5 +1,6 @@
 //! Heartbeats and hellos between the nodes, and the reports that hellos carry.
 
+mod calls;
 mod disk;
 mod heartbeats;
 mod leaders;
@@ -7,6 +8,7 @@ mod probes;
 mod report;
 mod view;
 
+pub(crate) use calls::test_calls_to_leaders;
 pub use disk::measure_disk;
 pub use heartbeats::pace_heartbeats;
 pub(super) use leaders::{LeaderReport, announce};

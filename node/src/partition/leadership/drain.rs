@@ -47,12 +47,14 @@ impl LeaderState {
     /// Keeps this node from leading while it is drained, as far as possible. If this node
     /// leads, it hands over as soon as a node in service is available. It stands for election
     /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
-    /// would have been elected by then. Returns when Raft stops.
+    /// would have been elected by then. A leader that cannot be called hands over too. Returns when
+    /// Raft stops.
     pub async fn avoid_leadership(&self) {
         let mut raft = self.raft.watch();
         let mut keeps = false;
         let mut led = Instant::now();
         loop {
+            self.give_up_if_uncallable().await;
             if !self.is_drained() {
                 (keeps, led) = (false, Instant::now());
             } else if raft.state().leads() {

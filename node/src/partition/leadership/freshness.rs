@@ -65,12 +65,13 @@ impl LeaderState {
         if is_silent {
             return Some((Condition::LeaderSilent, self.describe_silence()));
         }
-        behind.map(|leader| {
+        let stalled = behind.map(|leader| {
             let message = format!(
                 "node {own} is not getting the entries that leader {leader} has committed: check the link from node {leader}, and the disk of node {own}"
             );
             (Condition::ReplicaStalled, message)
-        })
+        });
+        stalled.or_else(|| Some((Condition::LeaderSilent, self.describe_uncallable()?)))
     }
 
     fn describe_silence(&self) -> String {

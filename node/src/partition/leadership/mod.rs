@@ -8,6 +8,7 @@ mod priority;
 mod stalls;
 mod state;
 mod transfer;
+mod uncallable;
 
 pub(super) use digest_mismatch::DigestMismatches;
 pub(crate) use digest_mismatch::{DigestMismatch, QuorumDisagrees};

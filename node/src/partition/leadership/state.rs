@@ -33,6 +33,8 @@ pub struct LeaderState {
     pub(super) others_drained: Mutex<BTreeSet<NodeId>>,
     pub(super) freshness: Freshness,
     pub(super) stalls: Mutex<Stalls>,
+    /// The leader that this node cannot call, and the cause.
+    pub(super) uncallable: Mutex<Option<(NodeId, String)>>,
 }
 
 /// The result of the last [`LeaderState::review`].
@@ -80,6 +82,7 @@ impl LeaderState {
                 outdated_since: watch::Sender::default(),
             },
             stalls: Mutex::default(),
+            uncallable: Mutex::default(),
         }
     }
 

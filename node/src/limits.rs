@@ -571,6 +571,8 @@ pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node
 /// whose own clock differs by more reports a warning.
 pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
+/// Time by which a log may be ahead of the clocks without a warning.
+pub const LOG_TIME_LEAD_WARNING: Duration = Duration::from_secs(5);
 /// Largest jump in the log's time that causes no warning. The warning about a larger jump names
 /// the hunts that it starts or ends.
 pub const TIME_STEP_TOLD: Duration = Duration::from_hours(24);

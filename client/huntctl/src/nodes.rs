@@ -57,6 +57,11 @@ pub(crate) fn statuses(reports: &[NodeReport]) -> impl Iterator<Item = &proto::G
     reports.iter().filter_map(|it| it.status.as_ref().ok())
 }
 
+/// Returns by how much the log of a replica is ahead of the nodes' clocks, if it is.
+pub(crate) fn log_time_lead(replica: &proto::PartitionStatus) -> Option<Duration> {
+    replica.log_time_lead?.try_into().ok()
+}
+
 /// Fails if every node that answers refuses the caller. Such refusals say nothing about the nodes'
 /// health.
 pub(crate) fn check_admitted(reports: &[NodeReport]) -> Result<(), Failure> {

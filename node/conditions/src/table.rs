@@ -147,6 +147,16 @@ conditions! {
             accept-time --until TIME`.",
         command: "date --utc",
     }
+    LogTimeAhead = "log_time_ahead", Warning as Warning {
+        meaning: "The log's time is ahead of the clocks",
+        impact: "Hunts start and end early by that lead. The log's time advances at half speed \
+            until the clocks reach it, so lockouts and retries take twice as long.",
+        next_step: "Correct the clocks if they are behind. Otherwise the lead is gone after twice \
+            its length. Until then, start and finish hunts by command, and use `huntctl hunt \
+            reopen` on those that have ended early. If that takes too long, restore a backup to a \
+            time before the jump, which gives up the later events.",
+        command: "date --utc",
+    }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
         meaning: "A node's disk has less than 1 GiB left, or only minutes",
         impact: "The node stops when the disk is full, and the other replicas grow as fast.",

@@ -238,7 +238,7 @@ impl BringUp {
         ));
         tasks.spawn(measure_disk(cluster.clone()));
         tasks.spawn(watch_placement(cluster.clone()));
-        tasks.spawn(watch_clock(clock, health()));
+        tasks.spawn(watch_clock(clock, partitions(), health(), metrics()));
         let budget = self.context.budgets().append_budget().clone();
         tasks.spawn(sample(budget, health(), metrics()));
         tasks.spawn(keep_earlier_metrics(metrics()));

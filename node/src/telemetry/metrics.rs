@@ -48,6 +48,8 @@ metric_set! {
             "Subscribers and readers disconnected because they stopped reading";
         clock_skew_seconds: Real = "clock_skew" in Unit::Seconds,
             "This node's clock minus the median of the voters' clocks";
+        log_time_lead_seconds: Real = "log_time_lead" in Unit::Seconds,
+            "The most by which a partition's log time is ahead of the voters' clocks; 0 up to 5 s";
         peer_messages: Counter = "peer_messages",
             "Messages with entries or heartbeats that this node has received, and its responses to them";
         port_bytes: Counters<2> = "port" in Unit::Bytes,

@@ -113,6 +113,13 @@ pub fn wall_ns() -> u64 {
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
+/// Says that the log's time is ahead of the clocks by `lead`, to the second.
+#[must_use]
+pub fn describe_lead(lead: Duration) -> String {
+    let lead = SignedDuration::from_secs(lead.as_secs().try_into().unwrap_or(i64::MAX));
+    format!("the log's time is {lead:#} ahead of the nodes' clocks")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nodes::{NodeReport, check_admitted, survey};
+use crate::nodes::{NodeReport, check_admitted, log_time_lead, statuses, survey};
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
-use huntlog_json::time::format_time_if;
+use huntlog_json::time::{describe_lead, format_time_if};
 use huntlog_proto::resolver;
 use serde_json::{Value, json};
 
@@ -344,6 +344,11 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
         leaders.push(leader);
         faults
     });
+    // The cluster serves all the same, so this does not fail a script that waits for health.
+    let replicas = statuses(reports).flat_map(|node| &node.partitions);
+    let lead = replicas.filter_map(log_time_lead).max().map(describe_lead);
+    let warning = lead.map(|lead| format!("{lead}; see `huntctl doctor`"));
+    output::warn(warning.as_slice());
     match format {
         Format::Json => output::json(&json!({
             "healthy": faults.is_empty(),
@@ -351,6 +356,7 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
             "leader_id": leaders[0],
             "leader_ids": leaders,
             "faults": faults,
+            "warnings": warning.as_slice(),
         }))?,
         Format::Table if faults.is_empty() => output::line(&format!(
             "healthy: {}, {}",

@@ -5,7 +5,7 @@ use std::path::Path;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
 use huntlog_json::further_winners;
-use huntlog_json::time::format_time_if;
+use huntlog_json::time::{describe_lead, format_time_if, ns_of, wall_ns};
 use serde_json::json;
 
 use super::args::HuntCommand;
@@ -16,6 +16,7 @@ use crate::append::append_one;
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::destination::Destination;
 use crate::failure::Failure;
+use crate::nodes::log_time_lead;
 use crate::output::{self, Format};
 use crate::past;
 
@@ -38,6 +39,11 @@ pub(crate) async fn run(
                 )),
                 other => other,
             })?;
+            output::warn(
+                lead_warning(client, &hunt, file.definition())
+                    .await
+                    .as_slice(),
+            );
             output::warn(missing_pool_warning(client, &hunt).await.as_slice());
             return Ok(());
         }
@@ -110,6 +116,35 @@ pub(crate) async fn run(
         }
     };
     append_one(client, format, session, vec![submitted], Vec::new()).await
+}
+
+/// Returns a warning if the log's time has passed the hunt's start or end, but the clocks have not.
+async fn lead_warning(
+    client: &Client,
+    hunt: &str,
+    definition: &proto::HuntDefinition,
+) -> Option<String> {
+    definition.starts_at.or(definition.ends_at)?;
+    let partition = client.locate(hunt).await.ok()?;
+    let replicas = client.at(partition).status().await.ok()?.partitions;
+    let lead = log_time_lead(
+        replicas
+            .iter()
+            .find(|replica| replica.partition == partition)?,
+    )?;
+    let now_ns = i128::from(wall_ns());
+    let skipped_ns = now_ns..=now_ns + i128::try_from(lead.as_nanos()).ok()?;
+    let times = [
+        (definition.ends_at, "finishes"),
+        (definition.starts_at, "starts"),
+    ];
+    let (_, verb) = times
+        .iter()
+        .find(|(time, _)| time.is_some_and(|time| skipped_ns.contains(&ns_of(time))))?;
+    Some(format!(
+        "{}, so {hunt} {verb} at once; see `huntctl doctor`",
+        describe_lead(lead)
+    ))
 }
 
 /// Checks a definition's file without a cluster.

@@ -41,9 +41,8 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
     match condition {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
-        | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing => {
-            nodes(&|it| it.report_of(condition))
-        }
+        | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing
+        | LogTimeAhead => nodes(&|it| it.report_of(condition)),
         PartitionQuarantined => nodes(&node::quarantined),
         LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),

@@ -63,6 +63,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "2m",
             &format!("abs(huntlog_clock_skew_seconds) > {CLOCK_SKEW_SECONDS}"),
         ),
+        LogTimeAhead => ("1m", "max by (job) (huntlog_log_time_lead_seconds) > 0"),
         NoQuorum => (
             "1m",
             "min by (job) (huntlog:failure_tolerance) < 0 or max by (job) (huntlog:up) == 0 \

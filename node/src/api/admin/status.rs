@@ -44,6 +44,10 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
         first_log_index: log.history_start(),
         end_offset: view.end_offset(),
         log_time: Some(timestamp_of_ms(view.time_ms())),
+        log_time_lead: replica
+            .clock()
+            .lead(partition.id())
+            .and_then(duration_to_proto),
         sessions: view.session_count(),
         hunts: view.hunt_count(),
         digest: digest.map_or_else(Bytes::new, |check| Bytes::copy_from_slice(&check.digest.0)),

@@ -263,7 +263,13 @@ impl RetentionTask {
                 false => stamp_of(log, index),
             };
             // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
-            let now_ms = replica.now_ms().ok();
+            // If the log is ahead instead, the clocks count, so that its lead deletes nothing early.
+            let lead = replica.clock().lead(log.id()).unwrap_or_default();
+            let lead_ms = u64::try_from(lead.as_millis()).unwrap_or(u64::MAX);
+            let now_ms = replica
+                .now_ms()
+                .ok()
+                .map(|now_ms| now_ms.saturating_sub(lead_ms));
             let last =
                 now_ms.and_then(|now_ms| retention.last_to_go(&kept, open_bytes, now_ms, time_of));
             (kept, last)

@@ -6,7 +6,8 @@
 //! elapsed monotonic time.
 //!
 //! The log's time never goes back, so a step too far ahead could not be undone. A step above a
-//! limit needs an operator's consent.
+//! limit needs an operator's consent. After a smaller one, the log is ahead of the corrected clocks.
+//! Its time then advances at half speed until they reach it, so that lockouts still end (I42).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -127,13 +128,16 @@ impl LogClock {
     /// its machine.
     pub fn note_applied(&self, partition: PartitionId, time_ms: u64) {
         let mut state = self.state.lock();
-        let now = Instant::now();
-        let last = state.last.get(&partition).copied();
         state.partitions.insert(partition);
-        // At 0 the log has no time yet.
-        if time_ms > 0 && extrapolated(last, now).is_none_or(|at| at < time_ms) {
-            state.last.insert(partition, (time_ms, now));
-        }
+        state.advance(partition, time_ms, Instant::now());
+    }
+
+    /// Returns by how much the log of `partition` is ahead of the clocks, if that is more than their
+    /// usual differences explain. Call it regularly: it also records the time that a log has lost.
+    pub fn lead(&self, partition: PartitionId) -> Option<Duration> {
+        let mut state = self.state.lock();
+        let lead_ms = state.review_lead(partition, Instant::now(), wall_clock_ms())?;
+        Some(Duration::from_millis(lead_ms)).filter(|lead| *lead > limits::LOG_TIME_LEAD_WARNING)
     }
 
     /// Leaves a stopped partition out of [`Self::too_far_ahead`].
@@ -150,7 +154,7 @@ impl LogClock {
                 let learnt = self.learnt.notified();
                 let is_known = {
                     let state = self.state.lock();
-                    let median_ms = state.median_ms(Instant::now(), wall_clock_ms());
+                    let median_ms = state.median_ms(None, Instant::now(), wall_clock_ms());
                     state.last.contains_key(&partition) || median_ms.is_some()
                 };
                 if is_known {
@@ -185,19 +189,17 @@ impl LogClock {
         })
     }
 
-    /// Returns the stamp of an entry that is proposed now.
+    /// Returns the stamp of an entry that is proposed now. The entry may never be committed, so
+    /// only [`Self::note_applied`] records its time.
     pub(in crate::partition) fn stamp(&self, partition: PartitionId) -> Result<Stamp, TimeJump> {
-        let mut state = self.state.lock();
+        let state = self.state.lock();
         let last = state.last.get(&partition).copied();
         let (now, wall_ms) = (Instant::now(), wall_clock_ms());
         let time_ms = state.checked(last, now, wall_ms)?;
-        state.last.insert(partition, (time_ms, now));
         Ok(Stamp::new(last, now, time_ms))
     }
 
-    /// Returns a stamp like [`Self::stamp`], but without a limit on the step. The step is
-    /// not recorded here, because the entry may never be committed. [`Self::note_applied`]
-    /// records it when the entry is applied.
+    /// Returns a stamp like [`Self::stamp`], but without a limit on the step.
     ///
     /// # Errors
     /// When the clocks are past `until_ms`.
@@ -219,8 +221,9 @@ impl LogClock {
 
     /// Returns the difference between this node's clock and the voters' median.
     pub fn skew(&self) -> ClockSkew {
-        let wall_ms = wall_clock_ms();
-        let median = self.state.lock().median_ms(Instant::now(), wall_ms);
+        let (state, wall_ms) = (self.state.lock(), wall_clock_ms());
+        let newest = state.last.values().max().copied();
+        let median = state.median_ms(newest, Instant::now(), wall_ms);
         ClockSkew {
             ahead_ms: median.map_or(0, |median| wall_ms.saturating_sub(median)),
             quorum: median.is_some(),
@@ -245,6 +248,14 @@ fn extrapolated(last: Option<LastStamp>, now: Instant) -> Option<u64> {
     Some(stamp.saturating_add(elapsed))
 }
 
+/// Returns the least time of the log at `now`: the last stamp plus half of the time elapsed since.
+fn at_half_speed(last: Option<LastStamp>, now: Instant) -> Option<LastStamp> {
+    let (stamp, at) = last?;
+    let gained_ms = (extrapolated(last, now)? - stamp) / 2;
+    // The instant is rounded like the stamp, so that frequent calls lose no time.
+    Some((stamp + gained_ms, at + Duration::from_millis(2 * gained_ms)))
+}
+
 impl Stamp {
     fn new(last: Option<LastStamp>, now: Instant, time_ms: u64) -> Self {
         let told = |log_ms: &u64| exceeds(limits::TIME_STEP_TOLD, *log_ms, time_ms);
@@ -256,6 +267,24 @@ impl Stamp {
 }
 
 impl State {
+    fn advance(&mut self, partition: PartitionId, time_ms: u64, now: Instant) {
+        let least = at_half_speed(self.last.get(&partition).copied(), now);
+        // At 0 the log has no time yet.
+        if time_ms > least.map_or(0, |(least_ms, _)| least_ms) {
+            self.last.insert(partition, (time_ms, now));
+        }
+    }
+
+    fn review_lead(&mut self, partition: PartitionId, now: Instant, wall_ms: i64) -> Option<u64> {
+        let last = self.last.get(&partition).copied();
+        let clock_ms = u64::try_from(self.median_ms(last, now, wall_ms)?).unwrap_or(0);
+        let (log_ms, at) = at_half_speed(last, now)?;
+        let lead_ms = log_ms.checked_sub(clock_ms)?;
+        // Without the others' clocks, time would be extrapolated at full speed from the old stamp.
+        self.last.insert(partition, (log_ms, at));
+        Some(lead_ms)
+    }
+
     /// Returns the time of the clocks, unless that is too far ahead of the log.
     fn checked(
         &self,
@@ -275,20 +304,22 @@ impl State {
     }
 
     fn reading(&self, last: Option<LastStamp>, now: Instant, wall_ms: i64) -> u64 {
-        let bounded = self.median_ms(now, wall_ms).map(|median| {
+        let bounded = self.median_ms(last, now, wall_ms).map(|median| {
             wall_ms.clamp(
                 median.saturating_sub(CLOCK_SKEW_MAX_MS),
                 median.saturating_add(CLOCK_SKEW_MAX_MS),
             )
         });
+        let least = at_half_speed(last, now).filter(|_| !planted!(LogTimeStandsStill));
+        let least_ms = least.map_or(0, |(least_ms, _)| least_ms);
         match bounded {
-            Some(bounded) => u64::try_from(bounded).unwrap_or(0),
+            Some(bounded) => u64::try_from(bounded).unwrap_or(0).max(least_ms),
             None => extrapolated(last, now).unwrap_or_else(|| u64::try_from(wall_ms).unwrap_or(0)),
         }
     }
 
     /// Returns the voters' median clock; `None` without fresh clocks of a quorum.
-    fn median_ms(&self, now: Instant, wall_ms: i64) -> Option<i64> {
+    fn median_ms(&self, last: Option<LastStamp>, now: Instant, wall_ms: i64) -> Option<i64> {
         let fresh = limits::CLOCK_FRESH;
         let mut clocks: Vec<i64> = self
             .voters
@@ -306,186 +337,16 @@ impl State {
             return None;
         }
         clocks.sort_unstable();
-        // With an even number of clocks, take the lower median, so that time does not run
-        // ahead.
-        Some(clocks[(clocks.len() - 1) / 2])
+        // Of two middle clocks, the one that is further from the log's time has probably jumped.
+        // For a new log the lower one counts, so that time does not run ahead.
+        let log_ms = i128::from(extrapolated(last, now).unwrap_or(0));
+        let middle = [clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]];
+        middle
+            .into_iter()
+            .min_by_key(|clock_ms| log_ms.abs_diff((*clock_ms).into()))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const HOUR_MS: i64 = 3_600_000;
-
-    const WALL_MS: i64 = 10 * HOUR_MS;
-
-    /// Creates a state in which each peer's clock is the given number of milliseconds ahead of
-    /// [`WALL_MS`].
-    fn state(own_id: NodeId, ahead: &[(NodeId, i64)]) -> (State, Instant) {
-        let now = Instant::now();
-        let clock = |(id, ahead): &(NodeId, i64)| (*id, (WALL_MS + ahead, now));
-        let state = State {
-            partitions: BTreeSet::new(),
-            voters: [1, 2, 3].map(NodeId).into(),
-            own_id,
-            clocks_ms: ahead.iter().map(clock).collect(),
-            last: BTreeMap::new(),
-        };
-        (state, now)
-    }
-
-    #[test]
-    fn a_leader_an_hour_ahead_stamps_within_a_second_of_the_median() {
-        let (state, now) = state(NodeId(1), &[(NodeId(2), -HOUR_MS), (NodeId(3), -HOUR_MS)]);
-        let stamp = state.reading(None, now, WALL_MS);
-        assert_eq!(stamp, 9 * HOUR_MS as u64 + 1_000);
-    }
-
-    #[test]
-    fn a_leader_an_hour_behind_does_not_freeze_time() {
-        let (state, now) = state(NodeId(1), &[(NodeId(2), HOUR_MS), (NodeId(3), HOUR_MS)]);
-        let stamp = state.reading(None, now, WALL_MS);
-        assert_eq!(stamp, 11 * HOUR_MS as u64 - 1_000);
-    }
-
-    #[test]
-    fn one_skewed_peer_clock_has_no_effect() {
-        let (state, now) = state(NodeId(1), &[(NodeId(2), HOUR_MS), (NodeId(3), 5)]);
-        assert_eq!(state.reading(None, now, WALL_MS), 10 * HOUR_MS as u64);
-    }
-
-    #[test]
-    fn a_local_clock_jump_moves_a_stamp_by_at_most_a_second() {
-        let (state, now) = state(NodeId(1), &[(NodeId(2), 0), (NodeId(3), 0)]);
-        let later = now + Duration::from_millis(250);
-        for jump in [HOUR_MS, -HOUR_MS] {
-            let stamp = state.reading(None, later, WALL_MS + 250 + jump);
-            let expected = WALL_MS + 250 + jump.clamp(-1_000, 1_000);
-            assert_eq!(stamp, expected as u64);
-        }
-    }
-
-    #[test]
-    fn without_a_clock_quorum_time_advances_by_the_elapsed_time() {
-        let (state, now) = state(NodeId(1), &[]);
-        let later = now + Duration::from_millis(250);
-        assert_eq!(state.reading(Some((5_000, now)), later, WALL_MS), 5_250);
-    }
-
-    #[test]
-    fn stale_clock_readings_are_ignored() {
-        let (state, now) = state(NodeId(1), &[(NodeId(2), -HOUR_MS), (NodeId(3), -HOUR_MS)]);
-        let later = now + limits::CLOCK_FRESH + Duration::from_millis(1);
-        assert_eq!(state.reading(Some((7, later)), later, WALL_MS), 7);
-    }
-
-    const DAY_MS: i64 = 24 * HOUR_MS;
-
-    /// Returns the stamp of an entry `days` after the last one, when all clocks are right.
-    fn after(days: i64) -> Result<Stamp, TimeJump> {
-        let (state, now) = state(
-            NodeId(1),
-            &[(NodeId(2), days * DAY_MS), (NodeId(3), days * DAY_MS)],
-        );
-        let last = Some((WALL_MS as u64, now));
-        let time_ms = state.checked(last, now, WALL_MS + days * DAY_MS)?;
-        Ok(Stamp::new(last, now, time_ms))
-    }
-
-    #[test]
-    fn a_large_time_step_is_reported_and_an_excessive_one_refused() {
-        let stamp = |days, from_ms| Stamp {
-            time_ms: (WALL_MS + days * DAY_MS) as u64,
-            from_ms,
-        };
-        let last = Some(WALL_MS as u64);
-        assert_eq!(after(1), Ok(stamp(1, None)));
-        assert_eq!(after(31), Ok(stamp(31, last)));
-        assert_eq!(after(400), Ok(stamp(400, last)));
-        let refused = after(401).expect_err("too far");
-        assert_eq!(
-            refused.to_string(),
-            "the nodes' clocks say 1971-02-06T10:00:00Z, and the log's time is 1970-01-01T10:00:00Z"
-        );
-        // Before the log's first stamp, any time up to `LOG_TIME_MAX_MS` is accepted.
-        let (mut state, now) = state(NodeId(1), &[(NodeId(2), 0), (NodeId(3), 0)]);
-        assert_eq!(state.checked(None, now, WALL_MS), Ok(WALL_MS as u64));
-        let late_ms = limits::LOG_TIME_MAX_MS + 1;
-        state.voters = [NodeId(1)].into();
-        let refused = state.checked(None, now, late_ms as i64);
-        assert_eq!(
-            refused,
-            Err(TimeJump {
-                log_ms: 0,
-                clock_ms: late_ms
-            })
-        );
-        let before = Some((late_ms - 1, now));
-        assert!(state.checked(before, now, late_ms as i64).is_err());
-        let beyond = Some((late_ms, now));
-        assert_eq!(
-            state.checked(beyond, now, late_ms as i64 + 1),
-            Ok(late_ms + 1)
-        );
-    }
-
-    #[test]
-    fn an_accepted_time_takes_effect_once_its_entry_is_applied() {
-        const LOG: PartitionId = PartitionId(0);
-        const OTHER: PartitionId = PartitionId(1);
-        let clock = LogClock::new(NodeId(1));
-        let log_ms = wall_clock_ms();
-        clock.note_applied(LOG, log_ms as u64);
-        clock.note_applied(OTHER, log_ms as u64);
-        clock.set_voters([NodeId(7)].into());
-        clock.observe(NodeId(7), log_ms + 800 * DAY_MS, Duration::ZERO);
-        let until_ms = |days: i64| (log_ms + days * DAY_MS) as u64;
-        assert!(clock.accept(LOG, until_ms(700)).is_err());
-        let accepted = clock
-            .accept(LOG, until_ms(801))
-            .expect("the clocks are before it");
-        assert!(
-            clock.now_ms(LOG).is_err(),
-            "its entry may never be committed"
-        );
-        clock.note_applied(LOG, accepted.time_ms);
-        assert!(clock.now_ms(LOG).expect("no step") >= accepted.time_ms);
-        assert!(clock.now_ms(OTHER).is_err(), "it was accepted for one log");
-        assert_eq!(clock.too_far_ahead().map(|(id, _)| id), Some(OTHER));
-        clock.forget_partition(OTHER);
-        assert_eq!(clock.too_far_ahead(), None);
-    }
-
-    /// Time that passes without writes on a running node is not a jump.
-    #[test]
-    fn a_long_idle_period_is_not_a_time_jump() {
-        let (mut state, now) = state(NodeId(1), &[]);
-        state.voters = [NodeId(1)].into();
-        let last = Some((WALL_MS as u64, now));
-        let silence = limits::TIME_STEP_MAX * 2;
-        let wall_ms = WALL_MS + whole_ms(silence);
-        let stamp = state.checked(last, now + silence, wall_ms);
-        assert_eq!(stamp, Ok(wall_ms as u64));
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_log_waits_for_the_clocks_of_others() {
-        let clock = LogClock::new(NodeId(1));
-        clock.set_voters([1, 2, 3].map(NodeId).into());
-        let others = async {
-            tokio::task::yield_now().await;
-            clock.observe(NodeId(2), 5 * HOUR_MS, Duration::ZERO);
-        };
-        let asked = tokio::time::Instant::now();
-        tokio::join!(clock.known(PartitionId(0)), others);
-        assert_eq!(asked.elapsed(), Duration::ZERO);
-        let first_ms = clock.now_ms(PartitionId(0)).expect("the first");
-        assert!(
-            first_ms < 6 * HOUR_MS as u64,
-            "by the earlier of two clocks"
-        );
-        LogClock::new(NodeId(1)).known(PartitionId(0)).await;
-        assert_eq!(asked.elapsed(), limits::HELLO_TIMEOUT);
-    }
-}
+#[path = "clock_tests.rs"]
+mod tests;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use huntlog_json::time::describe_lead;
 use huntlog_proto::resolver;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_raft::{MemberNode, NodeId};
@@ -63,7 +64,12 @@ pub(in crate::server) async fn watch_names(
 
 /// Warns while this node's clock is far from the others', or all clocks are far from the
 /// log's time.
-pub(in crate::server) async fn watch_clock(clock: Arc<LogClock>, health: Health) {
+pub(in crate::server) async fn watch_clock(
+    clock: Arc<LogClock>,
+    partitions: Arc<Partitions>,
+    health: Health,
+    metrics: Arc<Metrics>,
+) {
     let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -73,13 +79,27 @@ pub(in crate::server) async fn watch_clock(clock: Arc<LogClock>, health: Health)
             health.warn(
                 Condition::ClockSkew,
                 format!(
-                    "this node's clock is {} ms ahead of the voters' median; fix the clock",
-                    skew.ahead_ms
+                    "this node's clock is {} ms {} the voters' median; fix the clock",
+                    skew.ahead_ms.unsigned_abs(),
+                    if skew.ahead_ms > 0 {
+                        "ahead of"
+                    } else {
+                        "behind"
+                    }
                 ),
             );
         } else {
             health.calm(Condition::ClockSkew);
         }
+        let all = partitions.all();
+        let largest = all
+            .keys()
+            .filter_map(|id| Some((clock.lead(*id)?, *id)))
+            .max();
+        let seconds = largest.map_or(0.0, |(lead, _)| lead.as_secs_f64());
+        metrics.node.log_time_lead_seconds.set(seconds);
+        let message = largest.map(|(lead, id)| format!("partition {id}: {}", describe_lead(lead)));
+        health.set_warning(Condition::LogTimeAhead, message);
         match clock.too_far_ahead() {
             None => health.calm(Condition::TimeJump),
             Some((partition, jump)) => health.warn(

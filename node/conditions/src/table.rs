@@ -202,12 +202,12 @@ conditions! {
         command: "huntctl debug log --node {address}",
     }
     PartitionQuarantined = "partition_quarantined", Critical as Warning {
-        meaning: "A node has stopped a partition, because its state differs from another node's",
+        meaning: "A node has stopped a partition, because its state is damaged or differs from another node's",
         impact: "The partition has one replica fewer, and becomes unavailable if a majority of \
             its replicas stop. The node serves its other partitions, but its retention frees no \
             more disk space.",
         next_step: "Keep the data directories, and report it with a bundle. The node's \
-            message says how to tell which side is wrong, and how to repair it.",
+            message says how to repair it, and for a difference how to tell which side is wrong.",
         command: "huntctl debug bundle huntlog.tar.gz",
     }
     PartitionsBehind = "partitions_behind", Warning as Warning {

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use huntlog_machine::Machine;
 use huntlog_storage::{SnapshotInfo, Storage};
 use parking_lot::RwLock;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, MutexGuard, watch};
 
 use crate::blocking::spawn_blocking;
 use crate::machine_rules::MachineRules;
@@ -24,6 +24,8 @@ pub struct Loader {
     is_loaded: AtomicBool,
     /// Held while the machine is changed or replaced.
     turn: Mutex<()>,
+    /// The cause of the last load that has failed.
+    failure: watch::Sender<Option<String>>,
 }
 
 impl Loader {
@@ -41,6 +43,7 @@ impl Loader {
             rules,
             is_loaded: AtomicBool::new(is_loaded),
             turn: Mutex::default(),
+            failure: watch::Sender::default(),
         }
     }
 
@@ -57,14 +60,28 @@ impl Loader {
         let turn = self.turn.lock().await;
         let applied = self.machine.read().view().last_applied();
         if !self.is_loaded() && applied.is_some() {
-            let info = self.current_snapshot().ok_or_else(|| {
-                io::Error::other("the snapshot of an unloaded replica is damaged or gone")
-            })?;
-            self.replace(info.clone(), true).await?;
-            tracing::info!(partition = info.partition.0, "a replica is loaded again");
+            let loaded = match self.current_snapshot() {
+                Some(info) => self.replace(info, true).await,
+                None => Err(io::Error::other(
+                    "the snapshot of an unloaded replica is damaged or gone",
+                )),
+            };
+            loaded.inspect_err(|error| drop(self.failure.send_replace(Some(error.to_string()))))?;
+            let partition = self.machine.read().view().partition().0;
+            tracing::info!(partition, "a replica is loaded again");
         }
         self.is_loaded.store(true, Ordering::Release);
         Ok(turn)
+    }
+
+    /// Waits until a load has failed, and returns the cause.
+    pub async fn failed(&self) -> String {
+        let mut failures = self.failure.subscribe();
+        let failure = failures.wait_for(Option::is_some).await;
+        failure
+            .expect("this has the sender")
+            .clone()
+            .unwrap_or_default()
     }
 
     /// Unloads the machine. Returns false if no snapshot has its present state.

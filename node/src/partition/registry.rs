@@ -43,7 +43,7 @@ pub enum Absent {
     /// The partition is in a pool that the node is about to start.
     Joining,
     Unknown,
-    /// The node has stopped the partition, because its state differs from other nodes'.
+    /// The node has stopped the partition, because its state is damaged or differs from other nodes'.
     Quarantined,
 }
 
@@ -134,11 +134,11 @@ impl Partitions {
         let _ = self.list.subscribe().wait_for(has_more).await;
     }
 
-    /// Starts a partition for each of `parts`. A partition that diverges while applying its log is
-    /// quarantined.
+    /// Starts a partition for each of `parts`. A partition that diverges while applying its log, or
+    /// whose snapshot is damaged beyond repair, is quarantined.
     ///
     /// # Errors
-    /// When a partition does not start for another reason, or when all partitions diverge.
+    /// When a partition does not start for another reason, or when none starts.
     pub async fn start(
         &self,
         parts: impl IntoIterator<Item = PartitionParts>,
@@ -162,7 +162,7 @@ impl Partitions {
                 Ok((id, Ok(partition))) => {
                     Arc::make_mut(&mut list.running).insert(id, partition);
                 }
-                Ok((id, Err(error))) if error.is_divergence() && !is_last => {
+                Ok((id, Err(error))) if error.is_of_one_replica() && !is_last => {
                     list.quarantined.insert(id, error.to_string());
                 }
                 Ok((_, Err(error))) => return Err(error),

@@ -54,7 +54,9 @@ pub enum PartitionStartError {
         partition: PartitionId,
         source: ApplyError,
     },
-    #[error("partition {partition} does not start: {source}")]
+    #[error(
+        "partition {partition} cannot be loaded: {source}; restart the node, which rebuilds the snapshot from its log"
+    )]
     Load {
         partition: PartitionId,
         source: std::io::Error,
@@ -71,6 +73,16 @@ impl PartitionStartError {
     /// other nodes have (I7).
     pub fn is_divergence(&self) -> bool {
         matches!(self, Self::Apply { source, .. } if source.is_of_entry())
+    }
+
+    /// Returns whether the node's other partitions can run: this replica has diverged, or has no
+    /// usable snapshot.
+    pub(crate) fn is_of_one_replica(&self) -> bool {
+        match self {
+            Self::Load { .. } => true,
+            Self::RebuildRecords(RebuildRecordsError::OutOfReach(_)) => self.is_lasting(),
+            _ => self.is_divergence(),
+        }
     }
 
     /// Returns whether another start would fail in the same way, because the stored data is

@@ -65,10 +65,11 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether one partition has diverged: applying its log does not lead to the state that other
-    /// nodes have (I7).
-    pub(super) fn is_divergence(&self) -> bool {
+    /// Whether only one replica is at fault: its snapshot cannot be loaded, or applying its log does not
+    /// lead to the state that other nodes have (I7).
+    pub(super) fn is_of_one_replica(&self) -> bool {
         match self {
+            Self::Partition(error) => error.is_of_one_replica(),
             Self::Differs(_) | Self::Contradicted(_) => true,
             Self::Apply { source, .. } => source.is_of_entry(),
             _ => false,

@@ -1,31 +1,40 @@
 //! Handling of a failed partition: either it is quarantined, or the node exits.
 
+use std::io;
 use std::sync::Arc;
 
 use huntlog_raft::PartitionId;
 
 use super::error::NodeError;
 use super::tasks::Tasks;
-use crate::partition::Partition;
+use crate::partition::{Partition, PartitionStartError};
 use crate::routing::NodeContext;
 use crate::telemetry::Condition;
 
 /// Runs the `tasks` of `partition` until one fails.
 ///
-/// If the partition's state has diverged, only that partition is quarantined. A leader's wrong
-/// digest stops all replicas of the partition, so if their nodes exited, the whole cluster would go
-/// down (I15).
+/// If the partition's state has diverged or cannot be loaded, only that partition is quarantined
+/// (I15). A leader's wrong digest stops all replicas of the partition, so if their nodes exited, the
+/// whole cluster would go down. A load fails during healing, just when other quorums need this node.
 ///
 /// # Errors
-/// Any failure other than divergence, and any failure of the last running partition.
+/// Any other failure, and any failure of the last running partition.
 pub(super) async fn supervise_partition(
     partition: Arc<Partition>,
     mut tasks: Tasks,
     context: Arc<NodeContext>,
 ) -> Result<(), NodeError> {
-    let error = tasks.failed().await;
     let (id, partitions) = (partition.id(), context.partitions());
-    if error.is_divergence() && partitions.quarantine(id, error.to_string()) {
+    let error = tokio::select! {
+        // A failed load also stops Raft, whose error does not tell the cause apart.
+        biased;
+        cause = partition.raft().loader().failed() => {
+            let source = io::Error::other(cause);
+            PartitionStartError::Load { partition: id, source }.into()
+        }
+        error = tasks.failed() => error,
+    };
+    if error.is_of_one_replica() && partitions.quarantine(id, error.to_string()) {
         partition.stop_at_once().await;
         tasks.shutdown().await;
         report_quarantine(&context, id, &error.to_string());
@@ -50,8 +59,10 @@ pub(super) fn report_quarantine(context: &NodeContext, id: PartitionId, error: &
     health.set_partitions(partitions.all().len());
     context.metrics().quarantine(id);
     let all: Vec<_> = partitions.quarantined().keys().map(|id| id.0).collect();
-    health.warn(
-        Condition::PartitionQuarantined,
-        format!("this node has stopped partitions {all:?}, and deletes no more segments: {error} (to ignore digests, also set raft.ignore_digests_partition = {id})"),
-    );
+    let mut message =
+        format!("this node has stopped partitions {all:?}, and deletes no more segments: {error}");
+    if error.contains("ignore_digests_through") {
+        message += &format!(" (to ignore digests, also set raft.ignore_digests_partition = {id})");
+    }
+    health.warn(Condition::PartitionQuarantined, message);
 }

@@ -112,12 +112,9 @@ pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition
             // A replica's own log may end before its demotion, so give the leader time to report.
             let is_informed = cluster.liveness().report_of(id).is_some()
                 || started.elapsed() > limits::DORMANT_REPORT_WAIT;
-            if is_informed
-                && cluster.votes_in(&partition)
-                && let Err(error) = loader.load().await
-            {
-                tracing::error!(partition = id.0, %error, "a replica cannot be loaded; restart the node");
-                tokio::time::sleep(limits::DORMANT_UNLOAD_AFTER).await;
+            if is_informed && cluster.votes_in(&partition) && loader.load().await.is_err() {
+                // The partition's supervisor reports the failure, and stops the replica.
+                return;
             }
             needed_at = Instant::now();
         } else if !partition.is_dormant() || cluster.is_host(&partition) {

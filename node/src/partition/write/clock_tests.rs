@@ -1,4 +1,3 @@
-
 use super::*;
 
 const HOUR_MS: i64 = 3_600_000;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use huntlog_proto::peer::{self, Retention};
 use huntlog_raft::{NodeId, PartitionId};
 
-use super::survey::{Standing, Survey};
+use super::survey::{Rank, Standing, Survey};
 use crate::limits;
 
 /// Whether a node can take a replica, from best to worst.
@@ -45,6 +45,8 @@ impl Survey {
             return false;
         };
         match retention(&other) {
+            // After an outage, a replica returns to its pool's own nodes, and to their retention.
+            Some(_) if self.rejoins_pool(partition, node, other) => true,
             Some(other) => keeps_as_much(own, other),
             // Release 0.10.0 does not report its retention, which may keep everything.
             None if self.nodes[&other].responds => own == Retention::default(),
@@ -53,6 +55,15 @@ impl Survey {
                 .filter_map(retention)
                 .all(|other| keeps_as_much(own, other)),
         }
+    }
+
+    /// Whether `to` is dedicated to the partition's pool while `from` is not, and keeps as much as
+    /// another dedicated voter.
+    fn rejoins_pool(&self, partition: PartitionId, to: NodeId, from: NodeId) -> bool {
+        let is_dedicated = |id| self.rank(partition, id) == Rank::Dedicated;
+        let is_matched = |id| id != to && is_dedicated(id) && self.retains(partition, to, id);
+        let is_outside = matches!(self.rank(partition, from), Rank::General | Rank::Foreign);
+        is_dedicated(to) && is_outside && self.voters_of(partition).into_iter().any(is_matched)
     }
 
     fn can_lead(&self, partition: PartitionId, node: NodeId) -> bool {

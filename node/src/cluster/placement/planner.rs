@@ -14,10 +14,9 @@ use huntlog_ids::{Layout, PARTITIONS_MAX, Pool};
 use huntlog_raft::{Assignment, NodeId, PartitionId};
 
 use super::fit::Verdict;
-use super::survey::{Node, Standing, Survey};
+use super::survey::{Node, Rank, Standing, Survey};
 use crate::cluster::roster::table::Table;
 use crate::limits;
-use crate::wire::DEFAULT_POOL;
 
 /// The reason for a decision, in the order in which they are considered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,17 +106,6 @@ pub(super) enum Outcome {
 /// Returns the first of the best `outcomes`.
 fn best(outcomes: impl Iterator<Item = Outcome>) -> Option<Outcome> {
     outcomes.min_by_key(|it| (!matches!(it, Outcome::Change(..)), *it != Outcome::Wait))
-}
-
-/// How well a node suits a partition by `node.pools`, from best to worst.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Rank {
-    Dedicated,
-    General,
-    /// Only to restore the number of replicas, like the next.
-    Leaving,
-    /// It is dedicated to other pools.
-    Foreign,
 }
 
 /// Fills the empty `rows` of a cluster that does not run yet. The planner leaves the result as it is.
@@ -212,17 +200,6 @@ impl Survey {
             }
         }
         blocked
-    }
-
-    pub(super) fn rank(&self, partition: PartitionId, node: NodeId) -> Rank {
-        let (row, pool) = (&self.table.rows[&node], self.layout.pool_of(partition));
-        let pool = pool.map_or(DEFAULT_POOL, |it| &it.name);
-        match row.pools.iter().any(|it| it == pool) {
-            false if !row.pools.is_empty() => Rank::Foreign,
-            _ if row.leaving => Rank::Leaving,
-            true => Rank::Dedicated,
-            false => Rank::General,
-        }
     }
 }
 

@@ -8,6 +8,7 @@ use huntlog_proto::peer;
 use huntlog_raft::{NodeId, PartitionId};
 
 use crate::cluster::roster::table::Table;
+use crate::wire::DEFAULT_POOL;
 
 /// The state of a node or a replica, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -62,7 +63,29 @@ pub(in crate::cluster) struct Survey {
     pub(super) voters: BTreeMap<PartitionId, BTreeSet<NodeId>>,
 }
 
+/// How well a node suits a partition by `node.pools`, from best to worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rank {
+    Dedicated,
+    General,
+    /// Only to restore the number of replicas, like the next.
+    Leaving,
+    /// It is dedicated to other pools.
+    Foreign,
+}
+
 impl Survey {
+    pub(super) fn rank(&self, partition: PartitionId, node: NodeId) -> Rank {
+        let (row, pool) = (&self.table.rows[&node], self.layout.pool_of(partition));
+        let pool = pool.map_or(DEFAULT_POOL, |it| &it.name);
+        match row.pools.iter().any(|it| it == pool) {
+            false if !row.pools.is_empty() => Rank::Foreign,
+            _ if row.leaving => Rank::Leaving,
+            true => Rank::Dedicated,
+            false => Rank::General,
+        }
+    }
+
     pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> + use<> {
         (0..self.layout.total()).map(PartitionId)
     }

@@ -11,7 +11,7 @@ use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
 use huntlog_json::input;
-use huntlog_tls::{Chain, in_utc};
+use huntlog_tls::{Authorities, Chain, in_utc};
 
 use crate::context::{Context, find_context};
 use crate::failure::Failure;
@@ -100,7 +100,8 @@ impl Destination {
         };
         let (seconds, share) = CERTIFICATE_WARNING;
         if let Ok(chain) = Chain::read(file)
-            && let first = chain.first_to_expire()
+            && let Some(Ok(authorities)) = self.context.tls_ca.as_deref().map(Authorities::read)
+            && let first = authorities.first_to_expire(&chain)
             && first.ends_within(seconds, share)
             && first.not_after.elapsed().is_err()
         {

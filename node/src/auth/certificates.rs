@@ -142,7 +142,7 @@ impl Certificates {
                 let issuer = authorities.issuer_of(&keys.chain);
                 let issuer = issuer.map(|issuer| (issuer, ca, authorities.path.as_path()));
                 issuer.into_iter().chain([(
-                    keys.chain.first_to_expire(),
+                    authorities.first_to_expire(&keys.chain),
                     cert,
                     keys.path.as_path(),
                 )])

@@ -133,7 +133,7 @@ impl ConnectionAuth {
             let current = Arc::downgrade(certificates);
             let authorities = &certificates.end(handshake.port).authorities;
             if !verified.ptr_eq(&current)
-                || chain.not_after() < SystemTime::now()
+                || authorities.first_to_expire(chain).not_after < SystemTime::now()
                 || authorities.check_expiry(chain).is_err()
             {
                 let side = self.remote.map_or(Side::Server, |_| Side::Client);

@@ -146,6 +146,31 @@ impl Authorities {
         issuers.max_by_key(|ca| ca.not_after)
     }
 
+    /// Returns the certificate that expires first on the path from the leaf of `chain` to one of these
+    /// CAs. A handshake needs no other, such as a cross-signed copy of the root.
+    #[must_use]
+    pub fn first_to_expire<'a>(&self, chain: &'a Chain) -> &'a Certificate {
+        let trusted = |subject: &str| {
+            let mut valid = self.bundle.certificates().iter();
+            valid.find(|ca| ca.subject == subject)
+        };
+        let issuer = |issued: &&Certificate| {
+            // A trusted intermediate still counts, since other parties may trust only its root.
+            let is_last = trusted(&issued.subject).is_some()
+                || trusted(&issued.issuer).is_some_and(|ca| ca.subject == ca.issuer);
+            let issuers = chain
+                .certificates()
+                .iter()
+                .filter(|ca| ca.subject == issued.issuer);
+            issuers.max_by_key(|ca| ca.not_after).filter(|_| !is_last)
+        };
+        let path = std::iter::successors(Some(chain.leaf()), issuer);
+        // Cross-signed certificates can form a cycle.
+        let path = path.take(chain.certificates().len());
+        path.min_by_key(|certificate| certificate.not_after)
+            .unwrap_or(chain.leaf())
+    }
+
     /// Explains the error of a handshake that this end has accepted, for its logs.
     #[must_use]
     pub fn explain_refusal(&self, error: &io::Error) -> String {

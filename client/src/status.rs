@@ -178,7 +178,7 @@ pub(crate) fn refusal_of_failure(failure: v1::Failure) -> Refusal {
 /// Returns a refusal if `error` means that the node or this client rejected the TLS handshake, or
 /// that the node rejected a plaintext connection.
 pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<Refusal> {
-    let mut causes = std::iter::successors(Some(error), |error| error.source());
+    let mut causes = std::iter::successors(Some(error), |&error| error.source());
     let goodbye = causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason());
     let message = match goodbye {
         Some(h2::Reason::INADEQUATE_SECURITY) => "this node requires TLS: give --tls-ca".to_owned(),

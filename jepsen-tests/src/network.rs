@@ -232,6 +232,19 @@ impl Network {
         Ok(())
     }
 
+    /// Applies an nftables `action`, such as `drop`, to what arrives at the client and peer ports of the
+    /// node `id`. The connections that the node opens are not affected. `accept` ends the fault.
+    pub fn set_firewall(&self, id: u64, action: &str) -> Result<(), NetworkError> {
+        let script = format!(
+            "add table ip firewall\nflush table ip firewall\n\
+             add chain ip firewall input {{ type filter hook input priority 0; }}\n\
+             add rule ip firewall input tcp dport 7650-{PEER_PORT} {action}\n"
+        );
+        let nft = ["netns", "exec", &self.namespace(id), "nft", "-f", "-"];
+        run_with_input(Command::new("ip").args(nft), &script)?;
+        Ok(())
+    }
+
     /// Limits the bandwidth of everything that the node `id` receives from its peers. Clients are not
     /// affected, so they can still observe the node. It must not be limited already.
     pub fn limit_bandwidth(&self, id: u64, bits_per_second: u64) -> Result<(), NetworkError> {

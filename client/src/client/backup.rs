@@ -75,7 +75,15 @@ impl Client {
             .any(|(id, offset)| *offset > 0 && refusals[0].cut(id).is_none())
         {
             let limit = self.cluster.options.connect_timeout;
-            let asked = self.cluster.addresses().into_iter().map(|address| {
+            // Each node is asked only once.
+            let addresses = self.cluster.addresses();
+            join_all(
+                addresses
+                    .iter()
+                    .map(|address| self.cluster.refresh_name(address, self.timeout())),
+            )
+            .await;
+            let asked = addresses.into_iter().map(|address| {
                 let attempt = self.cluster.attempt(&address, limit);
                 let request = attempt.request(v1::GetStatusRequest {});
                 tokio::time::timeout(limit, ask(attempt, request))

@@ -119,6 +119,13 @@ impl Cluster {
         }
     }
 
+    /// Looks `address` up, see [`resolver::refresh`].
+    pub(crate) async fn refresh_name(&self, address: &str, timeout: Duration) {
+        if self.options.dialer.is_none() {
+            resolver::refresh(address, timeout).await;
+        }
+    }
+
     /// Returns the headers of every request: the token and, once it is known, the cluster's id,
     /// so that no other cluster accepts the request.
     pub(crate) fn request_headers(&self) -> MetadataMap {

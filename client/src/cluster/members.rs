@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use huntlog_proto::resolver;
 use huntlog_proto::v1::{
     GetStatusRequest, GetStatusResponse, LocateHuntRequest, PartitionStatus, Role,
 };
@@ -96,9 +95,8 @@ impl Cluster {
         let ask = async || {
             self.prefetch_names();
             // An outdated address from an earlier client could lead to another cluster.
-            if self.options.dialer.is_none() {
-                resolver::refresh(address, self.options.connect_timeout / 4).await;
-            }
+            self.refresh_name(address, self.options.connect_timeout / 4)
+                .await;
             let response = self.status_of(address, timeout).await?;
             // The client adopts the first cluster id that a node reports. An error here means
             // that this node reports a different id. It is safe to ignore, because the next

@@ -84,7 +84,10 @@ impl Cluster {
         if refusal.reason == Reason::TlsRefused {
             return !self.is_introduced() && attempts as usize >= self.addresses().len();
         }
-        refusal.reason == ErrorReason::WrongCluster && self.directory().foreigners().1
+        // The first attempt may have used an outdated address.
+        attempts > 1
+            && refusal.reason == ErrorReason::WrongCluster
+            && self.directory().foreigners().1
     }
 
     /// Returns the refusal to report when a call times out. Adds to its message the nodes that

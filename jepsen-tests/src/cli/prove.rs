@@ -145,6 +145,9 @@ fn world_of(bug: Bug) -> SeedRun {
         | Bug::SnapshotNotBlanked
         | Bug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),
         Bug::MinorityEndsLease => of_kind(WorldKind::Plain, Some(Fault::RefusingPort)),
+        Bug::UncallableLeaderStays => of_kind(WorldKind::Plain, Some(Fault::Firewall)),
+        Bug::ElectionsNeverBackOff => of_kind(WorldKind::Plain, Some(Fault::DiskSlowAll)),
+        Bug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
         Bug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
         Bug::QuorumlessLeaderBeats | Bug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))

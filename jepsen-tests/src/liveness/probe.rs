@@ -1,8 +1,8 @@
 //! A client that requires progress of one partition, through the client library.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Event, Filter, GetHuntRequest};
 use huntlog_client::{
@@ -18,6 +18,9 @@ const QUORUM_LIMIT: Duration = Duration::from_secs(5);
 /// The time limit for an acknowledged event to reach every subscriber, and for every node to have
 /// it or be unready (I33).
 const CURRENT_LIMIT: Duration = Duration::from_secs(10);
+/// The limits for a change of the leader, with the default timers and syncs of 400 ms (I41).
+const ELECTION_LIMIT: Duration = Duration::from_secs(10);
+const ELECTION_TERMS_MAX: u64 = 5;
 /// The library's time-out. It exceeds every limit, so that the library never gives up first.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(120);
 const STATUS_LIMIT: Duration = Duration::from_secs(1);
@@ -84,6 +87,7 @@ struct Written {
     log_index: u64,
     offset: u64,
     revision: u64,
+    time: SystemTime,
 }
 
 impl Written {
@@ -94,6 +98,7 @@ impl Written {
                 log_index: appended.log_index,
                 offset: accepted.offset,
                 revision: accepted.revision,
+                time: appended.committed_at?.try_into().ok()?,
             }),
             Outcome::Rejected(_) => None,
         }
@@ -188,6 +193,76 @@ impl Probe {
         self.producer = None;
         written.map_err(|why| format!("I32: {why}"))?;
         self.require_progress(Instant::now()).await
+    }
+
+    /// Returns the client that knows all nodes.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// Requires an append before `depose`, and another one soon after it, in one of the next terms.
+    ///
+    /// # Errors
+    /// With the first violation.
+    pub async fn require_election(
+        &mut self,
+        depose: impl Future<Output = ()>,
+    ) -> Result<(), String> {
+        let (client, events) = (self.client.clone(), self.events(1));
+        let limit = ELECTION_LIMIT.mul_f64(self.slack);
+        let violation = |why| format!("I41: {why}");
+        self.append(&client, &events, limit)
+            .await
+            .map_err(violation)?;
+        let (before, started) = (self.newest_term().await, Instant::now());
+        depose.await;
+        let left = limit.saturating_sub(started.elapsed());
+        self.append(&client, &events, left)
+            .await
+            .map_err(violation)?;
+        match self.newest_term().await.saturating_sub(before) {
+            1..=ELECTION_TERMS_MAX => Ok(()),
+            terms => Err(violation(format!(
+                "a change of the leader takes {terms} terms"
+            ))),
+        }
+    }
+
+    async fn newest_term(&self) -> u64 {
+        let statuses = self
+            .nodes
+            .iter()
+            .map(|node| timeout(STATUS_LIMIT, node.alone.status()));
+        let statuses = join_all(statuses).await.into_iter().flatten().flatten();
+        let replicas = statuses.flat_map(|status| status.partitions);
+        let own = replicas.filter(|replica| replica.partition == self.client.partition());
+        own.map(|replica| replica.term).max().unwrap_or(0)
+    }
+
+    /// Requires the log's time to advance at this `speed` or faster between two appends.
+    ///
+    /// # Errors
+    /// With the first violation.
+    pub async fn require_time_to_pass(&mut self, speed: f64) -> Result<(), String> {
+        let (client, events) = (self.client.clone(), self.events(1));
+        let (limit, pause) = (QUORUM_LIMIT.mul_f64(self.slack), Duration::from_secs(2));
+        let violation = |why| format!("I42: {why}");
+        let first = self
+            .append(&client, &events, limit)
+            .await
+            .map_err(violation)?;
+        sleep(pause).await;
+        let second = self
+            .append(&client, &events, limit)
+            .await
+            .map_err(violation)?;
+        let passed = second.time.duration_since(first.time).unwrap_or_default();
+        if passed < pause.mul_f64(0.9 * speed) {
+            return Err(violation(format!(
+                "the log's time advances by {passed:?} in {pause:?}"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns events with this many bytes of payload in all.

@@ -115,6 +115,10 @@ pub(super) struct Coverage {
     pub(super) isolation_judged: u64,
     /// Graphs of cuts under which progress was required.
     pub(super) graphs_judged: u64,
+    /// Firewalls, elections on slow disks, and wrong clocks under which progress was required.
+    pub(super) firewalls_judged: u64,
+    pub(super) slow_elections_judged: u64,
+    pub(super) clocks_judged: u64,
     /// Large batches that had to cross slow links.
     pub(super) transfers_judged: u64,
     /// Changes of members that were completed in several partitions.
@@ -257,6 +261,9 @@ impl Coverage {
             ("homes_judged", self.homes_judged),
             ("isolation_judged", self.isolation_judged),
             ("graphs_judged", self.graphs_judged),
+            ("firewalls_judged", self.firewalls_judged),
+            ("slow_elections_judged", self.slow_elections_judged),
+            ("clocks_judged", self.clocks_judged),
             ("transfers_judged", self.transfers_judged),
             ("members_followed", self.members_followed),
             ("removals_judged", self.removals_judged),

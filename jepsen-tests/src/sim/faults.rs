@@ -36,6 +36,8 @@ pub enum Fault {
     ResetConnections,
     /// The leader's connections to some nodes are reset, and it refuses theirs, as a firewall can.
     RefusingPort,
+    /// Connections to one node are dropped, while those that it opens work.
+    Firewall,
     /// The connecting side sees its connections drop, but its last bytes still reach the
     /// peer afterwards.
     LateBytes,
@@ -59,6 +61,8 @@ pub enum Fault {
     PauseLeader,
     /// Every sync of a disk takes up to 160 ms.
     DiskSlow,
+    /// Every sync of every disk takes up to 500 ms.
+    DiskSlowAll,
     /// Every sync of a disk takes up to 10 s.
     DiskStalled,
     /// A sync of a disk fails.

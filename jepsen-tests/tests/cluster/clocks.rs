@@ -12,8 +12,9 @@ use huntlog_jepsen::{Cluster, channel};
 use prost_types::Timestamp;
 use serde_json::Value;
 
+use crate::networks::probe;
 use crate::support::{
-    ask, bring_up, clue, ends_saying, get, hunt_of, hunt_request, libfaketime, open, request,
+    ask, bring_up, clue, ends_saying, get, hunt_of, hunt_request, libfaketime, open, request, run,
     spec_of, start_nodes, until,
 };
 
@@ -115,7 +116,12 @@ async fn clocks_apart(shift: &str) {
     until(&cluster, "a warning beside its readiness", async || {
         let ready = get(&spec.admin_address(), "/readyz").await;
         assert!(ready.starts_with("HTTP/1.1 200"), "{ready}");
-        ready.contains("clock_skew").then_some(())
+        let side = if shift.starts_with('+') {
+            "ms ahead of"
+        } else {
+            "ms behind"
+        };
+        (ready.contains("clock_skew") && ready.contains(side)).then_some(())
     })
     .await;
 }
@@ -197,4 +203,43 @@ async fn a_leader_an_hour_ahead_ends_no_hunt_early() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_an_hour_behind_does_not_freeze_time() {
     clocks_apart("-3600s").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_is_ahead_of_a_corrected_clock_goes_on_and_is_reported() {
+    let library = libfaketime();
+    let mut cluster = Cluster::prepare(1, "").expect("files");
+    let ahead = [
+        ("LD_PRELOAD", library.as_str()),
+        ("FAKETIME", "+2h"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ];
+    cluster.node(1).start_with(&ahead).expect("started");
+    cluster.wait_ready().await.expect("ready");
+    let mut probe = probe(&cluster).await;
+    cluster.node(1).stop().await.expect("stopped");
+    bring_up(&mut cluster, 1).await;
+
+    probe.require_time_to_pass(0.5).await.expect("time passes");
+    run(&cluster, "cluster health")
+        .await
+        .done_saying("the log's time is 1h 59m");
+    for (hunt, starts_in, ends_in) in [
+        ("finishes", 600, 3_600),
+        ("starts", 600, 9_000),
+        ("waits", 8_000, 9_000),
+    ] {
+        let [start, end] = [starts_in, ends_in].map(|seconds| Timestamp {
+            seconds: now_seconds() + seconds,
+            nanos: 0,
+        });
+        let definition =
+            format!("starts_at = {start}\nends_at = {end}\n[[clues]]\nid = 'a'\nanswers = ['b']\n");
+        std::fs::write(cluster.dir().join("hunt.toml"), definition).expect("written");
+        let created = run(&cluster, &format!("hunt create {hunt} --file hunt.toml")).await;
+        match hunt {
+            "waits" => created.done_quietly(),
+            verb => created.done_saying(&format!("so {hunt} {verb} at once")),
+        };
+    }
 }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use huntlog_jepsen::Cluster;
+use huntlog_jepsen::{Cluster, Injection};
 
+use crate::networks::probe;
 use crate::support::{
-    Load, Random, assert_contains, bring_up, setting, start_cluster, start_nodes,
+    Load, Random, assert_contains, bring_up, require, setting, start_cluster, start_nodes,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -97,4 +98,26 @@ async fn a_stopping_leader_transfers_leadership_first() {
     load.progress(&cluster, 100).await;
     bring_up(&mut cluster, leader).await;
     load.check(&cluster).await;
+}
+
+/// I41, with the default timers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_and_a_kill_take_few_terms_while_all_syncs_are_slow() {
+    require(Injection::unavailable());
+    let mut cluster = start_cluster(3, "[raft]\n").await;
+    let mut probe = probe(&cluster).await;
+    let mut injections = Vec::new();
+    for node in cluster.nodes() {
+        let slow = Injection::attach(node, "fdatasync:delay_enter=400000", &[]);
+        injections.push(slow.await.expect("attached"));
+    }
+    let client = probe.client().clone();
+    let transfer = async { drop(client.transfer_leader(0).await) };
+    probe.require_election(transfer).await.expect("a transfer");
+    let kill = async {
+        let leader = cluster.leader().await.expect("a leader");
+        cluster.node(leader).kill().await.expect("killed");
+    };
+    probe.require_election(kill).await.expect("a failover");
+    assert!(injections.iter().all(|injection| injection.count() > 0));
 }

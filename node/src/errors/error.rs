@@ -31,7 +31,7 @@ pub(crate) enum ApiError {
         partitions: u32,
     },
     #[error(
-        "this node has stopped partition {0}, whose state would differ from that of other nodes"
+        "this node has stopped partition {0}, whose state is damaged or differs from that of other nodes"
     )]
     Quarantined(PartitionId),
     /// A filter names hunts of other partitions. `hunt` is the first of them.

@@ -325,3 +325,36 @@ fn the_expiry_warning_is_limited_to_a_share_of_the_lifetime() {
         );
     }
 }
+
+#[test]
+fn a_cross_signed_root_counts_only_if_the_path_needs_it() {
+    let files = Files::new();
+    let issue = |name: &str, issuer: &str, days: u64| {
+        let params_of = |name: &str| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            params.not_after = (SystemTime::now() + Duration::from_hours(24 * days)).into();
+            params
+        };
+        let key = KeyPair::generate().expect("a key");
+        let issuer = rcgen::Issuer::new(params_of(issuer), &key);
+        params_of(name).signed_by(&key, &issuer).expect("signed")
+    };
+    for (trusted, intermediate_days, expected) in [
+        (issue("root", "root", 900), 200, "CN=leaf"),
+        (issue("root", "root", 900), 5, "CN=intermediate"),
+        (issue("intermediate", "root", 200), 200, "CN=leaf"),
+        (issue("old root", "old root", 900), 200, "CN=root"),
+    ] {
+        let chain = [
+            issue("leaf", "intermediate", 115),
+            issue("intermediate", "root", intermediate_days),
+            issue("root", "old root", 0),
+        ];
+        let chain = Chain::parse(&chain.map(Into::into)).expect("a chain");
+        fs::write(files.0.path().join("trusted.pem"), trusted.pem()).expect("written");
+        let authorities = files.authorities("trusted.pem").expect("a CA");
+        assert_eq!(authorities.first_to_expire(&chain).subject, expected);
+    }
+}

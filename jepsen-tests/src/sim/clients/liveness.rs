@@ -1,5 +1,5 @@
 //! The client of a liveness check. It puts one fault in force, and requires progress until it lifts
-//! the fault (I31 to I33).
+//! the fault (I31 to I33, I41, I42).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use huntlog_client::ClientOptions;
+use huntlog_node::limits::{CLOCK_EXCHANGE_INTERVAL, CLOCK_FRESH};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
@@ -27,6 +28,19 @@ const GRAPH_LASTS: Duration = Duration::from_secs(3);
 pub(in crate::sim) enum Frozen {
     Graph,
     Bandwidth,
+    Firewall,
+    SlowSyncs,
+    Clocks,
+}
+
+/// A change of a node's machine, which only the world can make.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::sim) enum MachineChange {
+    Kill,
+    SyncTime(Duration),
+    ClockAheadMs(i64),
+    /// Undoes the other changes.
+    Repair,
 }
 
 pub(in crate::sim) struct Liveness {
@@ -35,12 +49,15 @@ pub(in crate::sim) struct Liveness {
     pub(in crate::sim) slack: f64,
     pub(in crate::sim) random: Random,
     pub(in crate::sim) finished: Mutex<bool>,
+    /// The changes that the world has yet to make, each with its node.
+    pub(in crate::sim) changes: Mutex<Vec<(u64, MachineChange)>>,
 }
 
 /// A check that is about to put its fault in force.
 struct Check<'a> {
     shared: &'a Shared,
     probe: Probe,
+    changes: &'a Mutex<Vec<(u64, MachineChange)>>,
     random: Random,
     voters: Vec<u64>,
     leader: u64,
@@ -64,6 +81,7 @@ impl Liveness {
         let check = Check {
             shared,
             probe,
+            changes: &self.changes,
             random,
             voters,
             leader: leader.ok_or("liveness: without a fault, no node reports that it leads")?,
@@ -71,6 +89,9 @@ impl Liveness {
         match self.frozen {
             Frozen::Graph => check.under_graph().await,
             Frozen::Bandwidth => check.under_low_bandwidth(ip).await,
+            Frozen::Firewall => check.behind_firewall(ip).await,
+            Frozen::SlowSyncs => check.under_slow_syncs().await,
+            Frozen::Clocks => check.under_wrong_clocks().await,
         }
     }
 }
@@ -87,6 +108,101 @@ impl Check<'_> {
         shared.way.net.lift(impairment);
         shared.coverage.lock().graphs_judged += 1;
         judged.map_err(|what| format!("{what}; node {leader} led, {graph}"))
+    }
+
+    /// Blocks the calls to the leader: those of this client and all nodes, or those of some nodes.
+    async fn behind_firewall(mut self, ip: IpAddr) -> Result<(), String> {
+        let net = &self.shared.way.net;
+        let mut callers: Vec<_> = self.voters.iter().map(|id| node_ip(*id)).collect();
+        if self.random.one_in(4) {
+            callers.retain(|_| !self.random.one_in(3));
+        } else {
+            callers.push(ip);
+        }
+        let effects = *self
+            .random
+            .pick(&[&[Effect::Firewall][..], &[Effect::Firewall, Effect::Refuse]]);
+        // The fault begins at any moment between two of the followers' tests.
+        sleep(Duration::from_millis(self.random.below(1_000))).await;
+        tracing::info!(
+            ?callers,
+            ?effects,
+            leader = self.leader,
+            "progress is required"
+        );
+        let blocked = pairs(&callers, &[node_ip(self.leader)]);
+        let impairments: Vec<_> = effects
+            .iter()
+            .map(|effect| net.impair(&blocked, effect))
+            .collect();
+        let judged = self
+            .probe
+            .require_progress(Instant::now() + GRAPH_LASTS)
+            .await;
+        impairments
+            .into_iter()
+            .for_each(|impairment| net.lift(impairment));
+        self.shared.coverage.lock().firewalls_judged += 1;
+        self.repair(judged.map_err(|what| format!("{what}; {effects:?} on {blocked:?}")))
+            .await
+    }
+
+    /// Kills the leader or transfers its leadership, while every sync takes 400 ms.
+    async fn under_slow_syncs(mut self) -> Result<(), String> {
+        self.change(
+            &self.voters,
+            MachineChange::SyncTime(Duration::from_millis(400)),
+        );
+        let (client, kills) = (self.probe.client().clone(), self.random.one_in(2));
+        tracing::info!(kills, "an election on slow disks is required");
+        let depose = async {
+            if kills {
+                let leader = self.shared.seen.lock().leader.unwrap_or(self.leader);
+                self.changes.lock().push((leader, MachineChange::Kill));
+                sleep(WATCHED).await;
+            } else {
+                // It does not matter which node is elected.
+                drop(client.transfer_leader(0).await);
+            }
+        };
+        let judged = self.probe.require_election(depose).await;
+        self.shared.coverage.lock().slow_elections_judged += 1;
+        self.repair(judged).await
+    }
+
+    /// Sets most clocks ahead for a moment, or one clock back while another node is down.
+    async fn under_wrong_clocks(mut self) -> Result<(), String> {
+        let mut ids = self.voters.clone();
+        ids.sort_by_cached_key(|_| self.random.next());
+        let speed = if self.random.one_in(2) {
+            self.change(&ids[1..], MachineChange::ClockAheadMs(8_000));
+            sleep(2 * CLOCK_EXCHANGE_INTERVAL).await;
+            self.probe.require_progress(Instant::now()).await?;
+            self.change(&ids, MachineChange::Repair);
+            sleep(2 * CLOCK_EXCHANGE_INTERVAL).await;
+            0.5
+        } else {
+            self.change(&ids[..1], MachineChange::ClockAheadMs(-3_600_000));
+            self.change(&ids[1..2], MachineChange::Kill);
+            sleep(CLOCK_FRESH + CLOCK_EXCHANGE_INTERVAL).await;
+            1.0
+        };
+        let judged = self.probe.require_time_to_pass(speed).await;
+        self.shared.coverage.lock().clocks_judged += 1;
+        self.repair(judged).await
+    }
+
+    fn change(&self, nodes: &[u64], change: MachineChange) {
+        self.changes
+            .lock()
+            .extend(nodes.iter().map(|id| (*id, change)));
+    }
+
+    /// Repairs the machines, and lets the nodes recover before the next check.
+    async fn repair(self, judged: Result<(), String>) -> Result<(), String> {
+        self.change(&self.voters, MachineChange::Repair);
+        sleep(GRAPH_LASTS).await;
+        judged
     }
 
     /// Limits all links between nodes. Some batches cross a slow link on their way to the leader too.

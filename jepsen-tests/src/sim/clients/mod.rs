@@ -48,7 +48,7 @@ pub(super) use filler::Filler;
 pub(super) use grouped::{GroupRole, Grouped};
 pub(super) use historian::Historian;
 pub(super) use keyed::Keyed;
-pub(super) use liveness::{Frozen, Liveness};
+pub(super) use liveness::{Frozen, Liveness, MachineChange};
 pub(super) use operator::{Operator, Order, State as OperatorState};
 pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};

@@ -85,8 +85,18 @@ impl Nemesis {
         let number = self.number();
         let disk = &world.nodes.get(&id)?.disk;
         disk.slow_down(number, most / 2..most);
-        self.later(world, fault, vec![id], Undo::SpeedUp { node: id, number });
+        self.later(world, fault, vec![id], Undo::SpeedUp { number });
         Some(Hit::Now(vec![id]))
+    }
+
+    pub(super) fn slow_all_disks(&mut self, world: &World, fault: Fault, scene: &Scene) -> Hit {
+        let most = Duration::from_millis(100 + self.random.below(400));
+        let (number, nodes) = (self.number(), scene.ids.clone());
+        for id in &nodes {
+            world.nodes[id].disk.slow_down(number, most / 2..most);
+        }
+        self.later(world, fault, nodes.clone(), Undo::SpeedUp { number });
+        Hit::Now(nodes)
     }
 
     pub(super) fn failed_sync(&mut self, world: &World, id: u64) -> Option<Hit> {
@@ -137,13 +147,6 @@ impl Nemesis {
         id: u64,
         wrong: ClockFault,
     ) -> Option<Hit> {
-        // In worlds with a low session limit, only one node's clock is ever wrong. If most
-        // clocks were wrong, the log's time could stand still for the rest of the run. No
-        // session would then become idle and be evicted, so a client could wait for ever to
-        // open a new session. A corrected clock counts too, while its peers keep an old reading.
-        if world.setup.has_few_sessions() && *self.wrong_clock.get_or_insert(id) != id {
-            return None;
-        }
         let number = self.number();
         world.set_clock_wrong(id, number, wrong);
         self.later(world, fault, vec![id], Undo::SetRight { node: id, number });

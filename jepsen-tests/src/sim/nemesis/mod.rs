@@ -61,7 +61,6 @@ enum Undo {
         life: u64,
     },
     SpeedUp {
-        node: u64,
         number: u64,
     },
     SetRight {
@@ -114,8 +113,6 @@ pub(super) struct Nemesis {
     /// The most recently added node. While it is set, the next change of members removes a
     /// node.
     spare: Option<u64>,
-    /// The only node whose clock may be wrong, in a world with a low session limit.
-    wrong_clock: Option<u64>,
     /// Whether the fault `Finalize` was ever injected. From then on no node is downgraded.
     finalizing: bool,
     ends_upgraded: bool,
@@ -173,7 +170,6 @@ impl Nemesis {
             next_id: world.nodes.len() as u64 + 1,
             faults: 0,
             spare: None,
-            wrong_clock: None,
             finalizing: false,
             ends_upgraded,
             moving: Moving::new(world),
@@ -283,8 +279,8 @@ impl Nemesis {
                 return;
             }
             Undo::Resume { node, life } => world.resume_node(node, life),
-            Undo::SpeedUp { node, number } => {
-                if let Some(node) = world.nodes.get(&node) {
+            Undo::SpeedUp { number } => {
+                for node in world.nodes.values() {
                     node.disk.speed_up(number);
                 }
             }
@@ -377,6 +373,7 @@ impl Nemesis {
             Fault::LimitedBandwidth => self.limit_bandwidth(world, fault, scene),
             Fault::HeldLinks => self.hold_links(world, fault, scene)?,
             Fault::RefusingPort => self.refuse(world, fault, scene)?,
+            Fault::Firewall => self.firewall(world, fault, scene),
             Fault::ResetConnections => self.reset_connections(world, scene)?,
             Fault::LateBytes => self.late_bytes(world, fault, scene)?,
             Fault::Kill => self.crash_one(world, scene, Crash::Process),
@@ -396,6 +393,7 @@ impl Nemesis {
                 let most = Duration::from_millis(1_000 + self.random.below(9_000));
                 self.slow_disk(world, fault, someone, most)?
             }
+            Fault::DiskSlowAll => self.slow_all_disks(world, fault, scene),
             Fault::DiskFailing => self.failed_sync(world, someone)?,
             Fault::ClockJump => self.clock_jump(world, fault, scene)?,
             Fault::ClockDrift => self.clock_drift(world, fault, scene)?,

@@ -192,6 +192,17 @@ impl Nemesis {
         Some(Hit::Now(vec![leader]))
     }
 
+    pub(super) fn firewall(&mut self, world: &World, fault: Fault, scene: &Scene) -> Hit {
+        let id = self.leader_or_someone(scene);
+        let mut callers = ips(&scene.ids);
+        if self.random.one_in(2) {
+            callers.extend(world.workload());
+        }
+        let blocked = pairs(&callers, &[node_ip(id)]);
+        self.impair(world, fault, vec![id], &blocked, &Effect::Firewall);
+        Hit::Now(vec![id])
+    }
+
     /// Drops connections on the connecting side, whose last bytes still reach the peer later.
     /// By then the sender may have resent the same data over a new connection.
     pub(super) fn late_bytes(&mut self, world: &World, fault: Fault, scene: &Scene) -> Option<Hit> {

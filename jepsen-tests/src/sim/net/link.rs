@@ -24,6 +24,8 @@ pub(in crate::sim) struct LinkQuality {
     pub(in crate::sim) cut: bool,
     /// Whether new connections in this direction are refused.
     pub(in crate::sim) refuses: bool,
+    /// Whether the connections that are opened in this direction, old or new, pass nothing.
+    pub(in crate::sim) has_firewall: bool,
     pub(in crate::sim) latency: Range<Duration>,
     pub(in crate::sim) loss_per_mille: u64,
     /// The bandwidth; `None` if it has no limit.
@@ -35,6 +37,7 @@ impl Default for LinkQuality {
         Self {
             cut: false,
             refuses: false,
+            has_firewall: false,
             latency: Duration::from_micros(200)..Duration::from_millis(1),
             loss_per_mille: 0,
             bits_per_second: None,
@@ -47,6 +50,7 @@ impl Default for LinkQuality {
 pub(in crate::sim) enum Effect {
     Cut,
     Refuse,
+    Firewall,
     LossPerMille(u64),
     Latency(Range<Duration>),
     BitsPerSecond(u64),
@@ -101,6 +105,7 @@ impl Links {
         for effect in self.impaired.get(&(from, to)).into_iter().flatten() {
             match effect.1 {
                 Effect::Cut => link.cut = true,
+                Effect::Firewall => link.has_firewall = true,
                 Effect::Refuse => link.refuses = true,
                 Effect::LossPerMille(loss) => link.loss_per_mille = link.loss_per_mille.max(*loss),
                 Effect::Latency(latency) if latency.end > link.latency.end => {
@@ -134,6 +139,7 @@ mod tests {
         let all = LinkQuality {
             cut: true,
             refuses: false,
+            has_firewall: false,
             latency,
             loss_per_mille: 30,
             bits_per_second: None,

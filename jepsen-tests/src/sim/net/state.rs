@@ -175,7 +175,9 @@ impl State {
             self.at(until, Event::Deliver(id));
             return;
         }
-        if !self.passes(from, to) || self.awaits_acknowledgement(id) {
+        let (dialer, listener) = if pipe.dialed { (from, to) } else { (to, from) };
+        let is_blocked = self.links.of(dialer, listener).has_firewall;
+        if is_blocked || !self.passes(from, to) || self.awaits_acknowledgement(id) {
             self.counts.stalled += 1;
             self.pipes.get_mut(&id).expect("looked up").stalled = true;
             return;
@@ -297,13 +299,14 @@ impl State {
             return;
         };
         let (from, to) = (dial.from, dial.to);
+        let link = self.links.of(from.ip(), to.ip());
+        let is_dropped = link.has_firewall && !link.refuses;
         // A listener learns of a connection only once the handshake is complete.
-        if !self.passes(from.ip(), to.ip()) || !self.passes(to.ip(), from.ip()) {
+        if is_dropped || !self.passes(from.ip(), to.ip()) || !self.passes(to.ip(), from.ip()) {
             self.at(self.now + RETRANSMIT_OPENING, Event::Open(id));
             return;
         }
-        let refuses = self.links.of(from.ip(), to.ip()).refuses;
-        let outcome = if self.listeners.contains_key(&to) && !refuses {
+        let outcome = if self.listeners.contains_key(&to) && !link.refuses {
             self.counts.connections += 1;
             let (near, far) = self.connect(net, from, to);
             let listener = self.listeners.get_mut(&to).expect("looked up");

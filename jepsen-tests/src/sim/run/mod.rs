@@ -121,10 +121,17 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         latency: Duration::from_micros(100)..Duration::from_micros(300 + random.below(3_000)),
         ..LinkQuality::default()
     };
+    let favoured_check = match plan.favoured {
+        Some(Fault::Firewall) => Some(Frozen::Firewall),
+        Some(Fault::DiskSlowAll) => Some(Frozen::SlowSyncs),
+        Some(Fault::ClockJump) => Some(Frozen::Clocks),
+        _ => None,
+    };
     // Progress is judged only without the middlebox, which answers pings and buffers whole messages.
     // Other favoured faults may need it.
     let has_request_faults = match (plan.favoured, random.one_in(2)) {
         (Some(Fault::PartitionGraph | Fault::LimitedBandwidth), _) => false,
+        _ if favoured_check.is_some() => false,
         (favoured, drawn) => drawn || favoured.is_some(),
     };
     let request_faults =
@@ -195,6 +202,10 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             && (of_liveness.one_in(2) || plan.favoured == Some(Fault::LimitedBandwidth))
         {
             stages.check_liveness(Frozen::Bandwidth, &mut of_liveness);
+        }
+        let drawn = *of_liveness.pick(&[Frozen::Firewall, Frozen::SlowSyncs, Frozen::Clocks]);
+        if !has_request_faults {
+            stages.check_liveness(favoured_check.unwrap_or(drawn), &mut of_liveness);
         }
         stages.add_straggler();
         stages.populate_across();
@@ -433,26 +444,41 @@ impl Stages {
             random: self.own(),
             finished: Mutex::new(false),
         };
-        self.run_to_end(0, Arc::new(prober), RECOVERY);
+        self.run_to_end(0, Arc::new(prober), RECOVERY, |_| {});
     }
 
     /// Requires progress of one original partition, while `frozen` is the only fault.
     fn check_liveness(&mut self, frozen: Frozen, random: &mut Random) {
         let setup = &self.world.setup;
         let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
-        let check = Liveness {
+        let check = Arc::new(Liveness {
             frozen,
             slack: setup.raft.election_max_ms as f64 / ELECTION_MAX_MS as f64,
             random: Random::new(random.next(), 0),
             finished: Mutex::new(false),
-        };
-        self.run_to_end(group, Arc::new(check), LIVENESS_LIMIT);
+            changes: Mutex::default(),
+        });
+        self.run_to_end(group, check.clone(), LIVENESS_LIMIT, |world| {
+            for (id, change) in check.changes.lock().drain(..) {
+                world.change_machine(id, change);
+            }
+        });
     }
 
     /// Runs a client to its end, and takes its machine away again.
-    fn run_to_end(&mut self, group: usize, program: Arc<dyn Program>, limit: Duration) {
+    fn run_to_end(
+        &mut self,
+        group: usize,
+        program: Arc<dyn Program>,
+        limit: Duration,
+        at_each_tick: impl Fn(&mut World),
+    ) {
         let number = self.world.add_client(group, program.clone());
-        if !self.world.run_until(limit, |_| program.done(Phase::Chaos)) {
+        let is_done = |world: &mut World| {
+            at_each_tick(world);
+            program.done(Phase::Chaos)
+        };
+        if !self.world.run_until(limit, is_done) {
             self.fault(format!("liveness: the {} comes to no end", program.name()));
         }
         self.world.clients.remove(&number);

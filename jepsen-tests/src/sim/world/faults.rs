@@ -6,9 +6,40 @@ use huntlog_storage::Crash;
 
 use super::{ClockFault, World};
 use crate::history::Phase as FaultPhase;
+use crate::sim::clients::MachineChange;
 use crate::sim::faults::Fault;
 
 impl World {
+    /// Makes the change that a liveness check has asked for.
+    pub(in crate::sim) fn change_machine(&mut self, id: u64, change: MachineChange) {
+        // The nemesis numbers its faults from 1.
+        const FAULT: u64 = 0;
+        match change {
+            MachineChange::Kill => self.crash_node(id, Crash::Process),
+            MachineChange::SyncTime(time) => {
+                let times = time..time + Duration::from_millis(1);
+                self.nodes[&id].disk.slow_down(FAULT, times);
+            }
+            MachineChange::ClockAheadMs(wall_ahead_ms) => {
+                self.set_clock_wrong(
+                    id,
+                    FAULT,
+                    ClockFault {
+                        wall_ahead_ms,
+                        drift_ppm: 0,
+                    },
+                );
+            }
+            MachineChange::Repair => {
+                self.set_clock_right(id, FAULT);
+                self.nodes[&id].disk.speed_up(FAULT);
+                if self.nodes[&id].process.is_none() {
+                    self.start_node(id);
+                }
+            }
+        }
+    }
+
     /// Applies the error `wrong` to the node's clocks, until `fault` is over.
     pub(in crate::sim) fn set_clock_wrong(&mut self, id: u64, fault: u64, wrong: ClockFault) {
         if let Some(machine) = self.nodes.get_mut(&id) {

@@ -12,7 +12,7 @@ use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
     LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, get, libfaketime,
     limit_descriptors, log_into_unread_pipe, open, open_writer, require, resident_bytes,
-    start_nodes, start_waiting, until, with_node, write,
+    start_nodes, start_waiting, until, with_name_servers, with_node, write,
 };
 
 fn run_program(program: &str, words: &[&str]) {
@@ -121,6 +121,28 @@ async fn clock_skew_and_a_time_jump_are_detected() {
     monitored.finds(TimeJump, "accept-time").await;
     let (_, output) = ask_text(&monitored.cluster.endpoints(), "doctor --fast").await;
     assert_contains!(output, "ahead of the machine that runs huntctl");
+    for id in 1..=3 {
+        monitored.cluster.node(id).kill().await.expect("killed");
+        fake_clock(&mut monitored.cluster, id, "-150m");
+    }
+    monitored.cluster.start_all().expect("started");
+    monitored
+        .finds(LogTimeAhead, "the log's time is 2h 2")
+        .await;
+}
+
+#[test]
+#[ignore = "scripts/test --all conditions"]
+fn a_name_server_that_falls_silent_under_a_healthy_cluster_is_detected() {
+    with_name_servers(async |servers| {
+        let cluster = Cluster::prepare(3, "").expect("files");
+        servers.name_members(&cluster);
+        let monitored = MonitoredCluster::admit(cluster).await;
+        servers.silence(1);
+        monitored
+            .finds(DnsFailing, "the DNS look-up of peer-")
+            .await;
+    });
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,7 +1,9 @@
-//! Progress on imperfect networks (I31 to I33), with each node in a namespace of its own. The nodes
-//! have the default timers.
+//! Progress on imperfect networks (I31 to I33), in namespaces. The nodes have the default timers,
+//! except in the tests of names.
 
 mod cuts;
+mod firewalls;
+mod names;
 mod slow_links;
 
 use huntlog_client::ClientOptions;
@@ -18,7 +20,7 @@ async fn roles(cluster: &Cluster) -> (u64, Vec<u64>) {
 }
 
 /// Opens a probe whose time limits allow for a busy machine. The simulation checks the exact ones.
-async fn probe(cluster: &Cluster) -> Probe {
+pub(crate) async fn probe(cluster: &Cluster) -> Probe {
     let nodes = Vec::from_iter((1..).zip(cluster.endpoints()));
     let probe = Probe::open(&nodes, "probe".to_owned(), ClientOptions::default).await;
     let mut probe = probe.expect("there is no fault yet");

@@ -1,17 +1,19 @@
 //! Replicas that have left a node.
 
+use huntlog_jepsen::{Cluster, NodeSpec};
+
 use super::observe::voters;
 use super::{
-    SETTLES_WITHIN, add_node, check_load, forget_removed, place, settled, settled_so, start_placed,
-    start_removal, start_unplaced,
+    HEAL_AFTER, SETTLES_WITHIN, add_node, check_load, forget_removed, place, settled, settled_so,
+    start_placed, start_removal, start_unplaced,
 };
 use crate::erasure::{
     PENDING, TEAM, compact, doctor_names, named_by_doctor, restart_compacted, stores_name,
 };
 use crate::recovery::{play, play_in_each};
 use crate::support::{
-    LONG_TIMERS, Load, assert_contains, hunt_in, long_timeout_client, metric_of, prepare, run,
-    start_nodes, until, until_within,
+    LONG_TIMERS, Load, assert_contains, check_all_nodes, hunt_in, long_timeout_client, metric_of,
+    prepare, run, start_nodes, until, until_within,
 };
 
 const DORMANT: &str = "dormant_replicas";
@@ -19,9 +21,8 @@ const DROP: &[&str] = &["--drop-dormant"];
 const UNLOADED: &str = "a dormant replica is unloaded";
 const LOADED: &str = "a replica is loaded again";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/test --all placement"]
-async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
+/// Returns a cluster under load, the hosts of partition 1, and the node that has unloaded it.
+async fn start_with_unloaded_replica() -> (Cluster, Load, Vec<u64>, NodeSpec) {
     let mut cluster = start_unplaced(4, 2, &[]).await;
     let load = Load::start(&cluster, 1).await;
     load.progress(&cluster, 20).await;
@@ -36,6 +37,46 @@ async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
         log.contains(UNLOADED).then_some(())
     };
     until_within(&cluster, SETTLES_WITHIN, UNLOADED, unloaded).await;
+    (cluster, load, hosts, spec)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_damaged_snapshot_that_healing_loads_stops_only_its_replica() {
+    let (mut cluster, load, hosts, spec) = start_with_unloaded_replica().await;
+    for file in std::fs::read_dir(spec.data_dir().join("snapshots")).expect("listed") {
+        let path = file.expect("listed").path();
+        let mut bytes = std::fs::read(&path).expect("read");
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        std::fs::write(path, bytes).expect("written");
+    }
+    place(&cluster, Some(HEAL_AFTER)).await;
+    cluster.node(hosts[0]).kill().await.expect("killed");
+    let quarantined = async || cluster.status(spec.id).await?.quarantined.pop();
+    let stopped = until_within(&cluster, SETTLES_WITHIN, "a quarantine", quarantined).await;
+    assert_contains!(
+        stopped.reason,
+        "partition 1 cannot be loaded",
+        "restart the node"
+    );
+    load.progress(&cluster, 20).await;
+    assert!(cluster.replica(spec.id, 0).await.is_some());
+
+    cluster.node(spec.id).stop().await.expect("stopped");
+    cluster.node(spec.id).start().expect("started again");
+    settled_so(&cluster, |placement| {
+        voters(placement)[1].contains(&spec.id)
+    })
+    .await;
+    check_all_nodes(&cluster, &load.finish().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
+async fn a_dormant_replica_stays_unloaded_until_it_moves_back() {
+    let (mut cluster, load, hosts, spec) = start_with_unloaded_replica().await;
+    let former = spec.id;
 
     // Neither a restart, nor further appends, nor the doctor's questions load it.
     cluster.node(former).stop().await.expect("stopped");

@@ -247,6 +247,34 @@ fn dedicated_nodes_get_their_pool_and_nothing_else() {
 }
 
 #[test]
+fn a_shorter_retention_blocks_a_pools_first_move_but_not_a_return() {
+    let pools = vec![Pool {
+        name: "gps".to_owned(),
+        first: 1,
+        count: 1,
+    }];
+    let mut model = Model::new(&[""; 6], Layout { original: 1, pools });
+    let retain = |model: &mut Model, seconds| (4..=6).for_each(|id| model.retain(id, seconds, 0));
+    for id in 4..=6 {
+        model.row(id).pools = vec!["gps".to_owned()];
+    }
+    retain(&mut model, 60);
+    assert_eq!(model.settle(), []);
+    retain(&mut model, 0);
+    model.settle();
+
+    retain(&mut model, 60);
+    model.set(6, Standing::Dead);
+    assert_eq!(model.settle(), [Reason::Heal]);
+    model.set(6, Standing::Ready);
+    model.retain(6, 59, 0);
+    model.assert_outlook(1, Blocked, "less history");
+    model.retain(6, 60, 0);
+    assert_eq!(model.settle(), [Reason::Pool]);
+    assert_eq!(model.hosts(1), [4, 5, 6]);
+}
+
+#[test]
 fn a_dedicated_node_hosts_a_foreign_replica_only_temporarily_to_heal() {
     let mut model = Model::new(&[""; 4], Layout::new(1));
     model.row(4).pools = vec!["gps".to_owned()];

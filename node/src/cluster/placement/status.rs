@@ -7,8 +7,8 @@ use huntlog_proto::v1::{self, PlacementState};
 use huntlog_raft::{NodeId, PartitionId};
 use tokio::time::Instant;
 
-use super::planner::{Outcome, Rank, Reason};
-use super::survey::{Node, Standing, Survey};
+use super::planner::{Outcome, Reason};
+use super::survey::{Node, Rank, Standing, Survey};
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::telemetry::Condition;

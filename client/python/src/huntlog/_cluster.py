@@ -15,6 +15,7 @@ from google.protobuf.message import Message
 from . import _limits as limits
 from ._config import Config, check_timeout
 from ._connection import Connection
+from ._names import Name
 from .errors import Cut, Error, NotApplied, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
@@ -69,6 +70,7 @@ class Backoff:
 @dataclass
 class Node:
     address: str
+    name: Name
     connection: Connection | None = None
     connecting: asyncio.Lock = field(default_factory=asyncio.Lock)
     # Whether it has ever accepted a connection, and whether it has not been silent since.
@@ -81,6 +83,8 @@ class Node:
     penalty: float = 0.0
     # The reason for which the last attempt to connect failed.
     refusal: str = ""
+    # The time at which another cluster first responded at this address.
+    foreign_since: float = math.inf
 
 
 class Cluster:
@@ -88,7 +92,8 @@ class Cluster:
         self.config = config
         self.timeout = config.timeout
         self.closed = False
-        self._nodes = {address: Node(address) for address in config.endpoints}
+        self._names: dict[str, Name] = {}
+        self._nodes = {address: self._new_node(address) for address in config.endpoints}
         self._preferred: dict[int, Node] = {}
         self.id = ""
         # The number of partitions outside pools, and of all. Pools are only ever added.
@@ -102,6 +107,16 @@ class Cluster:
         self._slow_until = 0.0
         # The time at which silent connections were last given up.
         self._retired_at = -math.inf
+
+    def _new_node(self, address: str) -> Node:
+        host = address.rpartition(":")[0]
+        return Node(address, self._names.setdefault(host, Name(host)))
+
+    def _look_ahead(self) -> None:
+        """Resolves the names that have no address yet, so that a failover need not wait for DNS."""
+        if not self.closed:
+            for name in self._names.values():
+                name.look_ahead()
 
     def timeout_or(self, given: float | None) -> float:
         return self.timeout if given is None else check_timeout("timeout", given)
@@ -288,7 +303,10 @@ class Cluster:
             self._retired_at = time.monotonic()
             for it in self._nodes.values():
                 self._retire(it)
+        self._look_ahead()
         node = node or await self._find(partition)
+        await node.name.wait()  # Outside the lock, which `close` needs.
+        resolved_at = node.name.resolved_at
         try:
             with self.observe(node):
                 async with asyncio.timeout(timeout), node.connecting:
@@ -297,6 +315,8 @@ class Cluster:
                     if not (node.connection and node.connection.is_ready()):
                         await self._reconnect(node)
         except Error as error:
+            if error.transient and (problem := node.name.problem()):
+                error.message += f"; {problem}"
             failure = NotApplied._from(error)
             # Only the first connection fails fast on TLS: later, a certificate may be in renewal.
             advice = [it for text, it in _TLS_FAILURES.items() if text in error.message]
@@ -305,14 +325,19 @@ class Cluster:
             node.refusal = failure.reason
             if failure.reason in ("TLS_REFUSED", "WRONG_CLUSTER"):
                 failure.transient = any(it.refusal != node.refusal for it in self._nodes.values())
+            # The node may have moved, so this is final only once its name has been resolved again.
+            if failure.reason in ("WRONG_CLUSTER", "HISTORY_FORKED"):
+                node.foreign_since = min(node.foreign_since, time.monotonic())
+                if resolved_at < node.foreign_since:
+                    node.refusal, failure.transient = "", True
             raise failure from None
-        node.refusal = ""
+        node.refusal, node.foreign_since = "", math.inf
         node.has_responded = node.is_reachable = True
         return node
 
     async def _reconnect(self, node: Node) -> None:
         self._retire(node)
-        connection = Connection(self.config, node.address)
+        connection = Connection(self.config, node.address, node.name)
         # With the id, a cluster that was restored from this one says so.
         known = {_ID_HEADER: self.id} if self.id else {}
         try:
@@ -350,7 +375,7 @@ class Cluster:
         if ping:
             await ping.code()
         with suppress(Error, grpc.aio.AioRpcError):
-            async with aclosing(Connection(self.config, node.address)) as spare:
+            async with aclosing(Connection(self.config, node.address, node.name)) as spare:
                 while await spare.status() and not limit.expired():
                     limit.reschedule(asyncio.get_running_loop().time() + timeout)
                     self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
@@ -382,7 +407,8 @@ class Cluster:
         has_room = len(self._nodes) < len(self.config.endpoints) + limits.DISCOVERED_NODES
         is_new = address and address not in self._nodes
         if is_new and has_room and self.config.follow_leader and self.config.allows(address):
-            self._nodes[address] = Node(address)
+            self._nodes[address] = self._new_node(address)
+            self._look_ahead()
         return self._nodes.get(address)
 
     async def send(
@@ -445,6 +471,8 @@ class Cluster:
                 self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
         elif connection:
             connection.waiting_since = None
+        if error.reason == "WRONG_CLUSTER" and connection is node.connection:
+            self._retire(node)
         if error.transient and error.reason not in ("OVERLOADED", "QUOTA", "KEYS_FULL"):
             self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
         raise error from None

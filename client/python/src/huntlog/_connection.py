@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from . import _limits as limits
 from ._config import Config
+from ._names import Name
 from .errors import Error
 from .v1 import admin_service_pb2 as admin
 
@@ -28,17 +29,20 @@ _CHANNEL_OPTIONS = [
 
 
 class Connection:
-    def __init__(self, config: Config, address: str) -> None:
+    def __init__(self, config: Config, address: str, name: Name) -> None:
         # Each connection reads the files again, so renewed credentials need no restart.
         try:
             (ca, key, cert), token = config.read_tls(), config.read_token()
         except ValueError as error:
             raise Error(f"cannot read the credentials: {error}", transient=True) from error
+        target = name.target(address.rpartition(":")[2])
+        # TLS verifies the certificate against the authority.
+        options = [*_CHANNEL_OPTIONS, ("grpc.default_authority", address)]
         if ca:
             tls = grpc.ssl_channel_credentials(ca, key, cert)
-            self._channel = grpc.aio.secure_channel(address, tls, _CHANNEL_OPTIONS)
+            self._channel = grpc.aio.secure_channel(target, tls, options)
         else:
-            self._channel = grpc.aio.insecure_channel(address, _CHANNEL_OPTIONS)
+            self._channel = grpc.aio.insecure_channel(target, options)
         self.headers = {"authorization": f"Bearer {token}"} if token else {}
         self.opened_at = time.monotonic()
         # The start of the first wait for the node since its last response.

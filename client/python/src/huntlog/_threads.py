@@ -1,4 +1,4 @@
-"""Threads for the application's code, which must not run on the I/O thread."""
+"""Threads for the application's code and for DNS look-ups, which must not run on the I/O thread."""
 
 import threading
 from _queue import SimpleQueue  # gevent replaces the one in `queue`, even with real threads.

@@ -9,11 +9,11 @@ from contextlib import suppress
 class Relay:
     """Carries each direction of each connection at a given rate, and counts the bytes."""
 
-    def __init__(self, address, bytes_per_second=math.inf):
+    def __init__(self, address, bytes_per_second=math.inf, listen="127.0.0.1:0"):
         self.target, self.rate = address.split(":"), bytes_per_second
         self.carried = self.connections = self.lost = 0
         listening = threading.Event()
-        self.thread = threading.Thread(target=asyncio.run, args=[self.serve(listening)])
+        self.thread = threading.Thread(target=asyncio.run, args=[self.serve(listen, listening)])
         self.thread.start()
         listening.wait()
 
@@ -21,10 +21,11 @@ class Relay:
         """Discards the traffic of the open connections, like a NAT that has lost its state."""
         self.lost = self.connections
 
-    async def serve(self, listening):
+    async def serve(self, listen, listening):
         self.loop, self.stop = asyncio.get_running_loop(), asyncio.Event()
-        server = await asyncio.start_server(self.connect, "127.0.0.1", 0)
-        self.address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        host, port = listen.split(":")
+        server = await asyncio.start_server(self.connect, host, int(port))
+        self.address = f"{host}:{server.sockets[0].getsockname()[1]}"
         listening.set()
         await self.stop.wait()
         server.close()

@@ -208,6 +208,7 @@ class Cluster:
         # With placement, a node reports only the cuts of its own replicas.
         if any(offset and partition not in cuts for partition, offset in offsets.items()):
             for node in list(self._nodes.values()):
+                await node.name.wait(extra=self.timeout)  # Each node is asked only once.
                 with suppress(Error):
                     refusals.append(await ask(limits.ATTEMPT_TIMEOUT[0], node))
         for partition, offset in offsets.items():

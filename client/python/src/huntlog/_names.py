@@ -42,10 +42,10 @@ class Name:
         if not self._addresses:
             self._refresh()
 
-    async def wait(self) -> None:
+    async def wait(self, extra: float = 0.0) -> None:
         """Waits briefly for the first look-up. A slow one goes on, and serves a later attempt."""
         if self._task and not self._addresses and not self._failure:
-            await asyncio.wait([self._task], timeout=self._slow_at - time.monotonic())
+            await asyncio.wait([self._task], timeout=self._slow_at + extra - time.monotonic())
 
     def target(self, port: str) -> str:
         """Returns the last good addresses as a target of gRPC, and starts a look-up if due."""

@@ -30,6 +30,8 @@ pub(crate) struct ConnectionSlots {
 struct Taken {
     by_number: BTreeMap<u64, Arc<Usage>>,
     next_number: u64,
+    /// The connection that was last told to make room, and when.
+    closing: Option<(u64, Instant)>,
 }
 
 /// The current use of a connection.
@@ -138,15 +140,23 @@ impl ConnectionSlots {
     /// evict real clients. Connections with open requests are closed last, and count as idle
     /// only after a long silence.
     pub(crate) fn close_longest_idle(&self) {
-        let taken = self.taken.lock();
+        let mut taken = self.taken.lock();
+        // The wait for a slot begins anew whenever a handshake ends, and needs only one slot.
+        if let Some((number, since)) = taken.closing
+            && taken.by_number.contains_key(&number)
+            && since.elapsed() < limits::CONNECTION_IDLE_MIN
+        {
+            return;
+        }
         let longest = taken
             .by_number
-            .values()
-            .filter(|usage| !usage.unwanted.load(Ordering::Relaxed))
-            .filter_map(|usage| Some((usage.idle_since()?, usage)))
-            .min_by_key(|(idle, _)| *idle);
-        if let Some((_, usage)) = longest {
-            usage.close();
+            .iter()
+            .filter(|(_, usage)| !usage.is_unwanted())
+            .filter_map(|(number, usage)| Some((usage.idle_since()?, *number)))
+            .min();
+        if let Some((_, number)) = longest {
+            taken.by_number[&number].close();
+            taken.closing = Some((number, Instant::now()));
         }
     }
 }
@@ -266,6 +276,17 @@ mod tests {
 
     fn is_unwanted(place: &ConnectionSlot) -> bool {
         place.usage.is_unwanted()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_interrupted_wait_for_a_slot_closes_only_one_connection() {
+        let slots = ConnectionSlots::new(2);
+        let idle = [slots.take_slot().await, slots.take_slot().await];
+        tokio::time::advance(limits::CONNECTION_IDLE_MIN).await;
+        for _ in 0..3 {
+            assert!(slots.take_slot().now_or_never().is_none());
+        }
+        assert_eq!(idle.each_ref().map(is_unwanted), [true, false]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -211,6 +211,6 @@ async fn a_node_exits_only_when_its_last_partition_diverges() {
         .replica()
         .replace_machine(diverged);
     let error = nodes.failure(wrong).await;
-    assert!(error.is_divergence(), "{error}");
+    assert!(error.is_of_one_replica(), "{error}");
     nodes.stop_all().await;
 }

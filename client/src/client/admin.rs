@@ -15,8 +15,8 @@ impl Client {
     /// No response in time.
     pub async fn status(&self) -> Result<v1::GetStatusResponse, CallError> {
         let request = v1::GetStatusRequest {};
-        self.ask(Repeat::Idempotent, request, rpc!(admin.get_status))
-            .await
+        let send = |attempt, request| self.cluster.get_status(attempt, request);
+        self.ask(Repeat::Idempotent, request, send).await
     }
 
     /// Returns the health, the metrics and the configuration of the node that responds.

@@ -26,7 +26,7 @@ pub(crate) type Channels = Mutex<HashMap<Arc<str>, (Channel, Arc<Activity>, u64)
 /// One attempt of a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
-    address: Arc<str>,
+    pub(super) address: Arc<str>,
     channel: Channel,
     pub(crate) activity: Arc<Activity>,
     timeout: Duration,

@@ -9,9 +9,9 @@ use futures::stream::FuturesUnordered;
 use huntlog_proto::v1::{
     GetStatusRequest, GetStatusResponse, LocateHuntRequest, PartitionStatus, Role,
 };
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
-use super::{Cluster, MEMBERS_PARTITION, NO_PARTITION, Repeat, parse_address};
+use super::{Attempt, Cluster, MEMBERS_PARTITION, NO_PARTITION, Repeat, parse_address};
 use crate::error::{CallError, Refusal};
 use crate::limits;
 
@@ -78,7 +78,26 @@ impl Cluster {
     ) -> Result<GetStatusResponse, Status> {
         let attempt = self.attempt(address, limit);
         let request = attempt.request(GetStatusRequest {});
-        Ok(attempt.admin().get_status(request).await?.into_inner())
+        Ok(self.get_status(attempt, request).await?.into_inner())
+    }
+
+    /// Gets a node's status, and drops the connection if its address belongs to another member.
+    pub(crate) async fn get_status(
+        &self,
+        attempt: Attempt,
+        request: Request<GetStatusRequest>,
+    ) -> Result<Response<GetStatusResponse>, Status> {
+        let response = attempt.admin().get_status(request).await?;
+        let status = response.get_ref();
+        let mut members = status
+            .partitions
+            .iter()
+            .flat_map(|replica| &replica.members);
+        let owner = members.find(|member| member.client_address == *attempt.address);
+        if owner.is_some_and(|owner| owner.node_id != status.node_id) {
+            self.directory().reconnect(&attempt.address);
+        }
+        Ok(response)
     }
 
     /// Asks a node for its cluster's id. This is the client's first request; later ones
@@ -160,7 +179,7 @@ impl Cluster {
         self.is_placed
             .fetch_or(status.placement_replicas > 0, Ordering::Relaxed);
         self.learn_leaders(address, &status);
-        let (responder, mut partitions) = (status.node_id, status.partitions.into_iter());
+        let mut partitions = status.partitions.into_iter();
         // A node without a cluster knows no members.
         let Some(status) = partitions.find(|p| p.partition == MEMBERS_PARTITION) else {
             return Ok(false);
@@ -175,14 +194,6 @@ impl Cluster {
             let leads = status.ready && status.role() == Role::Leader;
             self.directory().learn_members(&members, leads);
             self.prefetch_names();
-        }
-        let owners = status
-            .members
-            .iter()
-            .filter(|member| member.client_address == address);
-        let owners: Vec<_> = owners.map(|member| member.node_id).collect();
-        if !owners.is_empty() && !owners.contains(&responder) {
-            self.directory().reconnect(address);
         }
         Ok(status.ready)
     }

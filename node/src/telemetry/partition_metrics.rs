@@ -130,7 +130,7 @@ metric_set! {
         matched_log_index: Family<PeerLabels, Level> = "peer_matched_log_index",
             "The last entry a peer is known to have, as reported by the leader";
         quarantined: Family<PartitionLabel, Level> = "quarantined",
-            "1 once this node has stopped its replica because its state differs, else 0";
+            "1 once this node has stopped its replica because its state is damaged or differs, else 0";
         failure_tolerance: Family<PartitionLabel, Gauge> = "failure_tolerance",
             "Voters beyond a majority that this voter reaches, itself included; negative without a majority";
     }

@@ -101,9 +101,13 @@ fn failing_lookups_are_named_and_back_off() {
         })
         .await;
         assert_contains!(warning, "the DNS look-up of peer-", "has failed");
-        // Each node looks up two names: five times at first, and then every other second.
+        // Each node looks up two names: five times at first, and then every other second. The
+        // resolver asks twice for a name that does not exist.
         let (lookups, seconds) = (servers.lookups() as u64, started.elapsed().as_secs());
-        assert!(lookups <= 6 * (5 + seconds / 2), "{lookups} in {seconds} s");
+        assert!(
+            lookups <= 2 * 6 * (5 + seconds / 2),
+            "{lookups} in {seconds} s"
+        );
         let one = [endpoint(&ips(&cluster)[0])];
         ask(&one, "cluster status").await.unavailable("DNS look-up");
 
@@ -161,8 +165,6 @@ fn a_client_leaves_the_wrong_node_once_the_name_is_right() {
         let reaches = async |id| (client.status().await.ok()?.node_id == id).then_some(());
         servers.set(&name, &own[1]);
         until(&cluster, "another member", async || reaches(2).await).await;
-        // A client with a session asks for the members at intervals.
-        let _session = client.session("game").await.expect("a session");
         servers.set(&name, &own[0]);
         until(&cluster, "the right member", async || reaches(1).await).await;
 

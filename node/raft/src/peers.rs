@@ -77,8 +77,8 @@ pub struct Peers {
     pub slow_transfers: SlowTransfers,
 }
 
-/// The address, the expected peer and the purpose of a connection. A test connection has no purpose.
-type Destination = (String, Option<NodeId>, Option<Purpose>);
+/// The address, the expected peer and the purpose of a connection.
+type Destination = (String, Option<NodeId>, Purpose);
 
 /// The reason why a peer does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,45 +153,29 @@ impl Peers {
         address: &str,
         purpose: Purpose,
     ) -> Result<Channel, tonic::transport::Error> {
-        self.channel_for(peer, address, Some(purpose))
+        let mut channels = self.channels.lock();
+        let destination = (address.to_owned(), peer, purpose);
+        if let Some((channel, _)) = channels.get(&destination) {
+            return Ok(channel.clone());
+        }
+        let channel = self.new_channel(peer, address, purpose)?;
+        channels.insert(destination, (channel.clone(), Instant::now()));
+        Ok(channel)
     }
 
-    /// Returns a client for testing the path to `peer`. Its connection carries nothing else, because a
-    /// packet that is too large for the path blocks all later ones.
-    ///
-    /// # Errors
-    /// When `address` is not a `host:port`.
-    pub fn test_client(
-        &self,
-        peer: NodeId,
-        address: &str,
-    ) -> Result<PeerServiceClient<Channel>, tonic::transport::Error> {
-        self.channel_for(Some(peer), address, None)
-            .map(PeerServiceClient::new)
-    }
-
-    /// Makes the next test of the path to `peer` open a new connection.
-    pub fn close_test_client(&self, peer: NodeId, address: &str) {
-        let destination = (address.to_owned(), Some(peer), None);
-        self.channels.lock().remove(&destination);
-    }
-
-    fn channel_for(
+    /// Does the same as [`Self::channel`], but the connection is not shared.
+    pub fn new_channel(
         &self,
         peer: Option<NodeId>,
         address: &str,
-        purpose: Option<Purpose>,
+        purpose: Purpose,
     ) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock();
-        if let Some((channel, _)) = channels.get(&(address.to_owned(), peer, purpose)) {
-            return Ok(channel.clone());
-        }
         let (stream_window_bytes, connection_window_bytes) = match purpose {
-            Some(Purpose::Read) => (
+            Purpose::Read => (
                 limits::FORWARDED_READ_WINDOW_BYTES,
                 limits::FORWARDED_READS_WINDOW_BYTES,
             ),
-            Some(Purpose::Work) => (
+            Purpose::Work => (
                 limits::FORWARDED_READ_WINDOW_BYTES,
                 limits::FORWARDED_WORK_WINDOW_BYTES,
             ),
@@ -208,14 +192,13 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes);
-        let is_corked =
-            matches!(purpose, Some(Purpose::Replication | Purpose::Control)) && self.corks();
-        let channel = connect_lazy(&endpoint, self.dialer.clone(), peer, is_corked);
-        channels.insert(
-            (address.to_owned(), peer, purpose),
-            (channel.clone(), Instant::now()),
-        );
-        Ok(channel)
+        let is_corked = matches!(purpose, Purpose::Replication | Purpose::Control) && self.corks();
+        Ok(connect_lazy(
+            &endpoint,
+            self.dialer.clone(),
+            peer,
+            is_corked,
+        ))
     }
 
     /// Drops the connections to `address`, where the wrong node has responded. The next request

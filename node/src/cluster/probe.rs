@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
+use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
     describe_failure,
@@ -71,7 +72,8 @@ pub(super) async fn probe_peer(
     response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
 }
 
-/// Tests that this node can call the member `id`, also with packets of the full size.
+/// Tests that this node can call the member `id`, also with packets of the full size. It opens a
+/// new connection: most firewalls pass those that are open, and a lost packet would block a shared one.
 ///
 /// # Errors
 /// The cause, in words.
@@ -82,9 +84,8 @@ pub(super) async fn test_call(
     timeout: Duration,
 ) -> Result<(), String> {
     let address = &node.peer_address;
-    let mut client = peers
-        .test_client(id, address)
-        .map_err(|error| error.to_string())?;
+    let channel = peers.new_channel(Some(id), address, Purpose::Forward);
+    let mut client = PeerServiceClient::new(channel.map_err(|error| error.to_string())?);
     let request = peer::HelloRequest {
         protocol_version: PROTOCOL_VERSION,
         node_id: peers.identity().node_id.0,
@@ -97,7 +98,6 @@ pub(super) async fn test_call(
         Ok(Err(status)) => status,
         Err(_) => tonic::Status::deadline_exceeded("no response"),
     };
-    peers.close_test_client(id, address);
     Err(describe_failure(address, &status))
 }
 

@@ -43,14 +43,11 @@ impl RemoteNode {
         request
     }
 
-    /// Drops the connections that `status` casts doubt on.
+    /// Drops the connections if `status` shows that they lead to another node.
     pub(crate) fn note_failure(&self, peers: &Peers, status: &Status) {
         let reason = status.get_details_error_info().map(|info| info.reason);
         if reason.as_deref() == Some(ErrorReason::WrongNode.name()) {
             peers.reconnect(&self.node.peer_address);
-        } else if was_never_sent(status) {
-            // A firewall can refuse new connections, and let those pass that are open.
-            peers.close_test_client(self.id, &self.node.peer_address);
         }
     }
 

@@ -43,16 +43,8 @@ fn a_leader_gives_way_behind_a_firewall_that_rejects() {
 
 #[test]
 #[ignore = "scripts/test --all networks"]
-fn a_new_client_can_write_if_a_firewall_drops_only_new_connections() {
-    on_network(3, "", async |network, cluster| {
-        let (leader, _) = roles(cluster).await;
-        // The followers open the connections for their tests.
-        tokio::time::sleep(2 * huntlog_node::limits::CALL_TEST_INTERVAL).await;
-        network
-            .set_firewall(leader, "tcp flags syn drop")
-            .expect("a rule");
-        open_hunt(&long_timeout_client(cluster)).await;
-    });
+fn a_leader_gives_way_behind_a_firewall_that_drops_only_new_connections() {
+    a_leader_gives_way_behind("tcp flags syn drop");
 }
 
 #[test]

@@ -109,7 +109,7 @@ async fn is_willing(
         return false;
     };
     // Otherwise a node that large packets do not reach would get back what it has given up.
-    let tested = test_call(cluster.peers(), node, &member, limits::HELLO_TIMEOUT);
+    let tested = test_call(cluster.peers(), node, &member, 3 * limits::HELLO_TIMEOUT);
     if tested.await.is_err() {
         return false;
     }

@@ -337,13 +337,13 @@ impl State {
             return None;
         }
         clocks.sort_unstable();
-        // Of two middle clocks, the one that is further from the log's time has probably jumped.
-        // For a new log the lower one counts, so that time does not run ahead.
-        let log_ms = i128::from(extrapolated(last, now).unwrap_or(0));
-        let middle = [clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]];
-        middle
-            .into_iter()
-            .min_by_key(|clock_ms| log_ms.abs_diff((*clock_ms).into()))
+        // Of two middle clocks the lower one counts, so that time does not run ahead. But a clock that
+        // is well behind the log, and further from it than the other, has probably been set back.
+        let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
+        let log_ms = i64::try_from(extrapolated(last, now).unwrap_or(0)).unwrap_or(i64::MAX);
+        let is_set_back = log_ms.saturating_sub(lower) > 2 * CLOCK_SKEW_MAX_MS
+            && log_ms.abs_diff(upper) < log_ms.abs_diff(lower);
+        Some(if is_set_back { upper } else { lower })
     }
 }
 

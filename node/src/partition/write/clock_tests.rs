@@ -214,3 +214,10 @@ fn an_idle_log_does_not_regain_its_lead_when_the_other_clocks_are_lost() {
     let stamp = state.reading(Some(state.last[&LOG]), now, wall_ms);
     assert_eq!(stamp, wall_ms as u64 + 5_000);
 }
+
+#[test]
+fn a_leader_whose_clock_creeps_ahead_of_the_only_other_does_not_take_the_log_along() {
+    let (state, now) = state(NodeId(1), &[(NodeId(2), 0)]);
+    let stamp = |log_ms, step: i64| state.reading(Some((log_ms, now)), now, WALL_MS + 500 * step);
+    assert_eq!((1..=20).fold(WALL_MS as u64, stamp), WALL_MS as u64 + 1_000);
+}

@@ -551,6 +551,9 @@ pub const PEER_CONNECTIONS_MAX: usize = 256;
 pub const PEER_STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The shortest Raft timer that the configuration accepts, in milliseconds.
 pub const RAFT_TIMER_MIN_MS: u64 = 5;
+/// Time for the look-up of a new member's name. It outlasts one silent name server, and ends before a
+/// request's default deadline, so that the error names DNS.
+pub const NEWCOMER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// The padding of a hello that tests a path. It fills an Ethernet frame.
 pub const HELLO_PADDING_BYTES: usize = 1_500;
 /// Interval at which a follower tests its path to the leader.
@@ -611,7 +614,8 @@ pub const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
 /// Time that a leader waits for appends in flight before it hands over. It holds back new
 /// appends meanwhile.
 pub const HELD_APPENDS_WAIT_MAX: Duration = Duration::from_secs(1);
-/// Time for another node to take over leadership, once appends in flight are applied.
+/// Time for another node to take over leadership, once appends in flight are applied. Slow syncs
+/// extend it by up to 3 s, which the assertions on deadlines leave out.
 pub const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for requests in flight to get their responses when the node stops.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);

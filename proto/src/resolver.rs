@@ -16,8 +16,6 @@ use tokio::sync::watch;
 
 /// The time to allow for a first look-up. By default, each silent name server delays it by 5 s.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time within which a working name server usually responds.
-const QUICK: Duration = Duration::from_millis(100);
 /// The duration from which a look-up is reported as slow.
 const SLOW: Duration = Duration::from_secs(1);
 /// The pause between two look-ups of a name doubles while they find no new addresses.
@@ -73,7 +71,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 }
 
 /// Looks `address` up, for a caller that does not retry or that should avoid outdated addresses.
-/// Waits for at most `timeout`, and only for a moment if there are addresses to fall back on.
+/// Waits for at most `timeout`, and after the first look-up for at most a second.
 pub async fn refresh(address: &str, timeout: Duration) {
     if let Some(name) = host_name(address).map(Name::get) {
         name.look_up(Duration::ZERO);
@@ -200,13 +198,20 @@ impl Name {
         });
     }
 
-    /// Waits for the look-up in flight. With addresses to fall back on, it waits only for a quick one.
+    /// Waits for the look-up in flight, until `timeout` after its start. Only the first one is
+    /// awaited if it is slow.
     async fn wait(&self, timeout: Duration) {
         let mut states = self.state.subscribe();
-        let timeout = match &*states.borrow() {
-            state if state.addresses.is_empty() => timeout,
-            state if state.trouble.is_some() => return,
-            _ => timeout.min(QUICK),
+        let timeout = {
+            let state = states.borrow();
+            let limit = match (state.ended, &state.trouble) {
+                (None, _) => timeout,
+                (_, Some(LookupError::Slow(..))) => return,
+                _ => timeout.min(SLOW),
+            };
+            state.started.map_or(Duration::ZERO, |start| {
+                limit.saturating_sub(start.elapsed())
+            })
         };
         let ended = states.wait_for(|state| state.started.is_none());
         drop(tokio::time::timeout(timeout, ended).await);

@@ -16,14 +16,7 @@ fn endpoints_are_host_and_port() {
             "{good}"
         );
     }
-    for bad in [
-        "",
-        "node",
-        "node:port",
-        "a 127.0.0.2:1",
-        "https://x:1/y",
-        ":7650",
-    ] {
+    for bad in ["", "node", "node:port", "a b:1", "https://x:1/y", ":7650"] {
         let error = Cluster::new([bad], ClientOptions::default()).expect_err(bad);
         assert!(
             matches!(error, ConfigError::InvalidEndpoint { .. }),

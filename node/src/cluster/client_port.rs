@@ -29,7 +29,7 @@ pub(super) enum ClientPort {
 pub(super) async fn ask_client_port(peers: &Peers, address: &str, uuid: &str) -> ClientPort {
     // An earlier check may have reached another node under this name.
     peers.reconnect(address);
-    resolver::refresh(address, resolver::LOOKUP_TIMEOUT).await;
+    resolver::refresh(address, limits::NEWCOMER_LOOKUP_TIMEOUT).await;
     let channel = match peers.channel(None, address, Purpose::Control) {
         Ok(channel) => channel,
         Err(error) => return ClientPort::Silent(error.to_string()),

@@ -44,8 +44,8 @@ AVOID_SILENT = (2.0, 60.0)
 EXPLORATION_WAIT = 0.25
 # Attempts wait this long from the start of a name's first look-up, and then try other nodes.
 LOOKUP_WAIT = 1.0
-# The least time between two look-ups of a name. It doubles with each failure.
-LOOKUP_PAUSE = (0.25, 5.0)
+# The least time between two look-ups of a name. It doubles while they find nothing new.
+LOOKUP_PAUSE = (0.25, 2.0)
 RENEWAL_INTERVAL = 1.0
 # An idle subscription or worker hears from its node every second.
 STREAM_SILENCE = 3.0

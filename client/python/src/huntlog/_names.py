@@ -71,10 +71,13 @@ class Name:
 
     async def _look_up(self) -> None:
         shortest, longest = limits.LOOKUP_PAUSE
+        self._pause = min(2 * self._pause, longest)
         try:
             found = _threads.submit(lambda: _resolve(self._host))
-            self._addresses = await asyncio.wrap_future(found)
-            self.resolved_at, self._failure, self._pause = time.monotonic(), "", shortest
+            known, self._addresses = self._addresses, await asyncio.wrap_future(found)
+            self.resolved_at, self._failure = time.monotonic(), ""
+            if set(self._addresses) != set(known):
+                self._pause = shortest
         except Exception as error:  # Also a malformed name, or a thread that cannot start.
-            self._failure, self._pause = str(error), min(2 * self._pause, longest)
+            self._failure = str(error)
         self._task, self._due_at = None, time.monotonic() + self._pause

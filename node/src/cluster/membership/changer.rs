@@ -79,7 +79,7 @@ impl MemberChanger {
         force: bool,
     ) -> Result<Added, MemberError> {
         resolver::prefetch(&node.client_address);
-        resolver::refresh(&node.peer_address, resolver::LOOKUP_TIMEOUT).await;
+        resolver::refresh(&node.peer_address, limits::NEWCOMER_LOOKUP_TIMEOUT).await;
         let (permit, members) = self.begin(partition).await?;
         let own = self.state.identity().local();
         let removed = replaces.filter(|old| members.has_removed(*old));

@@ -83,7 +83,9 @@ impl ElectionBackoff {
                 .lease()
                 .saturating_mul(2_u32.saturating_pow(terms - 1)),
         };
-        let pause = doubled.min(timings.stall_timeout()).max(step_time);
+        // One stalled sync must not cause a long pause. That takes failed terms as well.
+        let long = timings.stall_timeout();
+        let pause = doubled.clamp(step_time.min(long), step_time.max(long));
         let is_recent = state.last_step.is_some_and(|step| step.elapsed() < pause);
         (state.is_saving_vote || is_recent) && !planted!(ElectionsNeverBackOff)
     }

@@ -134,17 +134,23 @@ impl LeaderState {
         if !self.raft.transfer_leader(target).await? {
             return Err(AdminError::NoOtherVoter);
         }
-        // Slow disks get up to twice the time.
-        let usual = limits::LEADER_TRANSFER_TIMEOUT;
-        let limit = (3 * self.raft.election_step_time()).clamp(usual, 2 * usual);
         // Also stop waiting if this node itself is re-elected in a later term.
         let changed = raft.wait_for(|state| {
             let leader = state.leader?;
             (leader != self.node_id || state.vote.term > term).then_some(leader)
         });
-        let leader = tokio::time::timeout(limit, changed)
-            .await
-            .map_err(|_| AdminError::Timeout(limit))??;
+        // Slow disks get up to twice the time. An idle replica learns of them only by its vote.
+        let timeout = async {
+            let usual = limits::LEADER_TRANSFER_TIMEOUT;
+            tokio::time::sleep(usual).await;
+            let limit = (3 * self.raft.election_step_time()).clamp(usual, 2 * usual);
+            tokio::time::sleep(limit - usual).await;
+            limit
+        };
+        let leader = tokio::select! {
+            leader = changed => leader?,
+            limit = timeout => return Err(AdminError::Timeout(limit)),
+        };
         match leader == target {
             true => Ok(leader),
             false => Err(AdminError::OtherLeads {

@@ -39,7 +39,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node has lost contact with its leader, or the leader with its quorum"
-          description: "The node refuses the partition's appends and linearizable reads, so its clients have to use another one. It stays ready while another partition has a leader. Check the network between its peer port and those of the others, in both directions."
+          description: "The node refuses the partition's appends and linearizable reads, so its clients have to use another one. It stays ready while another partition has a leader. Check the network between its peer port and those of the others, in both directions: routes, firewalls, and packets of the full size (MTU)."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#leader_silent
       - alert: HuntlogCommitStalled
@@ -82,6 +82,16 @@ groups:
           description: "It accepts no clients and does not lead, so the others carry its load. Put it back into service once its maintenance is over."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#draining
+      - alert: HuntlogDnsFailing
+        expr: 'huntlog_health{code="dns_failing"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's DNS look-ups of other members fail or are slow"
+          description: "The node uses the last addresses that it has found. It is late to find a member that moves, and late to rejoin after a restart. While look-ups fail, it can do neither. Check that the name in the message exists, and that each name server of the node's machine responds."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#dns_failing
       - alert: HuntlogClockSkew
         expr: 'abs(huntlog_clock_skew_seconds) > 0.5'
         for: 2m
@@ -102,6 +112,16 @@ groups:
           description: "Every write is refused, because the jump would end hunts and cannot be undone. Fix the clocks. If they are correct, accept their time with `huntctl cluster accept-time --until TIME`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#time_jump
+      - alert: HuntlogLogTimeAhead
+        expr: 'max by (job) (huntlog_log_time_lead_seconds) > 0'
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The log's time is ahead of the clocks"
+          description: "Hunts start and end early by that lead. The log's time advances at half speed until the clocks reach it, so lockouts and retries take twice as long. Correct the clocks if they are behind. Otherwise the lead is gone after twice its length. Until then, start and finish hunts by command, and use `huntctl hunt reopen` on those that have ended early. If that takes too long, restore a backup to a time before the jump, which gives up the later events."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#log_time_ahead
       - alert: HuntlogDiskNearlyFull
         expr: 'max by (job, instance) (huntlog_health{code="disk_nearly_full"} == 1 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 and huntlog_disk_free_bytes offset 2m)'
         for: 30s
@@ -168,8 +188,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "A node has stopped a partition, because its state differs from another node's"
-          description: "The partition has one replica fewer, and becomes unavailable if a majority of its replicas stop. The node serves its other partitions, but its retention frees no more disk space. Keep the data directories, and report it with a bundle. The node's message says how to tell which side is wrong, and how to repair it."
+          summary: "A node has stopped a partition, because its state is damaged or differs from another node's"
+          description: "The partition has one replica fewer, and becomes unavailable if a majority of its replicas stop. The node serves its other partitions, but its retention frees no more disk space. Keep the data directories, and report it with a bundle. The node's message says how to repair it, and for a difference how to tell which side is wrong."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partition_quarantined
       - alert: HuntlogPartitionsBehind

@@ -70,8 +70,6 @@ pub(crate) async fn send_example(endpoint: &Endpoint) -> Result<StatusCode, Fail
     let id = format!("example-{:016x}", rand::random::<u64>());
     let message = compose(endpoint, id, event, &chat::Context::default());
     // There is no retry that a slow look-up could serve.
-    if let Some(host) = endpoint.proxy.as_ref().unwrap_or(&endpoint.url).host() {
-        resolver::refresh(host, resolver::LOOKUP_TIMEOUT).await;
-    }
+    resolver::refresh(address::dialled_host(endpoint), resolver::LOOKUP_TIMEOUT).await;
     Ok(Sender::new(endpoint).send(&message).await?.0)
 }

@@ -89,6 +89,13 @@ impl Worker {
 
     /// Works until it is stopped or paused. A missing group or right may be added at any time.
     pub(crate) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            () = self.keep_working() => {}
+            () = super::address::keep_resolved(&self.endpoint) => {}
+        }
+    }
+
+    async fn keep_working(self: &Arc<Self>) {
         let (group, mut last_logged) = (groups::name(&self.endpoint), None);
         while let Err(error) = self.work(&group).await {
             let was_attached = self.detached.swap(u64::MAX, Relaxed) == 0;

@@ -2,6 +2,7 @@
 
 mod deliveries;
 mod failures;
+mod names;
 mod pacing;
 mod released;
 mod scoreboard;

@@ -10,7 +10,7 @@ use super::{PORT, Stage};
 
 const EVENTS: usize = 4;
 
-async fn read_request(listener: &TcpListener) -> BufReader<TcpStream> {
+pub(super) async fn read_request(listener: &TcpListener) -> BufReader<TcpStream> {
     let mut stream = BufReader::new(listener.accept().await.expect("accepted").0);
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {

@@ -299,6 +299,7 @@ mod tests {
         tokio::time::advance(limits::CONNECTION_IDLE_MIN).await;
         slots.close_longest_idle();
         assert!(is_unwanted(&unused) && !is_unwanted(&used));
+        drop(unused);
         slots.close_longest_idle();
         assert!(is_unwanted(&used), "it is idle all the same");
     }

@@ -197,10 +197,12 @@ impl Survey {
         let overlaps = self.first_offset(partition, to) >= self.first_offset(partition, source)
             || (self.table.rows.get(&to)).is_some_and(|it| it.partitions.contains(&partition));
         let has = self.stored(partition, to).filter(|_| overlaps);
+        // The target's own snapshot may be larger than the source's, but makes no room for entries.
+        let (has_log, has_snapshot) = has.map_or((0, 0), |has| (has.log_bytes, has.snapshot_bytes));
+        let log_bytes = whole.log_bytes.saturating_sub(has_log);
+        let snapshot_bytes = whole.snapshot_bytes.saturating_sub(has_snapshot);
         // The entries get records and an index. A node keeps two snapshots while it writes a third.
-        let size =
-            |it: &peer::StoredReplica| it.log_bytes + it.log_bytes / 4 + 3 * it.snapshot_bytes;
-        Some(size(whole).saturating_sub(has.map_or(0, size)))
+        Some(log_bytes + log_bytes / 4 + 3 * snapshot_bytes)
     }
 
     /// Judges whether `to` has room for `partition`, besides its other copies in progress.

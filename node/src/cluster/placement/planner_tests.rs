@@ -372,6 +372,14 @@ fn a_copy_starts_only_if_it_fits_and_stops_when_space_runs_out() {
 }
 
 #[test]
+fn a_dormant_replicas_snapshot_makes_no_room_for_entries() {
+    let mut model = Model::new(&[""; 4], Layout::new(2));
+    model.disk(1).replicas[1].log_bytes = 4 * GIB;
+    model.disk(4).replicas[1].snapshot_bytes = GIB;
+    assert_eq!(model.0.copy_bytes(PartitionId(1), NodeId(4)), Some(5 * GIB));
+}
+
+#[test]
 fn a_finished_copy_reserves_space_until_it_is_measured() {
     let mut model = Model::new(&[""; 4], Layout::new(3));
     for partition in [1, 2] {

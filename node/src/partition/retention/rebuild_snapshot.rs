@@ -4,7 +4,7 @@
 //! purged up to that snapshot, so losing the snapshot can leave a gap between the previous
 //! snapshot and the log. This node may still have the purged entries as history. It applies
 //! them to the older state, and writes the result as a new snapshot that ends where openraft's
-//! log begins. If the history does not reach back far enough, the node refuses to start.
+//! log begins. If the history does not reach back far enough, the partition does not start.
 
 use std::ops::Range;
 

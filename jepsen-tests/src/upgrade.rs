@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use huntlog_machine::{
     LATEST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS, LEVEL_ERASURE,
-    LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_POOLS, LEVEL_RULINGS,
+    LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_POOLS, LEVEL_RULINGS,
 };
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -54,7 +54,7 @@ const OLD_EVENTS: [&str; 4] = [
 ];
 /// Arguments of `huntctl event append`, with the feature level that each needs. They are split at
 /// spaces.
-const NEW_EVENTS: [(u32, &str); 7] = [
+const NEW_EVENTS: [(u32, &str); 8] = [
     (
         LEVEL_CASE_FOLDING,
         r#"{"hunt":"new","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}],"answer_rule":2}}}"#,
@@ -80,6 +80,10 @@ const NEW_EVENTS: [(u32, &str); 7] = [
         r#"{"hunt":"old","player":"ada","player_erased":{}}"#,
     ),
     (LEVEL_ERASURE, r#"{"hunt":"new","hunt_deleted":{}}"#),
+    (
+        LEVEL_KEY_WINDOWS,
+        r#"--key short --short-window {"hunt":"old","player":"cy","player_registered":{}}"#,
+    ),
 ];
 /// Commands of huntctl with the feature level that each needs. They would change the cluster under
 /// the load, so only their refusal is checked.

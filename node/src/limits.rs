@@ -711,6 +711,12 @@ pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Smallest size limit that the retention accepts: two segments.
 pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
+/// The widest gap between matching entries that a filtered read reads through, in entries.
+pub(crate) const READ_GAP_MAX: u64 = 4;
+/// The most runs of matching entries that a filtered read takes from the disk at a time.
+pub(crate) const READ_RUNS_MAX: usize = 256;
+/// The length at which a run is no longer extended. No message has room for more entries.
+pub(crate) const READ_RUN_ENTRIES: u64 = 4_096;
 /// Time after which an unfinished write means that the disk is hung. The node then warns, and a
 /// leader hands over to a node whose disk works. On a busy disk shared by three nodes, the
 /// longest measured sync is under a tenth of this time.

@@ -3,7 +3,7 @@ import asyncio
 import pytest
 
 import huntlog
-from huntlog import ExpectedRevision, NotApplied, OutcomeUnknown, events
+from huntlog import ExpectedRevision, NotApplied, OutcomeUnknown, _keyed, events
 
 
 def test_repeat_through_any_node_returns_the_first_outcome(nodes, client, new_hunt, payloads):
@@ -67,3 +67,19 @@ def test_failure_says_whether_it_may_be_applied(client, intercept, first, later,
 def test_bad_key_is_refused(client, key):
     with pytest.raises(NotApplied, match=r"INVALID.*key"):
         client.append(events.hunt_started("pier"), key=key)
+
+
+def test_short_window_reaches_the_node(client, hunt, monkeypatch):
+    windows, append = [], _keyed.append
+
+    def note_window(cluster, batch, timeout):
+        windows.append(batch.idempotency_window)
+        return append(cluster, batch, timeout)
+
+    monkeypatch.setattr(_keyed, "append", note_window)
+    event = events.custom(hunt, "position")
+    assert not client.append(event, key=hunt, window="short")[0].duplicate
+    assert client.append(event, key=hunt)[0].duplicate
+    with pytest.raises(ValueError, match="window"):
+        client.append(event, key=hunt, window="brief")
+    assert windows == [1, 0]

@@ -58,7 +58,8 @@ impl Client {
     /// Appends events atomically under an idempotency key, without a session. For at least 24 hours,
     /// a repeat from any process of the same identity gets the first outcome, marked as a
     /// [`duplicate`](Appended::duplicate). Concurrent calls have no order. The batch goes to the
-    /// partition of its hunts, even if the client is from [`Self::at`].
+    /// partition of its hunts, even if the client is from [`Self::at`]. For frequent events, see
+    /// [`Self::with_short_keys`].
     ///
     /// # Errors
     /// INVALID for a key that is empty, has control characters or exceeds [`limits::KEY_BYTES`], and
@@ -93,6 +94,7 @@ impl Client {
         };
         check_batch_bytes(batch.encoded_len())?;
         batch.idempotency_key = key.to_owned();
+        batch.set_idempotency_window(self.key_window);
 
         let attempts = Attempts::default();
         let (response, sent_at) = match self.send_keyed(batch, &attempts).await {

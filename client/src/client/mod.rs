@@ -33,6 +33,7 @@ pub struct Client {
     pin: Option<u32>,
     /// The consistency of the reads whose requests name none.
     consistency: Option<v1::Consistency>,
+    pub(crate) key_window: v1::IdempotencyWindow,
 }
 
 impl Client {
@@ -60,6 +61,7 @@ impl Client {
             keyed: Arc::default(),
             pin: None,
             consistency: None,
+            key_window: v1::IdempotencyWindow::Unspecified,
         })
     }
 
@@ -70,6 +72,17 @@ impl Client {
     pub fn at(&self, partition: u32) -> Self {
         Self {
             pin: Some(partition),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client whose idempotency keys are remembered for ten minutes instead of 24 hours,
+    /// over the same connections. A partition takes 1,500 such keys a second indefinitely, so use it
+    /// for frequent events, such as positions. It needs feature level 12.
+    #[must_use]
+    pub fn with_short_keys(&self) -> Self {
+        Self {
+            key_window: v1::IdempotencyWindow::Short,
             ..self.clone()
         }
     }

@@ -190,6 +190,10 @@ bugs! {
     SnapshotWithoutKeys "snapshot-without-keys" => "I3, I7",
     /// A full table of idempotency keys forgets its oldest key instead of refusing a new one.
     KeyEvictedWhenFull "key-evicted-when-full" => "I3",
+    /// A repeat is looked up only among the idempotency keys of the window that it names.
+    KeyKnownInOneWindow "key-known-in-one-window" => "I3",
+    /// Batches of only custom events may take the reserve of idempotency keys.
+    PositionsTakeReserve "positions-take-reserve" => "I43",
     /// An amendment with a key that cannot change still has the events for its other keys.
     AmendmentInPart "amendment-in-part" => "I36",
     /// Blanking also empties the answer of a solve.
@@ -212,6 +216,14 @@ bugs! {
     UncallableLeaderStays "uncallable-leader-stays" => "I31",
     /// The log's time waits for clocks that are behind it.
     LogTimeStandsStill "log-time-stands-still" => "I42",
+}
+
+/// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on
+/// a quiet site, so that a test can age a log quickly. This is no bug.
+#[must_use]
+pub fn wants_single_entries() -> bool {
+    static IS_SET: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *IS_SET.get_or_init(|| std::env::var_os("JEPSEN_SINGLE_ENTRIES").is_some())
 }
 
 /// The error for a name that no bug has.

@@ -161,6 +161,7 @@ fn solving(producer: &Producer, players: usize) -> AppendRequest {
         expected_revisions: Vec::new(),
         acks: Vec::new(),
         idempotency_key: String::new(),
+        idempotency_window: 0,
     };
     AppendRequest {
         partition: 0,

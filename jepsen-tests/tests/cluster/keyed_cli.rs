@@ -2,7 +2,7 @@
 
 use huntlog_jepsen::Cluster;
 
-use crate::support::{end_offset, run, run_text};
+use crate::support::{end_offset, metric, run, run_text, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_keyed_append_is_applied_once_and_reported() {
@@ -28,15 +28,29 @@ async fn a_repeated_keyed_append_is_applied_once_and_reported() {
     let append = async |flags: &str| run(&cluster, &format!("event append {flags} {note}")).await;
     append("--key k").await.refused("KEY_REUSED");
     append("--key l --session s").await.misused("--session");
+    append("--short-window").await.misused("--key");
+    let other_window = run(&cluster, &format!("{line} --short-window")).await;
+    assert_eq!(other_window.done()["duplicate"], true);
     append("--key=").await.misused("--key");
     assert_eq!(end_offset(&cluster).await, 3);
 
-    for protocol in ["grpc", "http"] {
+    for protocol in ["grpc", "http", "grpc --short-window", "http --short-window"] {
+        let gauge = if protocol.contains("short") {
+            "huntlog_short_idempotency_keys"
+        } else {
+            "huntlog_idempotency_keys"
+        };
+        let keys = async || metric(&cluster, 1, gauge).await;
+        let keys_before = keys().await;
         let before = end_offset(&cluster).await;
         let load = "--batch 2 --in-flight 2 --warm-up 0s --duration 500ms";
         let line = format!("bench append --keys {protocol} {load} --assert errors=0,rejected=0");
         run(&cluster, &line).await.done();
         // The benchmark's hunt is one event.
         assert!(end_offset(&cluster).await > before + 1, "{protocol}");
+        until(&cluster, gauge, async || {
+            (keys().await > keys_before).then_some(())
+        })
+        .await;
     }
 }

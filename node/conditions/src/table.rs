@@ -157,6 +157,22 @@ conditions! {
             time before the jump, which gives up the later events.",
         command: "date --utc",
     }
+    KeysFull = "keys_full", Critical as Warning {
+        meaning: "A partition's table of idempotency keys is full",
+        impact: "New keys for custom events get `KEYS_FULL`. From feature level 12 on, guesses and \
+            organisers' events go on from a reserve.",
+        next_step: "Send frequent events with `Idempotency-Window: short`, several in a request, or \
+            in a session. Only time frees keys: a restart or a deleted hunt does not.",
+        command: "huntctl top",
+    }
+    KeysFilling = "keys_filling", Warning as Warning {
+        meaning: "At the present rate a partition runs out of idempotency keys",
+        impact: "An identity can keep up 11 new keys a second, or 1,500 with the short window. A \
+            higher rate does no harm if it ends before a million keys.",
+        next_step: "Send frequent events with `Idempotency-Window: short`, several in a request, or \
+            in a session.",
+        command: "huntctl top",
+    }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
         meaning: "A node's disk has less than 1 GiB left, or only minutes",
         impact: "The node stops when the disk is full, and the other replicas grow as fast.",
@@ -495,8 +511,8 @@ conditions! {
             their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Keys \
-            last a day: send frequent events, such as positions, in batches or in sessions. Delete \
-            old hunts, or add a pool for further ones.",
+            last a day: send frequent events, such as positions, with the short window. For room for \
+            hunts, delete old ones or add a pool.",
         command: "huntctl session list",
     }
 
@@ -650,8 +666,9 @@ conditions! {
     MemoryNearLimit = "memory_near_limit", Warning {
         meaning: "A node uses most of the memory that its machine or cgroup has",
         impact: "The kernel kills it at the limit, and every replica holds the same state.",
-        next_step: "Give the nodes more memory. Their state grows with hunts, players and \
-            sessions.",
+        next_step: "Give the nodes more memory. Their state grows with hunts, players, \
+            sessions and idempotency keys. Below feature level 12, each retained log entry also \
+            takes 65 bytes.",
         command: "huntctl top",
     }
     DescriptorsNearLimit = "descriptors_near_limit", Warning {

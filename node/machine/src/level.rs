@@ -12,15 +12,15 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 11] = [
+const RELEASES: [&str; 12] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
-    "0.11.0",
+    "0.11.0", "0.12.0",
 ];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
-pub const LATEST_LEVEL: u32 = 11;
+pub const LATEST_LEVEL: u32 = 12;
 
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
@@ -75,6 +75,12 @@ pub const LEVEL_AMENDMENTS: u32 = 11;
 
 /// Adds the erasure of players, the deletion of hunts, and blanked batches.
 pub const LEVEL_ERASURE: u32 = 11;
+
+/// Adds idempotency keys with a short window, and the reserve of keys for play and for organisers.
+pub const LEVEL_KEY_WINDOWS: u32 = 12;
+
+/// Drops the results of batches as soon as no retry can reach them.
+pub(crate) const LEVEL_REACHABLE_RESULTS: u32 = 12;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

@@ -65,6 +65,7 @@ mod fork;
 pub mod groups;
 mod hunt;
 mod id;
+mod key_usage;
 mod level;
 pub mod limits;
 mod log;
@@ -108,11 +109,12 @@ pub use hunt::{
 };
 pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
+pub use key_usage::{KeyShortage, KeyUsage};
 pub use level::{
     FIRST_LEVEL, LATEST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS,
-    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS,
-    LEVEL_MOVE_HISTORY, LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_POOLS, LEVEL_RANKS,
-    LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LevelRange, release_of,
+    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS,
+    LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_MOVE_HISTORY, LEVEL_PARTITIONS, LEVEL_PLACEMENT,
+    LEVEL_POOLS, LEVEL_RANKS, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LevelRange, release_of,
 };
 pub use limits::Limits;
 pub use log::Timestamp;
@@ -125,7 +127,7 @@ pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;
 pub use reject::RejectReason;
 pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
-pub use sessions::{SessionInfo, key_session};
+pub use sessions::{KeyWindow, SessionInfo, key_session};
 pub use snapshot::{BlankedSnapshot, RestoreError};
 pub use view::View;
 pub use workflow::HuntState;

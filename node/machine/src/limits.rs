@@ -66,11 +66,14 @@ pub struct Limits {
     pub group_keys_max: u32,
     /// The most parked events of a group. At the limit, a key is held instead.
     pub group_parked_max: u32,
-    /// The most idempotency keys of one identity.
+    /// The most idempotency keys of one identity in each window, without [`Self::key_reserve`].
     pub keys_per_identity_max: u32,
     /// The time on the sessions' idle clock after which an idempotency key is forgotten.
     pub key_kept_ms: u64,
 }
+
+/// The promise is ten minutes, and each jump of a clock can cost [`Limits::idle_step_ms_max`].
+const SHORT_KEY_KEPT_MS: u64 = 11 * 60 * 1_000;
 
 /// The number of limits that decide outcomes. Snapshots identify each of them by a number.
 pub(crate) const NUMBERED: usize = 17;
@@ -104,6 +107,22 @@ impl Limits {
         self.keys_per_identity_max + self.keys_per_identity_max.div_ceil(4)
     }
 
+    /// Returns the keys beyond both limits that only batches with other events than `Custom` can
+    /// take. Like the next two limits, it decides outcomes from feature level 12 on.
+    pub const fn key_reserve(&self) -> u32 {
+        self.keys_per_identity_max.div_ceil(4)
+    }
+
+    /// Returns the last part of the reserve, which only batches with an organiser's event can take.
+    pub const fn organisers_key_reserve(&self) -> u32 {
+        self.key_reserve().div_ceil(5)
+    }
+
+    /// Returns the time on the idle clock after which a key with the short window is forgotten.
+    pub fn short_key_kept_ms(&self) -> u64 {
+        SHORT_KEY_KEPT_MS.min(self.key_kept_ms / 2)
+    }
+
     /// Returns the most keys of a group, counting those that its leader has not read itself.
     ///
     /// A new leader can fill the list up to `group_keys_max` while workers still hold other keys,
@@ -130,6 +149,8 @@ const _: () = {
     assert!(limits.idle_step_ms_max < limits.evictable_idle_ms);
     // One event can use only a small part of its entry's budget for names.
     assert!(64 * UNLOCKED_BYTES_PER_EVENT_MAX as u64 <= limits.unlocked_bytes_per_entry);
+    // The short window carries 1,500 keys a second for ever.
+    assert!(1_500 * SHORT_KEY_KEPT_MS / 1_000 < limits.keys_per_identity_max as u64);
     // One new result cannot evict all others.
     assert!(limits.unlocked_bytes_per_entry < limits.result_budget_bytes / 8);
 };

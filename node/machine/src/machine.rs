@@ -8,7 +8,7 @@ use crate::codec::entry::Needs;
 use crate::level::LEVELS;
 use crate::names::Names;
 use crate::record::{Finished, RecordHeader};
-use crate::sessions::{Key, SessionIndex};
+use crate::sessions::{Key, KeyIndex, KeyWindow, Keys, SessionIndex};
 use crate::{
     Applied, CommandResult, DecodeError, Digest, EntryRef, LevelRange, Limits, LogId, PartitionId,
     View,
@@ -187,13 +187,29 @@ impl Machine {
     }
 
     /// Returns whether the idempotency key with this [`key_session`](crate::key_session) is used, and
-    /// will be remembered for minutes yet. A batch that is proposed under it now is not applied.
+    /// will be remembered for a minute yet. A batch that is proposed under it now is not applied.
     #[must_use]
     pub fn holds_key(&self, session: &str) -> bool {
         let (view, key) = (&self.view, Key::new(session, 0));
-        let soon_ms = view.sessions.idle_clock_ms() + 300_000;
-        let used = self.session_index.keys.find(&view.keys, key);
-        used.is_some_and(|used| soon_ms - used.used_ms < view.limits.key_kept_ms)
+        KeyWindow::ALL.into_iter().any(|window| {
+            let (keys, index) = self.key_table(window);
+            // The margin stays within the time that a key is kept beyond its promise.
+            let margin_ms = if window == KeyWindow::Day {
+                300_000
+            } else {
+                60_000
+            };
+            let soon_ms = view.sessions.idle_clock_ms() + margin_ms;
+            let used = index.find(keys, key);
+            used.is_some_and(|used| soon_ms - used.used_ms < window.kept_ms(&view.limits))
+        })
+    }
+
+    pub(crate) fn key_table(&self, window: KeyWindow) -> (&Keys, &KeyIndex) {
+        (
+            &self.view.keys[window as usize],
+            &self.session_index.keys[window as usize],
+        )
     }
 
     /// Returns the reason for each rejected event of the last entry, for metrics.

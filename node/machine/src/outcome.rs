@@ -120,7 +120,7 @@ pub enum Refusal {
     )]
     KeyReused,
     #[error(
-        "the partition holds {limit} idempotency keys, its limit for one identity or for all; the batch was not applied; retry later, when keys older than 24 hours have made room, or use a session"
+        "the partition holds {limit} idempotency keys, its limit for one identity or for all; the batch was not applied; retry later, when old keys have expired"
     )]
     KeysFull { limit: u32 },
     #[error(

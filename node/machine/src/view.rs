@@ -12,7 +12,7 @@ use crate::level::FIRST_LEVEL;
 use crate::limits::HUNT_IDS_PER_HUNT;
 use crate::names::Names;
 use crate::pools::Pools;
-use crate::sessions::{Keys, SessionInfo, Sessions};
+use crate::sessions::{KeyWindow, Keys, SessionInfo, Sessions};
 use crate::topics::Topics;
 use crate::{
     Cut, Digest, DigestCheck, Hunt, Layout, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
@@ -32,7 +32,8 @@ pub struct View {
     pub(crate) end_offset: u64,
     pub(crate) hunts: Hunts,
     pub(crate) sessions: Sessions,
-    pub(crate) keys: Keys,
+    /// The idempotency keys of each [`KeyWindow`].
+    pub(crate) keys: [Keys; 2],
     pub(crate) groups: Groups,
     pub(crate) topics: Topics,
     /// The first entry of feature level 6, from which hunts count their changes.
@@ -60,7 +61,7 @@ impl View {
             end_offset: 0,
             hunts: Hunts::default(),
             sessions: Sessions::default(),
-            keys: Keys::new(),
+            keys: Default::default(),
             groups: Groups::default(),
             topics: Topics::default(),
             counted_from: None,
@@ -191,15 +192,26 @@ impl View {
     /// Returns the number of idempotency keys.
     #[must_use]
     pub fn key_count(&self) -> u64 {
-        self.keys.len() as u64
+        self.keys.iter().map(|keys| keys.len() as u64).sum()
     }
 
     /// Returns the time at which the log needs another entry for its keys to age, if it has any. The
     /// idle clock advances only with entries, so a quiet partition would keep its keys for ever.
     #[must_use]
     pub fn keys_due_ms(&self) -> Option<u64> {
-        let due_ms = self.time_ms.saturating_add(self.limits.idle_step_ms_max);
-        (!self.keys.is_empty()).then_some(due_ms)
+        let waits = KeyWindow::ALL.into_iter().filter_map(|window| {
+            let age_ms =
+                self.sessions.idle_clock_ms() - self.keys[window as usize].front()?.used_ms;
+            // One entry forgets only some keys, so a backlog needs the next entry at once. Otherwise
+            // the entry is due early enough that a small delay costs the idle clock nothing.
+            let is_overdue = age_ms >= window.kept_ms(&self.limits);
+            Some(if is_overdue {
+                1
+            } else {
+                (self.limits.idle_step_ms_max * 9).div_ceil(10)
+            })
+        });
+        Some(self.time_ms.saturating_add(waits.min()?))
     }
 
     #[must_use]

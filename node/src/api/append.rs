@@ -2,6 +2,7 @@
 //! response.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use huntlog_ids::pool_named_by;
 use huntlog_machine::{BatchResult, CommandResult, LEVEL_INPUT_CHECKS, Refusal, key_session};
@@ -21,7 +22,7 @@ use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
     InvalidRequest, NamedCommand, append_response, batch_command, check_keyed, is_settled,
-    level_needed, settled_batch_command,
+    key_window, level_needed, settled_batch_command,
 };
 
 pub(super) fn begin_trace(
@@ -78,7 +79,7 @@ pub(super) fn admit_append(
     };
     let partition = context.to_write(trace.partition)?;
     let batch = batch.ok_or_else(|| InvalidRequest::of_field("batch", "a batch is needed"))?;
-    if !batch.idempotency_key.is_empty() {
+    if !batch.idempotency_key.is_empty() || batch.idempotency_window != 0 {
         check_keyed(&batch, &context.partitions().layout())?;
     }
     if !has_share {
@@ -132,6 +133,7 @@ pub(super) fn batch_to_propose(
     if is_keyed {
         batch.session = key_session(identity, &batch.idempotency_key);
     }
+    let window = key_window(&batch);
     // A new leader's level can lag, and a key needs a level that has the checks.
     let has_checks = is_keyed || partition.level() >= LEVEL_INPUT_CHECKS;
     let command = match !has_checks || is_settled(&batch) {
@@ -147,7 +149,7 @@ pub(super) fn batch_to_propose(
         }
     }?;
     Ok(match is_keyed {
-        true => command.with_key(identity)?,
+        true => command.with_key_in(identity, window)?,
         false => command,
     })
 }
@@ -196,7 +198,16 @@ pub(super) fn batch_response(
             let misplaced = misplaced(context, partition, hunt);
             return Err(pending.unwrap_or(misplaced));
         }
-        BatchResult::Refused(refusal) => return Err(refusal.into()),
+        BatchResult::Refused(refusal) => {
+            return Err(match (refusal, committed.key_shortage) {
+                (Refusal::KeysFull { limit }, Some(shortage)) => ApiError::KeysFull {
+                    limit,
+                    window: shortage.window,
+                    wait: Duration::from_secs(shortage.wait_ms.div_ceil(1_000).max(1)),
+                },
+                (refusal, _) => refusal.into(),
+            });
+        }
     };
     Ok(append_response(
         partition,

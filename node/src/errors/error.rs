@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_access::{Forbidden, Quota};
 use huntlog_machine::groups::GroupRefusal;
 use huntlog_machine::past::PastError;
-use huntlog_machine::{Cut, Refusal, SessionRefusal};
+use huntlog_machine::{Cut, KeyWindow, Refusal, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
 use crate::cluster::{InitError, MemberError};
@@ -74,6 +74,15 @@ pub(crate) enum ApiError {
     Write(#[from] WriteError),
     #[error(transparent)]
     Refused(#[from] Refusal),
+    #[error(
+        "the partition holds {limit} idempotency keys, its limit for such events; it has room for this batch in {} s",
+        wait.as_secs()
+    )]
+    KeysFull {
+        limit: u32,
+        window: KeyWindow,
+        wait: Duration,
+    },
     #[error(transparent)]
     SessionRefused(#[from] SessionRefusal),
     #[error("the leader, node {leader} at {address}, was not reached: {cause}")]

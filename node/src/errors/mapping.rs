@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use huntlog_machine::groups::{GroupRefusal, Stale};
 use huntlog_machine::past::{PastError, Point};
-use huntlog_machine::{Cut, Forked, Refusal, SessionRefusal};
+use huntlog_machine::{Cut, Forked, KeyWindow, Refusal, SessionRefusal};
 use huntlog_raft::{MemberNode, NodeId, PartitionId};
 
 use super::error::{ApiError, by_partition};
@@ -84,6 +84,20 @@ impl ErrorMapping {
             ApiError::NoLeader => table::NO_LEADER.into(),
             // Writes.
             ApiError::Write(error) => Self::write(error),
+            ApiError::KeysFull {
+                limit,
+                window,
+                wait,
+            } => {
+                let (row, window) = match window {
+                    KeyWindow::Day => (table::DAY_KEYS_FULL, "day"),
+                    KeyWindow::Short => (table::SHORT_KEYS_FULL, "short"),
+                };
+                let retry_after = Some(*wait);
+                Row { retry_after, ..row }
+                    .with("limit", limit)
+                    .with("window", window)
+            }
             ApiError::Refused(refusal) => Self::refusal(refusal),
             ApiError::SessionRefused(refusal) => match refusal {
                 SessionRefusal::TableFull { max_sessions } => {

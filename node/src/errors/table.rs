@@ -80,6 +80,8 @@ table! {
     TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
     SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
     KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "";
+    DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys from feature level 12 on (in HTTP, `Idempotency-Window: short`)";
+    SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
     KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "";

@@ -19,6 +19,7 @@ use super::{Responded, reserve, response};
 use crate::limits::{CLIENT_MESSAGE_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX};
 
 pub(super) const KEY_HEADER: &str = "Idempotency-Key";
+pub(super) const WINDOW_HEADER: &str = "Idempotency-Window";
 
 pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
     // An HTML form can send any other type to another origin without a preflight request.
@@ -33,9 +34,18 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
             "this header is needed: a unique text, such as a UUID, that every retry repeats";
         Problem::invalid(KEY_HEADER, advice)
     })?;
+    let window = match exchange.header(WINDOW_HEADER)? {
+        None => v1::IdempotencyWindow::Unspecified,
+        Some(name) if name.eq_ignore_ascii_case("short") => v1::IdempotencyWindow::Short,
+        Some(_) => {
+            let advice = "give `short` for ten minutes, or leave the header out for 24 hours";
+            return Err(Problem::invalid(WINDOW_HEADER, advice));
+        }
+    };
     let (body, room) = read(body, &exchange.api.waiting_bytes).await?;
     let batch = v1::Batch {
         idempotency_key: key.to_owned(),
+        idempotency_window: window.into(),
         events: exchange.convert(body.len(), move || parse(&body)).await??,
         ..Default::default()
     };

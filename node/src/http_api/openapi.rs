@@ -4,7 +4,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::append::KEY_HEADER;
+use super::append::{KEY_HEADER, WINDOW_HEADER};
 use super::events::LAST_ID_HEADER;
 use super::query::{Parameter, Type};
 use super::route::Route;
@@ -51,6 +51,7 @@ fn operation(route: &Route) -> Value {
     });
     if route.method == Method::POST {
         parameters.push(component("parameters", KEY_HEADER));
+        parameters.push(component("parameters", WINDOW_HEADER));
         operation["requestBody"] = component("requestBodies", route.name);
     } else if route.name == "streamEvents" {
         parameters.push(component("parameters", LAST_ID_HEADER));

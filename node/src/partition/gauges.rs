@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::replica::Replica;
 use crate::telemetry::PartitionMetrics;
+use huntlog_machine::KeyWindow;
 use huntlog_raft::{NodeId, Progress, RaftGroup, RaftStatus};
 
 const METRICS_INTERVAL: Duration = Duration::from_secs(1);
@@ -106,7 +107,9 @@ fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &
     gauges.backup_age_seconds.set(age_ms / 1_000);
     let counters = replica.machine().counters();
     gauges.sessions.set(counters.sessions);
-    gauges.idempotency_keys.set(counters.keys);
+    let keys = |window| replica.machine().key_usage(window).keys;
+    gauges.idempotency_keys.set(keys(KeyWindow::Day));
+    gauges.short_idempotency_keys.set(keys(KeyWindow::Short));
     gauges.hunts.set(counters.hunts);
     let counted = gauges.digests_uncomparable.get();
     gauges

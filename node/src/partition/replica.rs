@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use huntlog_machine::committed::Filter;
-use huntlog_machine::{ApplyError, DigestCheck, Machine};
+use huntlog_machine::{ApplyError, DigestCheck, EntryRef, Machine};
 use huntlog_proto::peer;
 use huntlog_storage::PartitionLog;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -375,8 +375,15 @@ impl ApplyObserver for Replica {
             .activity
             .note_entry(self.log.id(), entry.data.len());
         self.level.store(machine.view().level(), Ordering::Relaxed);
-        self.bytes_since_snapshot
-            .fetch_add(entry.data.len() as u64, Ordering::Relaxed);
+        // Ticks age the idempotency keys of an idle partition for a day. Replaying them costs far less
+        // than a snapshot of those keys every few minutes.
+        let is_idle_tick = entry.accepted == 0
+            && EntryRef::decode(&entry.data)
+                .is_ok_and(|decoded| decoded.commands().next().is_none());
+        if !is_idle_tick {
+            self.bytes_since_snapshot
+                .fetch_add(entry.data.len() as u64, Ordering::Relaxed);
+        }
         let metrics = &self.metrics.replica;
         metrics.apply_seconds.observe(took);
         metrics.events_accepted.inc_by(entry.accepted);

@@ -15,6 +15,8 @@ pub(super) struct SnapshotTurns {
     pending_bytes: Mutex<BTreeMap<PartitionId, Arc<AtomicU64>>>,
     /// Held while a snapshot is written.
     pub(super) building: tokio::sync::Mutex<()>,
+    /// Held while retention replays a log for a snapshot, which takes memory for a second state.
+    pub(super) deriving: tokio::sync::Mutex<()>,
 }
 
 impl SnapshotTurns {

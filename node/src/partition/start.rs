@@ -135,7 +135,7 @@ impl Partition {
             storage: parts.storage.clone(),
             peers: parts.peers.clone(),
             machine,
-            rules: parts.rules,
+            rules: parts.rules.clone(),
             // The registry loads the others, once partition 0 tells which of them this node keeps.
             loads: parts.id == PartitionId(0),
             observer: replica.clone(),
@@ -183,6 +183,7 @@ impl Partition {
             peer_history: Mutex::default(),
             tasks: Mutex::default(),
         });
+        let snapshot_every = parts.retention.adjust(parts.snapshot_every);
         let retention_task = RetentionTask {
             raft: partition.raft.clone(),
             replica: partition.replica.clone(),
@@ -190,14 +191,10 @@ impl Partition {
             retention: parts.retention,
             total: parts.total,
             storage: partition.storage.clone(),
-            snapshot_every_bytes: parts.snapshot_every.bytes,
+            snapshot_every_bytes: snapshot_every.bytes,
+            rules: parts.rules,
         };
-        partition.spawn_tasks(
-            parts.peers,
-            parts.snapshot_every,
-            retention_task,
-            &parts.metrics,
-        );
+        partition.spawn_tasks(parts.peers, snapshot_every, retention_task, &parts.metrics);
         Ok(partition)
     }
 

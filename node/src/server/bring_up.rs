@@ -13,9 +13,9 @@ use super::scrub::{scrub, watch_segments};
 use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
-    await_partitions, become_ready, keep_earlier_metrics, measure_log, sample, watch_clock,
-    watch_digests, watch_jobs, watch_leader, watch_members, watch_names, watch_platform,
-    watch_raft, watch_tasks, watch_writes,
+    await_partitions, become_ready, keep_earlier_metrics, measure_directory, measure_log, sample,
+    watch_clock, watch_digests, watch_jobs, watch_keys, watch_leader, watch_members, watch_names,
+    watch_platform, watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
@@ -257,6 +257,8 @@ impl BringUp {
         ));
         tasks.spawn(watch_writes(storage(), partitions(), health(), metrics()));
         tasks.spawn(watch_jobs(partitions(), health(), metrics()));
+        tasks.spawn(watch_keys(partitions(), health()));
+        tasks.spawn(measure_directory(storage(), metrics()));
         tasks.spawn(scrub(storage(), metrics()));
         tasks.spawn(watch_segments(storage(), health(), metrics()));
     }

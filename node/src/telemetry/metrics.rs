@@ -96,6 +96,8 @@ metric_set! {
             "Log segments on disk";
         segment_bytes: Level = "storage_segments" in Unit::Bytes,
             "Total size of the log segments on disk";
+        directory_bytes: Level = "storage_directory" in Unit::Bytes,
+            "Disk space of the whole data directory, with the index and the snapshots";
         scrubbed_bytes: Counter = "storage_scrubbed" in Unit::Bytes,
             "Bytes of sealed segments read again to verify them";
         scrub_passes: Counter = "storage_scrub_passes",

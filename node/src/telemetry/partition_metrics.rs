@@ -83,7 +83,9 @@ metric_set! {
         sessions: Level = "sessions",
             "Sessions the partition knows";
         idempotency_keys: Level = "idempotency_keys",
-            "Idempotency keys the partition remembers, of all identities";
+            "Idempotency keys the partition remembers for a day, of all identities";
+        short_idempotency_keys: Level = "short_idempotency_keys",
+            "Idempotency keys the partition remembers for ten minutes, of all identities";
         hunts: Level = "hunts",
             "Hunts the partition knows";
         snapshot_bytes: Level = "snapshot" in Unit::Bytes,

@@ -5,7 +5,7 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_RULINGS, encode_batch,
+    HuntDefinition, KeyWindow, LEVEL_GROUPS, LEVEL_RULINGS, encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -55,8 +55,23 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
 impl NamedCommand {
     /// Makes this the command of a batch with an idempotency key of `identity`.
     pub fn with_key(self, identity: &str) -> Result<Self, InvalidRequest> {
-        let command = within_limit(self.command.with_key(identity))?;
+        self.with_key_in(identity, KeyWindow::Day)
+    }
+
+    pub(crate) fn with_key_in(
+        self,
+        identity: &str,
+        window: KeyWindow,
+    ) -> Result<Self, InvalidRequest> {
+        let command = within_limit(self.command.with_key_in(identity, window))?;
         Ok(Self { command, ..self })
+    }
+}
+
+pub(crate) fn key_window(batch: &v1::Batch) -> KeyWindow {
+    match batch.idempotency_window() {
+        v1::IdempotencyWindow::Unspecified => KeyWindow::Day,
+        v1::IdempotencyWindow::Short => KeyWindow::Short,
     }
 }
 
@@ -96,7 +111,7 @@ pub fn level_needed(batch: &v1::Batch) -> u32 {
     };
     levels
         .chain(of_acks)
-        .chain((!batch.idempotency_key.is_empty()).then_some(LEVEL_KEYS))
+        .chain((!batch.idempotency_key.is_empty()).then(|| key_window(batch).level()))
         .chain(batch.expected_revisions.iter().filter_map(of_state))
         .max()
         .unwrap_or(FIRST_LEVEL)

@@ -234,7 +234,7 @@ prop_compose! {
                 sequence,
                 events: events.collect(),
                 expected_revisions: expected_revisions.collect(),
-                acks: Vec::new(), idempotency_key: String::new(),}),
+                acks: Vec::new(), idempotency_key: String::new(), idempotency_window: 0,}),
         }
     }
 }

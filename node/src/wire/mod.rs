@@ -31,6 +31,7 @@ mod work;
 
 use huntlog_validation::{definition, faults, time};
 
+pub(crate) use batch::key_window;
 pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
 pub use committed::encode_committed;
 pub use definition::definition_to_proto;

@@ -20,6 +20,18 @@ pub fn session_id(batch: &v1::Batch) -> Result<(), InvalidRequest> {
 pub fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     let (key, path) = (&batch.idempotency_key, "batch.idempotency_key");
+    if key.is_empty() {
+        return Err(InvalidRequest::of_field(
+            "batch.idempotency_window",
+            "only a batch with an idempotency key has a window",
+        ));
+    }
+    if v1::IdempotencyWindow::try_from(batch.idempotency_window).is_err() {
+        faults.add(
+            "batch.idempotency_window",
+            "this release knows no such window",
+        );
+    }
     faults.bytes(key.len(), limits::IDEMPOTENCY_KEY_BYTES_MAX, path);
     if key.contains(char::is_control) {
         faults.add(path, "control characters are not allowed");

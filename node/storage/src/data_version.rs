@@ -10,6 +10,8 @@ use std::io;
 
 pub(crate) const NAME: &str = "data-version";
 pub const FIRST_DATA_VERSION: u32 = 1;
+/// The first data version whose index has blocks.
+pub(crate) const BLOCKS_DATA_VERSION: u32 = 12;
 const FILE_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

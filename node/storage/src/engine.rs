@@ -305,12 +305,14 @@ impl Engine {
         let oldest = self.closed.front()?;
         let kept = oldest.footer.0.iter().any(|(partition, counts)| {
             let state = self.states.get(partition);
-            let last = self.last_indexes(*partition)[0];
+            // This walks all segments, so the footer's own bounds are tried first.
+            let last = || self.last_indexes(*partition)[0];
             state.is_some_and(|state| {
-                state
-                    .history
-                    .iter()
-                    .any(|range| Some(range.start) <= last && counts.first < range.end)
+                state.history.iter().any(|range| {
+                    range.start <= counts.last
+                        && counts.first < range.end
+                        && Some(range.start) <= last()
+                })
             })
         });
         if kept || self.segment.offset == 0 {

@@ -24,6 +24,7 @@
 //! | `identity` | the node and its cluster | refused, once there is a vote or an entry |
 //! | `snapshots/` | states of partitions | log replayed; refused if entries are missing |
 //! | `index/` | sled: locations of entries, records, committed ids | rebuilt from the log |
+//! | `index-copy/` | a smaller copy of the index, while it is being written | |
 //! | `rebuild-index` | marker of a damaged index, which the next start rebuilds | |
 //! | `reserve` | preallocated space, freed for a start on a full disk | allocated again |
 //! | `removed/` | deleted segments and snapshots whose space is not freed yet | |

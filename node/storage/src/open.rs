@@ -5,7 +5,7 @@ use crate::data_version::{DataVersion, NAME};
 use crate::error::OpenError;
 use crate::files::{Files, OsFiles};
 use crate::identity::Identity;
-use crate::index::{self, Index, IndexError, KeyValue, SledStore};
+use crate::index::{self, Index, IndexError, KeyValue, Maintenance, ShrinkingStore};
 use crate::indexer::Indexer;
 use crate::live::{Live, Partitions};
 use crate::options::{IndexReport, OpenReport, OpenStep, Options};
@@ -43,6 +43,20 @@ impl Storage {
     /// release does not know the data version, or if the disk fails. An error leaves
     /// acknowledged data unchanged.
     pub fn open(dir: &Path, options: Options) -> Result<(Storage, OpenReport), OpenError> {
+        Self::open_on_disk(dir, options, true)
+    }
+
+    /// Opens the directory without threads, so that a benchmark sets the pace with [`Storage::step`].
+    #[cfg(feature = "bench")]
+    pub fn open_stepped(dir: &Path, options: Options) -> Result<(Storage, OpenReport), OpenError> {
+        Self::open_on_disk(dir, options, false)
+    }
+
+    fn open_on_disk(
+        dir: &Path,
+        options: Options,
+        has_threads: bool,
+    ) -> Result<(Storage, OpenReport), OpenError> {
         // sled panics if the clock shows a time before 1970.
         if SystemTime::now() < UNIX_EPOCH {
             return Err(OpenError::Clock);
@@ -57,6 +71,9 @@ impl Storage {
         }
         let lock = lock(dir)?;
         replacement::settle(dir).map_err(io("finish the compaction of"))?;
+        let files = Arc::new(OsFiles::new(dir));
+        files.sync_dir("").map_err(io("sync"))?;
+        ShrinkingStore::remove_copy(&*files).map_err(io("remove the copy of the index in"))?;
         let index_dir = dir.join(index::DIR);
         let cache_bytes = options.index_cache_bytes;
         let open_index = |anew: bool| -> Result<Arc<dyn KeyValue>, IndexError> {
@@ -65,14 +82,19 @@ impl Storage {
                     IndexError::Damage(format!("it cannot be removed for a rebuild: {error}"))
                 })?;
             }
-            Ok(Arc::new(SledStore::open(&index_dir, cache_bytes)?))
+            Ok(Arc::new(ShrinkingStore::open(files.clone(), cache_bytes)?))
         };
         let mut salt = [0; 16];
         fs::File::open("/dev/urandom")
             .and_then(|mut random| random.read_exact(&mut salt))
             .map_err(|error| OpenError::io("read", "/dev/urandom", error))?;
-        let files = Arc::new(OsFiles::new(dir));
-        open_with(files, &open_index, options, Some(lock), salt)
+        open_with(
+            files.clone(),
+            &open_index,
+            options,
+            has_threads.then_some(lock),
+            salt,
+        )
     }
 
     /// Opens a storage on a simulated disk. It has no threads, so the caller does the work
@@ -161,7 +183,7 @@ pub(crate) fn open_with(
     };
     let recovered = recover_with_reserve(&context, known)?;
     let version = mark_in_use(&*files, version)?;
-    let (index, index_report) = open_and_replay(&context, open_index, &recovered)?;
+    let (index, index_report) = open_and_replay(&context, open_index, &recovered, version.version)?;
     // The index's directory may be new, so its name has to be synced.
     files.sync_dir("").map_err(files.failed("sync", ""))?;
     let logs = load_logs(&*files, recovered.engine.states(), &index)?;
@@ -182,7 +204,9 @@ pub(crate) fn open_with(
         None => Driver::Caller(options.on_queued.clone()),
     };
     let claimed = logs.iter().map(|(id, log)| (*id, log.claims.clone()));
-    let indexer = Indexer::new(index, claimed.collect(), lock.is_some());
+    let kept_starts = logs.iter().map(|(id, log)| (*id, log.state.kept_start()));
+    let maintenance = Maintenance::resume(kept_starts.collect());
+    let indexer = Indexer::new(index, claimed.collect(), maintenance, lock.is_some());
     let segments = SegmentFiles::new(files.clone(), version.salt);
     let pipeline = Pipeline::new(
         files,
@@ -342,6 +366,7 @@ fn open_and_replay(
     context: &Context<'_>,
     open_index: &IndexOpener<'_>,
     recovered: &Recovered,
+    data_version: u32,
 ) -> Result<(Index, IndexReport), OpenError> {
     let files = &**context.files;
     let closed: Vec<(u64, u64, u64)> = recovered
@@ -352,6 +377,7 @@ fn open_and_replay(
         .collect();
     let replay = |step| -> Result<_, ReplayError> {
         let index = Index::new(open_index(step == OpenStep::Rebuild)?);
+        index.set_data_version(data_version);
         let was_empty = index.cursor() == Ok(None) && !closed.is_empty();
         let frames = bring_up_to_date(context, &index, &closed, &recovered.first_batch, step)?;
         Ok((index, was_empty, frames))

@@ -63,6 +63,7 @@ impl Owner {
         let pipeline = &self.pipeline;
         if pipeline.begin_to_close() {
             pipeline.writer.queue.close();
+            pipeline.indexer.queue.hold_back(false);
             while pipeline.step() {}
             // The writer's thread ends first, since its batches are work for the indexer.
             for thread in self.threads.lock().drain(..) {

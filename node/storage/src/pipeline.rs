@@ -159,7 +159,11 @@ impl Pipeline {
 
     /// Moves everything queued into the index and makes the index durable. Blocks.
     pub(crate) fn sync_index(&self) -> Result<(), FatalError> {
-        self.wait_until(|| self.indexer.queue.hurry())?;
+        let number = self.indexer.queue.hurry();
+        // Closing indexes and syncs everything itself.
+        self.wait_until(|| {
+            self.indexer.queue.has_indexed(number) || self.indexer.index().is_none()
+        })?;
         self.indexer.sync().map_err(|fault| self.fail_index(fault))
     }
 

@@ -91,6 +91,8 @@ impl Storage {
         match with_descriptor(|| raised.save(&*pipeline.files)) {
             Ok(()) => {
                 *current = raised;
+                pipeline.indexer.set_data_version(version);
+                pipeline.wake();
                 Ok(())
             }
             Err(error) => {
@@ -137,6 +139,11 @@ impl Storage {
     /// before it runs out.
     pub fn disk_space(&self) -> std::io::Result<DiskSpace> {
         self.owner.pipeline.files.space()
+    }
+
+    /// Disk space that the files of the data directory take, in bytes. Blocks.
+    pub fn directory_bytes(&self) -> u64 {
+        self.owner.pipeline.files.used_bytes()
     }
 
     /// Memory that the tails of all partitions take, in bytes.

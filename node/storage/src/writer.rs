@@ -14,6 +14,7 @@ use crate::segment_files::SegmentFiles;
 use huntlog_ids::PartitionId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The callback of a write, called once: when the write is durable, or when it has failed. It
@@ -260,6 +261,8 @@ pub(crate) struct Writer {
     pub queue: WriteQueue,
     pub engine: Mutex<Engine>,
     pub segments: SegmentFiles,
+    /// Whether there may be segments to remove.
+    has_released: AtomicBool,
 }
 
 impl Writer {
@@ -268,6 +271,7 @@ impl Writer {
             queue: WriteQueue::default(),
             engine: Mutex::new(engine),
             segments,
+            has_released: AtomicBool::new(false),
         }
     }
 
@@ -298,6 +302,7 @@ impl Writer {
             operations
                 .into_iter()
                 .for_each(|operation| operation.finish(Ok(())));
+            self.remove_released();
             return Ok(true);
         }
 
@@ -337,17 +342,18 @@ impl Writer {
         };
         synced(batch);
 
-        if released {
-            self.remove_released();
-        }
+        self.has_released.fetch_or(released, Ordering::Relaxed);
+        self.remove_released();
         Ok(true)
     }
 
     /// Removes the segments that are no longer needed. A segment that cannot be removed
     /// stays in the log; the next release or the next start tries again.
+    ///
+    /// A waiting write goes first, and the step that takes it continues the removal.
     fn remove_released(&self) {
         let mut removed = false;
-        loop {
+        while self.has_released.swap(false, Ordering::Relaxed) {
             let Some(segment) = self.engine.lock().take_released() else {
                 break;
             };
@@ -358,6 +364,10 @@ impl Writer {
                 break;
             }
             removed = true;
+            self.has_released.store(true, Ordering::Relaxed);
+            if self.queue.queued() > 0 {
+                break;
+            }
         }
         if removed && let Err(error) = self.segments.sync_removed() {
             tracing::warn!(%error, "deleted segments may reappear after a power cut, and are then removed again");

@@ -33,6 +33,7 @@ fn options() -> Options {
     Options {
         segment_bytes: 64 << 10,
         tail_bytes: 32 << 10,
+        data_version_max: samples::BLOCKS,
         ..Options::default()
     }
 }
@@ -47,6 +48,11 @@ fn child(dir: &str) {
     identify(&storage);
     let log = storage.partition(PartitionId(0));
     let term = log.vote().map_or(1, |vote| vote.term + 1);
+    if term > ROUNDS / 2 {
+        storage
+            .raise_data_version(samples::BLOCKS, "0.12.0")
+            .unwrap();
+    }
     let (output, lines) = mpsc::channel::<String>();
     let say = move |line: String| {
         let output = output.clone();

@@ -32,6 +32,9 @@ pub(crate) enum EventCommand {
         /// 24 hours a repeat of the command appends nothing and prints the first outcomes.
         #[arg(long, conflicts_with = "session", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         key: Option<String>,
+        /// Keep the key for ten minutes instead of 24 hours. Use this for frequent events.
+        #[arg(long, requires = "key", conflicts_with = "session")]
+        short_window: bool,
     },
     /// Read committed events, one partition after the other.
     #[command(arg = stale())]

@@ -345,10 +345,23 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
         faults
     });
     // The cluster serves all the same, so this does not fail a script that waits for health.
-    let replicas = statuses(reports).flat_map(|node| &node.partitions);
-    let lead = replicas.filter_map(log_time_lead).max().map(describe_lead);
-    let warning = lead.map(|lead| format!("{lead}; see `huntctl doctor`"));
-    output::warn(warning.as_slice());
+    let replicas = || statuses(reports).flat_map(|node| &node.partitions);
+    let lead = replicas()
+        .filter_map(log_time_lead)
+        .max()
+        .map(describe_lead);
+    let full = replicas().find(|replica| replica.idempotency_keys_full);
+    let full = full.map(|replica| {
+        format!(
+            "partition {} has a full table of idempotency keys",
+            replica.partition
+        )
+    });
+    let warnings = lead.into_iter().chain(full);
+    let warnings: Vec<_> = warnings
+        .map(|warning| format!("{warning}; see `huntctl doctor`"))
+        .collect();
+    output::warn(&warnings);
     match format {
         Format::Json => output::json(&json!({
             "healthy": faults.is_empty(),
@@ -356,7 +369,7 @@ fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result
             "leader_id": leaders[0],
             "leader_ids": leaders,
             "faults": faults,
-            "warnings": warning.as_slice(),
+            "warnings": warnings,
         }))?,
         Format::Table if faults.is_empty() => output::line(&format!(
             "healthy: {}, {}",

@@ -30,6 +30,7 @@ pub(crate) async fn run(
             session,
             atomic,
             key,
+            short_window,
         } => {
             let events = match event {
                 Some(text) => parse_events(text.as_bytes())?,
@@ -39,6 +40,11 @@ pub(crate) async fn run(
                 return Err(Failure::Usage("no event given".to_owned()));
             }
             if let Some(key) = key {
+                let client = if short_window {
+                    &client.with_short_keys()
+                } else {
+                    client
+                };
                 return append_keyed(client, format, &key, events).await;
             }
             let session = session.unwrap_or_else(|| destination.throwaway_session());

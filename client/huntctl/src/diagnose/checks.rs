@@ -42,7 +42,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
         | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing
-        | LogTimeAhead => nodes(&|it| it.report_of(condition)),
+        | LogTimeAhead | KeysFull | KeysFilling => nodes(&|it| it.report_of(condition)),
         PartitionQuarantined => nodes(&node::quarantined),
         LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),

@@ -300,8 +300,8 @@ pub(super) fn descriptor_limit_low(node: &NodeSample) -> Option<String> {
 }
 
 /// Checks whether the disk will soon be full at the rate of the last few minutes. Reports
-/// nothing if the disk has stopped filling, or if the log can grow to its retention limit and
-/// still fit.
+/// nothing if the disk has stopped filling, or if the data directory still fits once the log has
+/// reached its retention limit.
 pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
     let gauge = "huntlog_disk_free_bytes";
     let seconds = in_seconds(node.diagnostics.earlier_metrics_age?);
@@ -310,11 +310,10 @@ pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
         -node.lately.sum(gauge)? / MIB,
     );
     let left_seconds = free / taken * seconds;
-    let log = "huntlog_storage_segments_bytes";
     let limit = node.config["retention.max_bytes"]
         .as_f64()
         .filter(|bytes| *bytes > 0.0);
-    let fits = limit.is_some_and(|bytes| (bytes - node.metrics.value(log)) / MIB < free);
+    let fits = limit.is_some_and(|bytes| growth_until(node, bytes) / MIB < free);
     let goes_on = node.added.sum(gauge).is_none_or(|change| change < 0.0);
     (taken > 0.0 && goes_on && !fits && left_seconds < DISK_FULL_SECONDS).then(|| {
         let hours = left_seconds / 3_600.0;
@@ -322,6 +321,17 @@ pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
             "{taken:.0} MiB used in {seconds:.0} s; the free {free:.0} MiB last {hours:.1} hours"
         )
     })
+}
+
+/// Estimates the bytes by which the data directory grows until retention holds the log at `max_bytes`.
+fn growth_until(node: &NodeSample, max_bytes: f64) -> f64 {
+    const SEGMENT_BYTES: f64 = 64.0 * MIB;
+    let log = node.metrics.value("huntlog_storage_segments_bytes");
+    let directory = node.metrics.value("huntlog_storage_directory_bytes");
+    // The index and the snapshots are taken to keep their ratio to the log. The open segment is
+    // allocated in full from its start.
+    let ratio = (directory / (log + SEGMENT_BYTES)).max(1.0);
+    (1.1 * max_bytes + 2.0 * SEGMENT_BYTES - log) * ratio
 }
 
 pub(super) fn dormant_replicas(node: &NodeSample) -> Option<String> {

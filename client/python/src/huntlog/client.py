@@ -20,7 +20,13 @@ from .track import Track, find
 from .v1 import group_service_pb2 as groups
 from .v1 import hunt_service_pb2 as pb
 from .v1.event_pb2 import Event
-from .v1.event_service_pb2 import Consistency, ExpectedRevision, ReadRequest, Stale
+from .v1.event_service_pb2 import (
+    IDEMPOTENCY_WINDOW_SHORT,
+    Consistency,
+    ExpectedRevision,
+    ReadRequest,
+    Stale,
+)
 from .worker import AsyncWorker
 
 M = TypeVar("M", bound=Message)
@@ -68,6 +74,7 @@ class AsyncClient:
         self,
         *events: Event,
         key: str,
+        window: Literal["short"] | None = None,
         expect: Iterable[ExpectedRevision] = (),
         timeout: float | None = None,
     ) -> list[Outcome]:
@@ -75,9 +82,14 @@ class AsyncClient:
 
         For 24 hours a repeat, from any process, returns the first outcomes. So after
         `OutcomeUnknown`, call it again. `NotApplied` says nothing about earlier calls with the key.
+        With `window="short"`, the key is kept for ten minutes: use that for frequent events.
         """
         batch = build_batch(events, expect)
         batch.idempotency_key = key
+        if window == "short":
+            batch.idempotency_window = IDEMPOTENCY_WINDOW_SHORT
+        elif window is not None:
+            raise ValueError(f'window must be "short" or None, not {window!r}')
         return await _keyed.append(self._cluster, batch, self._cluster.timeout_or(timeout))
 
     @_loop.threadsafe

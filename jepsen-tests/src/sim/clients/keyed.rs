@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use huntlog_client::proto::ErrorReason;
-use huntlog_client::{Client, event};
+use huntlog_client::{AppendError, Appended, Client, event};
 use huntlog_machine::{LEVEL_KEYS, Limits};
 use parking_lot::Mutex;
 
@@ -28,6 +28,9 @@ const EXPIRING_KEYS: u64 = 16;
 pub(in crate::sim) struct Keyed {
     /// The time for which a key is kept, if keys expire within the run.
     kept_ms: Option<u64>,
+    short_kept_ms: u64,
+    /// Whether the pause that the reserve must admit has been sent.
+    has_tried_reserve: AtomicBool,
     random: Mutex<Random>,
     appender: KeyedAppender,
     next_value: AtomicU64,
@@ -41,6 +44,8 @@ impl Keyed {
         let expires = limits.key_kept_ms < Limits::default().key_kept_ms;
         Self {
             kept_ms: expires.then_some(limits.key_kept_ms),
+            short_kept_ms: limits.short_key_kept_ms(),
+            has_tried_reserve: AtomicBool::new(false),
             appender: KeyedAppender::new(random.next()),
             random: Mutex::new(random),
             next_value: AtomicU64::new(VALUES_FROM),
@@ -56,13 +61,31 @@ impl Keyed {
         let clients = [&routing, &pinned];
         if let Some(kept_ms) = self.kept_ms {
             let (client, number) = (*random.pick(&clients), random.below(EXPIRING_KEYS));
+            // Each call with an odd key names either window, so only the short one is certain.
+            let kept_ms = if number % 2 == 1 {
+                self.short_kept_ms
+            } else {
+                kept_ms
+            };
+            let is_short = number % 2 == 1 && random.one_in(2);
+            let client = if is_short {
+                &client.with_short_keys()
+            } else {
+                client
+            };
             return vec![self.send_expiring(shared, client, number, kept_ms).await];
         }
         let hunt = shared.log_key(0);
         let value = || self.next_value.fetch_add(1, Ordering::Relaxed);
-        self.appender
+        let mut calls = self
+            .appender
             .take_turn(&shared.recorder, clients, &hunt, value)
-            .await
+            .await;
+        let is_full = calls.iter().any(|call| is_keys_full(&call.response));
+        if is_full && !self.has_tried_reserve.swap(true, Ordering::Relaxed) {
+            calls.extend(try_reserve(shared, &routing).await);
+        }
+        calls
     }
 
     /// Sends an event without a value, because a history has no place for a value that is rightly
@@ -92,6 +115,31 @@ impl Keyed {
             violation,
         }
     }
+}
+
+fn is_keys_full(response: &Result<Appended, AppendError>) -> bool {
+    response
+        .as_ref()
+        .is_err_and(|error| is_refused(error, ErrorReason::KeysFull))
+}
+
+/// I43: after custom events have filled the table, an organiser's event still gets a key. I3: a repeat
+/// that names the other window is recognised.
+async fn try_reserve(shared: &Shared, client: &Client) -> Option<Call> {
+    let pause = || vec![event::hunt_paused(&shared.hunt_here("reserve"))];
+    // A short key also shows that the level with the reserve is active.
+    let short = client.with_short_keys();
+    short.append_keyed("level", pause()).await.ok()?;
+    let response = client.append_keyed("reserve", pause()).await;
+    let mut violation = is_keys_full(&response)
+        .then(|| "I43: custom events have taken the key of a pause".to_owned());
+    if response.is_ok() && !short.append_keyed("reserve", pause()).await.ok()?.duplicate {
+        violation = Some("I3: a key was applied once in each window".to_owned());
+    }
+    Some(Call {
+        response,
+        violation,
+    })
 }
 
 /// Judges and counts a call. Returns whether the cluster has applied or refused the batch.

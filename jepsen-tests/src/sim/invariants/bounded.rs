@@ -23,9 +23,11 @@ pub(in crate::sim) fn bounded(node: u64, metrics: &str, limits: &Limits) -> Resu
         // The node is starting, and does not report every metric yet.
         return Ok(false);
     }
+    let keys_max = u64::from(limits.keys_max() + limits.key_reserve());
     let limits = [
         ("huntlog_sessions", u64::from(limits.max_sessions)),
-        ("huntlog_idempotency_keys", u64::from(limits.keys_max())),
+        ("huntlog_idempotency_keys", keys_max),
+        ("huntlog_short_idempotency_keys", keys_max),
         ("huntlog_hunts", u64::from(limits.hunts_max)),
         ("huntlog_in_flight_bytes", IN_FLIGHT_BYTES_MAX as u64),
         ("huntlog_client_connections", CLIENT_CONNECTIONS_MAX as u64),
@@ -56,6 +58,7 @@ huntlog_ready 1
 huntlog_sessions{partition=\"0\"} 7
 huntlog_sessions_other 9999999
 huntlog_idempotency_keys{partition=\"0\"} 10
+huntlog_short_idempotency_keys{partition=\"0\"} 0
 huntlog_hunts{partition=\"0\"} 1
 huntlog_in_flight_bytes 0
 huntlog_client_connections 3
@@ -79,8 +82,8 @@ huntlog_proposer_queue_batches{partition=\"0\"} 0
             keys_per_identity_max,
             ..Limits::default()
         };
-        assert_eq!(bounded(1, METRICS, &with_keys(8)), Ok(true));
-        assert!(bounded(1, METRICS, &with_keys(7)).is_err());
+        assert_eq!(bounded(1, METRICS, &with_keys(6)), Ok(true));
+        assert!(bounded(1, METRICS, &with_keys(5)).is_err());
     }
 
     #[test]

@@ -57,9 +57,10 @@ async fn a_bad_append_is_refused_by_name_and_leaves_its_key_unused() {
     let large = format!("@{}", file.display());
 
     #[rustfmt::skip]
-    let cases: [(&[&str], &str, u16, &str); 10] = [
+    let cases: [(&[&str], &str, u16, &str); 11] = [
         (&[JSON], &sound, 400, "Idempotency-Key"),
         (&[JSON, KEY, "Idempotency-Key: l"], &sound, 400, "Idempotency-Key"),
+        (&[JSON, KEY, "Idempotency-Window: 600"], &sound, 400, "Idempotency-Window"),
         // An HTML form can send curl's default type, and the next one.
         (&[KEY], &sound, 415, "Content-Type"),
         (&[KEY, "Content-Type: text/plain; application/json"], &sound, 415, "Content-Type"),

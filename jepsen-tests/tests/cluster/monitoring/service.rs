@@ -10,9 +10,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::monitored_cluster::MonitoredCluster;
 use crate::groups::Stage;
 use crate::groups::operating::start_with_gap;
+use crate::http::{Curl, append, note, running_hunt};
 use crate::support::{
     LONG_TIMERS, append_batch, ask_text, client_of, create_hunt, events_at, from_offset, open,
-    open_writer, prepare, request, require, run, start_cluster, write,
+    open_writer, prepare, request, require, run, run_text, start_cluster, write,
 };
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";
@@ -197,4 +198,35 @@ async fn held_parked_stalled_and_lagging_groups_are_detected() {
 async fn a_group_gap_caused_by_retention_is_detected() {
     let monitored = MonitoredCluster::watch(start_with_gap().await.0.cluster).await;
     monitored.finds(GroupGap, " g: ").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_filling_and_a_full_table_of_keys_are_detected_and_the_game_goes_on() {
+    let monitored = MonitoredCluster::admit(Cluster::prepare(1, "").expect("files")).await;
+    let cluster = &monitored.cluster;
+    append(cluster, 1, "setup", &running_hunt("h", &["ann"])).await;
+    let load = "bench append --keys grpc --batch 1 --event-bytes 16 --in-flight 32 --sessions 16 --warm-up 0s --duration 10s";
+    run(cluster, load).await.done();
+    monitored.finds(KeysFilling, "% of its limit").await;
+    while !cluster.status(1).await.expect("a status").partitions[0].idempotency_keys_full {
+        run(cluster, load).await;
+    }
+    monitored.finds(KeysFull, "1000000 idempotency keys").await;
+    assert_contains!(run_text(cluster, "cluster health").await.1, "a full table");
+
+    let refused = Curl::of(cluster, 1).post("k", &note("h", "a")).await;
+    let wait: u32 = refused
+        .header("retry-after")
+        .expect("a wait")
+        .parse()
+        .expect("seconds");
+    assert!((80_000..87_000).contains(&wait), "{wait}");
+    assert_contains!(
+        refused.problem(429, "KEYS_FULL").to_string(),
+        "Idempotency-Window: short"
+    );
+    let short = Curl::of(cluster, 1).with_header("Idempotency-Window: short");
+    short.post("k", &note("h", "a")).await.ok();
+    run_text(cluster, "player erase h ann --yes").await;
 }

@@ -92,6 +92,7 @@ pub(crate) fn request(
             expected_revisions: Vec::new(),
             acks: Vec::new(),
             idempotency_key: String::new(),
+            idempotency_window: 0,
         }),
     }
 }

@@ -13,6 +13,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
     let (delay, expression): (_, &str) = match condition {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
+        KeysFull => ("1m", &format!("max by (job) ({reported})")),
+        KeysFilling => ("10m", &format!("max by (job) ({reported})")),
         DnsFailing => ("5m", &reported),
         PartitionQuarantined => ("0m", &reported),
         // The delay lets a rolling restart pass.

@@ -176,8 +176,8 @@ const NODE: &[PanelRow] = &[
         graph("Oldest unsynced write", "s", "{{instance}}",
             "huntlog_storage_oldest_unsynced_seconds{@}")
             .runbook(DiskHangs),
-        graph("Log on disk", "bytes", "{{instance}}",
-            "huntlog_storage_segments_bytes{@}")
+        graph("Data directory", "bytes", "{{instance}}",
+            "huntlog_storage_directory_bytes{@}")
             .runbook(DiskFilling),
         graph("Log since the last snapshot", "bytes", "partition {{partition}}",
             "huntlog_snapshot_pending_bytes{@}")

@@ -9,7 +9,9 @@ use crate::hunt::{Hunt, Position, Rules};
 use crate::outcome::StoredOutcome;
 use crate::record::changes::Judged;
 use crate::reject::Rejection;
-use crate::sessions::{Admission, Key, Place, RESULT_BYTES, StoredResult, UsedKey};
+use crate::sessions::{
+    Admission, Key, KeyWindow, Place, RESULT_BYTES, StoredResult, UsedKey, reserve_for,
+};
 use crate::{BatchOutcome, BatchResult, EventType, ExpectedRevision, Refusal, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
@@ -24,9 +26,7 @@ impl<'e> ApplyContext<'_, 'e> {
         let payload_hash = batch.payload_hash();
         let admission = match (batch.key_owner, self.forked_since(batch.epoch)) {
             // A restore keeps a key exactly if it keeps the key's events.
-            (Some(owner), _) => self
-                .keys()
-                .admit(Key::new(batch.session, owner), payload_hash),
+            (Some(owner), _) => self.admit_key(batch, Key::new(batch.session, owner)),
             (None, Some(forked)) => Admission::Refused(Refusal::Forked(forked)),
             (None, None) => self.sessions().admit(batch, payload_hash),
         };
@@ -44,6 +44,23 @@ impl<'e> ApplyContext<'_, 'e> {
                 BatchResult::DuplicateDropped { log_index }
             }
         }
+    }
+
+    fn admit_key(&mut self, batch: &BatchRef<'e>, key: Key) -> Admission {
+        // A repeat is recognised whichever window it names.
+        for window in KeyWindow::ALL {
+            if planted!(KeyKnownInOneWindow) && window != batch.key_window {
+                continue;
+            }
+            let table = self.keys(window);
+            if let Some(used) = table.index.find(table.keys, key) {
+                return used
+                    .result
+                    .for_retry(batch.payload_hash(), Refusal::KeyReused);
+            }
+        }
+        let reserve = reserve_for(batch, self.view);
+        self.keys(batch.key_window).admit(key, reserve)
     }
 
     fn refuse(&mut self, refusal: Refusal) -> BatchResult {
@@ -145,7 +162,7 @@ impl<'e> ApplyContext<'_, 'e> {
         let used_ms = self.view.sessions.idle_clock_ms();
         match place {
             Place::Session { slot } => self.sessions().applied(slot, result),
-            Place::Key(key) => self.keys().add(UsedKey {
+            Place::Key(key) => self.keys(batch.key_window).add(UsedKey {
                 key,
                 used_ms,
                 result,

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::ApplyContext;
-use crate::level::{LEVEL_AMENDMENTS, LEVEL_GROUPS, LEVEL_RANKS, LEVEL_RULINGS};
+use crate::level::{
+    LEVEL_AMENDMENTS, LEVEL_GROUPS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS, LEVEL_RULINGS,
+};
 use crate::pools::Pools;
 use crate::sessions::{Opened, Opening};
 use crate::{CommandResult, Fork, Forked, PoolCommand, SessionRefusal};
@@ -47,6 +49,9 @@ impl<'e> ApplyContext<'_, 'e> {
         }
         if self.view.level >= LEVEL_AMENDMENTS {
             self.view.level_11_from.get_or_insert(self.log_id.index + 1);
+        }
+        if self.view.level >= LEVEL_REACHABLE_RESULTS {
+            self.sessions().keep_only_reachable_results();
         }
         self.scratch.record.level(self.view.level);
         CommandResult::Level(self.view.level)

@@ -19,7 +19,7 @@ use crate::hunt::{Hunt, Position, UnlockedNames};
 use crate::names::Names;
 use crate::record::RecordWriter;
 use crate::record::changes::Judged;
-use crate::sessions::{KeyTable, Opening, SessionIndex, SessionTable};
+use crate::sessions::{KeyTable, KeyWindow, Opening, SessionIndex, SessionTable};
 use crate::topics::TopicSet;
 use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
@@ -167,10 +167,10 @@ impl<'e> ApplyContext<'_, 'e> {
         }
     }
 
-    fn keys(&mut self) -> KeyTable<'_> {
+    fn keys(&mut self, window: KeyWindow) -> KeyTable<'_> {
         KeyTable {
-            keys: &mut self.view.keys,
-            index: &mut self.session_index.keys,
+            keys: &mut self.view.keys[window as usize],
+            index: &mut self.session_index.keys[window as usize],
             limits: &self.view.limits,
         }
     }
@@ -181,7 +181,9 @@ impl<'e> ApplyContext<'_, 'e> {
         self.view.time_ms = now_ms;
         self.sessions().elapse(elapsed_ms);
         let idle_clock_ms = self.view.sessions.idle_clock_ms();
-        self.keys().expire(idle_clock_ms);
+        for window in KeyWindow::ALL {
+            self.keys(window).expire(idle_clock_ms, window);
+        }
     }
 
     /// Applies the events that the clock brings, ordered by time and hunt id.

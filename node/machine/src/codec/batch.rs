@@ -13,7 +13,8 @@
 //!              | 9 is-forgotten:u8                          setting the time of the last backup
 //!              | 10 pool-command                           see `pools`
 //!              | 11 session:str owner:8 hash:8 body         a batch with an idempotency key
-//!              | 12 rejected:u8 batch                       a blanked batch: command 4, 7 or 11
+//!              | 12 rejected:u8 batch                       a blanked batch: command 4, 7, 11 or 13
+//!              | 13 session:str owner:8 hash:8 body         as 11, with the short window
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
@@ -35,10 +36,10 @@ use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_KEYS, LEVEL_PARTITIONS,
-    LEVEL_POOLS, release_of,
+    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS, LEVEL_POOLS,
+    release_of,
 };
-use crate::{Batch, ExpectedRevision, Fork, PoolCommand, RejectReason};
+use crate::{Batch, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -52,6 +53,14 @@ const BACKUP_TIME: u8 = 9;
 const POOL: u8 = 10;
 const BATCH_WITH_KEY: u8 = 11;
 const BLANKED: u8 = 12;
+const BATCH_WITH_SHORT_KEY: u8 = 13;
+
+fn keyed_tag(window: KeyWindow) -> u8 {
+    match window {
+        KeyWindow::Day => BATCH_WITH_KEY,
+        KeyWindow::Short => BATCH_WITH_SHORT_KEY,
+    }
+}
 
 /// A command as it is written to the log. It is encoded where the request arrives, so
 /// that the proposer only copies bytes.
@@ -123,13 +132,22 @@ impl EncodedCommand {
     /// When the command is not a batch, or has acknowledgements.
     #[must_use]
     pub fn with_key(self, identity: &str) -> Self {
+        self.with_key_in(identity, KeyWindow::Day)
+    }
+
+    /// Like [`Self::with_key`], but the key is remembered for `window`.
+    ///
+    /// # Panics
+    /// As [`Self::with_key`].
+    #[must_use]
+    pub fn with_key_in(self, identity: &str, window: KeyWindow) -> Self {
         let Ok(CommandRef::Batch(batch @ BatchRef { acks: [], .. })) =
             CommandRef::decode(&self.bytes)
         else {
             panic!("only a batch without acknowledgements has a key");
         };
         let mut out = Vec::with_capacity(self.bytes.len() + 16);
-        out.put_u8(BATCH_WITH_KEY);
+        out.put_u8(keyed_tag(window));
         out.put_str(batch.session);
         out.put_raw(&xxh3_64(identity.as_bytes()).to_le_bytes());
         out.put_raw(&batch.payload_hash().to_le_bytes());
@@ -137,7 +155,7 @@ impl EncodedCommand {
         Self {
             bytes: out.into(),
             events: self.events,
-            level: self.level.max(LEVEL_KEYS),
+            level: self.level.max(window.level()),
         }
     }
 
@@ -251,7 +269,7 @@ pub(crate) fn encode_blanked(
     body: &[u8],
 ) -> Bytes {
     let tag = match (batch.key_owner, batch.acks) {
-        (Some(_), _) => BATCH_WITH_KEY,
+        (Some(_), _) => keyed_tag(batch.key_window),
         (None, []) => BATCH_KNOWN_AS,
         (None, _) => BATCH_WITH_ACKS,
     };
@@ -407,6 +425,7 @@ pub struct BatchRef<'a> {
     /// The hash of the identity's name, if the batch has an idempotency key. Its epoch and sequence
     /// are then 0.
     pub(crate) key_owner: Option<u64>,
+    pub(crate) key_window: KeyWindow,
     /// The hash that earlier feature levels give this batch, if they encode it differently.
     known_as: Option<u64>,
     /// The encoded acknowledgements; empty if there are none.
@@ -427,7 +446,10 @@ impl<'a> CommandRef<'a> {
         if tag == BLANKED {
             let rejected = RejectReason::from_number(reader.u8("blanked batch")?);
             (tag, blanked) = (reader.u8("command")?, Some(rejected.map_or(Ok(()), Err)));
-            if !matches!(tag, BATCH_KNOWN_AS | BATCH_WITH_ACKS | BATCH_WITH_KEY) {
+            if !matches!(
+                tag,
+                BATCH_KNOWN_AS | BATCH_WITH_ACKS | BATCH_WITH_KEY | BATCH_WITH_SHORT_KEY
+            ) {
                 let what = "blanked batch";
                 return Err(DecodeError::UnknownTag { what, tag });
             }
@@ -438,6 +460,7 @@ impl<'a> CommandRef<'a> {
                 epoch: reader.varint("epoch")?,
                 sequence: reader.varint("sequence")?,
                 key_owner: None,
+                key_window: KeyWindow::Day,
                 known_as: match tag {
                     BATCH => None,
                     _ => Some(u64::from_le_bytes(reader.array("hash")?)),
@@ -453,11 +476,16 @@ impl<'a> CommandRef<'a> {
                 blanked,
                 body: reader.rest(),
             })),
-            BATCH_WITH_KEY => Ok(Self::Batch(BatchRef {
+            BATCH_WITH_KEY | BATCH_WITH_SHORT_KEY => Ok(Self::Batch(BatchRef {
                 session: reader.str("session")?,
                 epoch: 0,
                 sequence: 0,
                 key_owner: Some(u64::from_le_bytes(reader.array("owner")?)),
+                key_window: if tag == BATCH_WITH_KEY {
+                    KeyWindow::Day
+                } else {
+                    KeyWindow::Short
+                },
                 known_as: Some(u64::from_le_bytes(reader.array("hash")?)),
                 acks: &[],
                 blanked,
@@ -540,7 +568,7 @@ impl<'a> BatchRef<'a> {
 
     pub(crate) fn level(&self) -> u32 {
         match self.acks.is_empty() {
-            _ if self.key_owner.is_some() => LEVEL_KEYS,
+            _ if self.key_owner.is_some() => self.key_window.level(),
             true if self.blanked.is_some() => FIRST_LEVEL,
             true => self.known_as.map_or(FIRST_LEVEL, |_| LEVEL_INPUT_CHECKS),
             false => LEVEL_GROUPS,

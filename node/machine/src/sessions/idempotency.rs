@@ -2,17 +2,68 @@
 //!
 //! A key is remembered for a fixed time of the sessions' idle clock, counted from its first use.
 //! A full table refuses new keys, because forgetting one early could apply its batch twice (I3).
+//! Each window has a table of its own, with the same limits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use imbl::Vector;
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Admission, Place, StoredResult};
+use crate::codec::batch::BatchRef;
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
-use crate::{Limits, Refusal};
+use crate::{EventType, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Refusal, View};
+
+/// The time for which an idempotency key is remembered. The key's first use decides it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyWindow {
+    /// At least 24 hours.
+    Day,
+    /// At least ten minutes.
+    Short,
+}
+
+impl KeyWindow {
+    pub const ALL: [Self; 2] = [Self::Day, Self::Short];
+
+    /// Returns the lowest feature level at which a log may hold such a key.
+    #[must_use]
+    pub fn level(self) -> u32 {
+        match self {
+            Self::Day => LEVEL_KEYS,
+            Self::Short => LEVEL_KEY_WINDOWS,
+        }
+    }
+
+    pub(crate) fn kept_ms(self, limits: &Limits) -> u64 {
+        match self {
+            Self::Day => limits.key_kept_ms,
+            Self::Short => limits.short_key_kept_ms(),
+        }
+    }
+}
+
+/// Returns the number of keys beyond the limits that `batch` may take. Its most important event
+/// decides, whether or not the hunt's rules accept that event.
+pub(crate) fn reserve_for(batch: &BatchRef<'_>, view: &View) -> u32 {
+    if view.level < LEVEL_KEY_WINDOWS {
+        return 0;
+    }
+    let reserve = view.limits.key_reserve();
+    let events = batch.events().into_iter().flatten().flatten();
+    let shares = events.map(|event| match event.kind.event_type() {
+        EventType::Custom if !planted!(PositionsTakeReserve) => 0,
+        EventType::PlayerRegistered
+        | EventType::PlayerWithdrawn
+        | EventType::ClueAttempted
+        | EventType::TreasureClaimed
+        | EventType::HintTaken => reserve - view.limits.organisers_key_reserve(),
+        _ => reserve,
+    });
+    shares.max().unwrap_or(0)
+}
 
 /// Returns the session name under which the log stores the batch that `identity` has sent with
 /// `key`. The hash is cryptographic, so that no identity can reach another's key.
@@ -61,7 +112,8 @@ pub(crate) struct KeyIndex {
     /// Each key's number. Numbers count up from `first`, and wrap around.
     numbers: Names,
     first: u32,
-    counts_by_owner: BTreeMap<u64, u32>,
+    /// The numbers of each identity's keys, oldest first.
+    pub(crate) by_owner: BTreeMap<u64, VecDeque<u32>>,
 }
 
 /// The keys, together with the indexes and limits needed to modify them.
@@ -78,22 +130,26 @@ fn numbered(keys: &Keys, first: u32, number: u32) -> &UsedKey {
 
 impl KeyIndex {
     pub(crate) fn find<'k>(&self, keys: &'k Keys, key: Key) -> Option<&'k UsedKey> {
-        let at = |number| numbered(keys, self.first, number);
+        let at = |number| self.get(keys, number);
         self.numbers.find(&key.id, |it| &at(it).key.id).map(at)
+    }
+
+    pub(crate) fn get<'k>(&self, keys: &'k Keys, number: u32) -> &'k UsedKey {
+        numbered(keys, self.first, number)
     }
 }
 
 impl KeyTable<'_> {
-    /// Decides whether a batch may be applied.
-    pub(crate) fn admit(&mut self, key: Key, payload_hash: u64) -> Admission {
-        if let Some(UsedKey { result, .. }) = self.index.find(self.keys, key) {
-            return result.for_retry(payload_hash, Refusal::KeyReused);
-        }
-        let owned = self.index.counts_by_owner.get(&key.owner);
-        let limit = if owned >= Some(&self.limits.keys_per_identity_max) {
-            self.limits.keys_per_identity_max
-        } else if self.keys.len() >= self.limits.keys_max() as usize {
-            self.limits.keys_max()
+    /// Decides whether there is room for a new key, whose batch may take `reserve` keys beyond the
+    /// limits.
+    pub(crate) fn admit(&mut self, key: Key, reserve: u32) -> Admission {
+        let owned = self.index.by_owner.get(&key.owner).map_or(0, VecDeque::len);
+        let owned_max = self.limits.keys_per_identity_max + reserve;
+        let all_max = self.limits.keys_max() + reserve;
+        let limit = if owned >= owned_max as usize {
+            owned_max
+        } else if self.keys.len() >= all_max as usize {
+            all_max
         } else {
             return Admission::Apply(Place::Key(key));
         };
@@ -110,20 +166,22 @@ impl KeyTable<'_> {
             used.result.kept = StoredOutcome::Dropped;
         }
         let count = u32::try_from(self.keys.len()).expect("fewer than 2^32 keys");
-        *self
-            .index
-            .counts_by_owner
+        let number = self.index.first.wrapping_add(count);
+        self.index
+            .by_owner
             .entry(used.key.owner)
-            .or_default() += 1;
+            .or_default()
+            .push_back(number);
         self.keys.push_back(used);
         let first = self.index.first;
         let id_of = |number| &numbered(self.keys, first, number).key.id;
-        self.index.numbers.insert(first.wrapping_add(count), id_of);
+        self.index.numbers.insert(number, id_of);
     }
 
     /// Forgets the keys whose time is over at `idle_clock_ms`.
-    pub(crate) fn expire(&mut self, idle_clock_ms: u64) {
-        let is_over = |used: &UsedKey| idle_clock_ms - used.used_ms >= self.limits.key_kept_ms;
+    pub(crate) fn expire(&mut self, idle_clock_ms: u64, window: KeyWindow) {
+        let kept_ms = window.kept_ms(self.limits);
+        let is_over = |used: &UsedKey| idle_clock_ms - used.used_ms >= kept_ms;
         let oldest = self.keys.iter();
         let oldest = oldest.take(self.limits.forgotten_per_entry_max as usize);
         for _ in 0..oldest.take_while(|used| is_over(used)).count() {
@@ -136,9 +194,9 @@ impl KeyTable<'_> {
         let index = &mut *self.index;
         index.numbers.remove(&id, index.first);
         index.first = index.first.wrapping_add(1);
-        match index.counts_by_owner.get_mut(&owner) {
-            Some(count @ 2..) => *count -= 1,
-            _ => drop(index.counts_by_owner.remove(&owner)),
+        match index.by_owner.get_mut(&owner) {
+            Some(numbers) if numbers.len() > 1 => drop(numbers.pop_front()),
+            _ => drop(index.by_owner.remove(&owner)),
         }
     }
 }
@@ -148,11 +206,11 @@ mod tests {
     use super::*;
 
     /// I11: the largest outcomes in memory have reference counts of 16 bytes. An item of `Names`
-    /// takes 5 bytes, in hash tables that are at least 7/16 full.
+    /// takes 5 bytes, in hash tables that are at least 7/16 full. A number in `by_owner` takes up to 8.
     #[test]
     fn a_key_takes_at_most_200_bytes() {
         let outcomes = Limits::DEFAULT.last_result_bytes_max + 16;
-        let bytes = size_of::<UsedKey>() + outcomes + (5 * 16_usize).div_ceil(7);
+        let bytes = size_of::<UsedKey>() + outcomes + (5 * 16_usize).div_ceil(7) + 8;
         assert!(bytes <= 200, "{bytes}");
     }
 
@@ -172,7 +230,7 @@ mod tests {
         };
         let key = |now_ms: u64| Key::new(&now_ms.to_string(), now_ms % 2);
         for now_ms in 0..20 {
-            table.expire(now_ms);
+            table.expire(now_ms, KeyWindow::Day);
             let result = StoredResult {
                 payload_hash: 0,
                 log_index: now_ms,
@@ -193,7 +251,7 @@ mod tests {
                 assert_eq!(found, is_kept.then_some(then_ms));
             }
         }
-        table.expire(100);
-        assert!(table.index.counts_by_owner.is_empty());
+        table.expire(100, KeyWindow::Day);
+        assert!(table.index.by_owner.is_empty());
     }
 }

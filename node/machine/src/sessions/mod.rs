@@ -10,11 +10,12 @@
 //! one of each session, share one memory budget.
 
 mod idempotency;
+mod reachable;
 mod recency;
 mod results;
 
-pub use idempotency::key_session;
-pub(crate) use idempotency::{Key, KeyIndex, KeyTable, Keys, UsedKey};
+pub(crate) use idempotency::{Key, KeyIndex, KeyTable, Keys, UsedKey, reserve_for};
+pub use idempotency::{KeyWindow, key_session};
 pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 
 use std::ops::Bound;
@@ -80,7 +81,10 @@ pub(crate) struct Sessions {
 pub(crate) struct SessionIndex {
     names: Names,
     recency: Recency,
-    pub(crate) keys: KeyIndex,
+    /// `None` below feature level 12.
+    earlier_results: Option<reachable::EarlierResults>,
+    /// The index of each [`KeyWindow`].
+    pub(crate) keys: [KeyIndex; 2],
 }
 
 /// The sessions, together with the indexes and limits needed to modify them.
@@ -189,7 +193,7 @@ impl Sessions {
         mut results: ResultQueue,
         idle_clock_ms: u64,
         uses: u64,
-        keys: KeyIndex,
+        keys: [KeyIndex; 2],
     ) -> (Self, SessionIndex) {
         let count = u32::try_from(sessions.len()).expect("fewer than 2^32 sessions");
         let slots = 0..count;
@@ -197,7 +201,9 @@ impl Sessions {
         order.sort_unstable_by_key(|&slot| sessions[slot as usize].used);
         let recency = Recency::of(&order);
         for (slot, session) in slots.clone().zip(&sessions) {
-            results.set_slot(session.newest, slot);
+            if let Some(newest) = results.get_mut(session.newest) {
+                newest.slot = slot;
+            }
         }
         let names = sessions.iter().map(|session| Arc::clone(&session.name));
         let restored = Self {
@@ -213,6 +219,7 @@ impl Sessions {
             SessionIndex {
                 names,
                 recency,
+                earlier_results: None,
                 keys,
             },
         )
@@ -253,6 +260,7 @@ impl SessionTable<'_> {
         self.sessions.by_name.remove(&session.name);
         self.index.names.remove(&*session.name, slot);
         self.index.recency.remove(slot);
+        self.note_forgotten(slot, session.newest);
     }
 
     /// Opens a session with the epoch `token`.
@@ -412,12 +420,14 @@ impl SessionTable<'_> {
         session.last_sequence += 1;
         session.newest = newest;
         session.last = result;
+        self.note_superseded(slot, previous);
         self.drop_results_beyond(self.limits.result_budget_bytes);
     }
 
     /// Drops the oldest results until the others take no more than `budget_bytes`.
     pub(crate) fn drop_results_beyond(&mut self, budget_bytes: u64) {
         while let Some((number, dropped)) = self.sessions.results.pop_beyond(budget_bytes) {
+            self.note_evicted(dropped.slot);
             if dropped.result.kept.encoded_len() <= self.limits.last_result_bytes_max {
                 continue;
             }

@@ -1,6 +1,9 @@
 //! Results of applied batches, stored for retries.
 
-use imbl::Vector;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use imbl::OrdMap;
 
 use super::Admission;
 use crate::Refusal;
@@ -18,7 +21,7 @@ pub(crate) struct StoredResult {
 
 impl StoredResult {
     /// Decides on a batch that claims to repeat this one. Other content is refused as `mismatch`.
-    pub(super) fn for_retry(&self, payload_hash: u64, mismatch: Refusal) -> Admission {
+    pub(crate) fn for_retry(&self, payload_hash: u64, mismatch: Refusal) -> Admission {
         match self.kept {
             _ if self.payload_hash != payload_hash => Admission::Refused(mismatch),
             StoredOutcome::Dropped => Admission::DuplicateDropped(Some(self.log_index)),
@@ -38,14 +41,31 @@ pub(crate) struct Queued {
 
 /// All sessions' results in log order, under one memory budget.
 ///
-/// Results are numbered from 1 without gaps. Each result links by number to the previous result
+/// Results are numbered from 1. Each result links by number to the previous result
 /// of its session, so a session stores only the head of that chain.
 #[derive(Debug, Clone)]
 pub(crate) struct ResultQueue {
-    queue: Vector<Queued>,
-    /// The number of the first result in the queue.
-    first: u64,
+    /// The chunks that are not empty, by their results' numbers divided by 64. A map of single
+    /// results would take twice the memory.
+    chunks: OrdMap<u64, Arc<Chunk>>,
+    /// The number of the next result.
+    next: u64,
     bytes: u64,
+}
+
+/// The results that are left of 64 consecutive numbers.
+#[derive(Debug, Clone, Default)]
+struct Chunk {
+    /// One bit for each number.
+    present: u64,
+    results: VecDeque<Queued>,
+}
+
+impl Chunk {
+    fn position(&self, number: u64) -> Option<usize> {
+        let bit = 1 << (number % 64);
+        (self.present & bit != 0).then(|| (self.present & (bit - 1)).count_ones() as usize)
+    }
 }
 
 /// The overhead charged to the budget for each result, in bytes, on top of its encoded size. It
@@ -56,8 +76,8 @@ pub(crate) const RESULT_BYTES: u64 = 72;
 impl Default for ResultQueue {
     fn default() -> Self {
         Self {
-            queue: Vector::new(),
-            first: 1,
+            chunks: OrdMap::new(),
+            next: 1,
             bytes: 0,
         }
     }
@@ -85,18 +105,34 @@ impl Queued {
 }
 
 impl ResultQueue {
-    pub(crate) fn starting_at(first: u64) -> Self {
-        Self {
-            first,
-            ..Self::default()
-        }
+    /// Leaves out the numbers below `number`. Returns `false` if that number is used already.
+    pub(crate) fn skip_to(&mut self, number: u64) -> bool {
+        self.next = self.next.max(number);
+        self.next == number
     }
 
     /// Adds a result and returns its number.
     pub(crate) fn push(&mut self, queued: Queued) -> u64 {
+        let number = self.next;
+        self.next += 1;
         self.bytes += queued.bytes();
-        self.queue.push_back(queued);
-        self.first + self.queue.len() as u64 - 1
+        let chunk = Arc::make_mut(self.chunks.entry(number / 64).or_default());
+        chunk.present |= 1 << (number % 64);
+        chunk.results.push_back(queued);
+        number
+    }
+
+    pub(crate) fn remove(&mut self, number: u64) -> Option<Queued> {
+        let chunk = Arc::make_mut(self.chunks.get_mut(&(number / 64))?);
+        let queued = chunk.results.remove(chunk.position(number)?)?;
+        chunk.present &= !(1 << (number % 64));
+        if chunk.results.is_empty() {
+            self.chunks.remove(&(number / 64));
+        } else if chunk.results.len() <= chunk.results.capacity() / 4 {
+            chunk.results.shrink_to_fit();
+        }
+        self.bytes -= queued.bytes();
+        Some(queued)
     }
 
     /// Drops the oldest result if the budget is exceeded, and returns its number and the
@@ -105,33 +141,38 @@ impl ResultQueue {
         if self.bytes <= budget_bytes {
             return None;
         }
-        let queued = self.queue.pop_front()?;
-        self.bytes -= queued.bytes();
-        self.first += 1;
-        Some((self.first - 1, queued))
+        let number = self.first();
+        Some((number, self.remove(number)?))
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&Queued> {
-        self.queue.get(self.position(number)?)
+        let chunk = self.chunks.get(&(number / 64))?;
+        chunk.results.get(chunk.position(number)?)
     }
 
-    pub(crate) fn set_slot(&mut self, number: u64, slot: u32) {
-        if let Some(position) = self.position(number)
-            && let Some(queued) = self.queue.get_mut(position)
-        {
-            queued.slot = slot;
-        }
+    pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Queued> {
+        let chunk = Arc::make_mut(self.chunks.get_mut(&(number / 64))?);
+        chunk.results.get_mut(chunk.position(number)?)
     }
 
-    fn position(&self, number: u64) -> Option<usize> {
-        usize::try_from(number.checked_sub(self.first)?).ok()
-    }
-
+    /// Returns the number of the oldest result, or of the next one if there is none.
     pub(crate) fn first(&self) -> u64 {
-        self.first
+        let oldest = self.chunks.get_min();
+        oldest.map_or(self.next, |(at, chunk)| {
+            at * 64 + u64::from(chunk.present.trailing_zeros())
+        })
     }
 
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Queued> {
-        self.queue.iter()
+    pub(crate) fn next_number(&self) -> u64 {
+        self.next
+    }
+
+    /// Returns the results with their numbers, oldest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Queued)> {
+        self.chunks.iter().flat_map(|(at, chunk)| {
+            let numbers =
+                (at * 64..(at + 1) * 64).filter(|number| chunk.position(*number).is_some());
+            numbers.zip(&chunk.results)
+        })
     }
 }

@@ -12,7 +12,8 @@
 //! From level 6 on the first counted entry follows, and the frames of hunts and players are longer:
 //! see `extension`. From level 8 on its first entry follows too, and those frames grow again.
 //! From level 9 on the head frame ends with the time of the last backup, and the forks. From level 10
-//! on the pools and the reserved names follow, and from level 11 on the marks of erasures.
+//! on the pools and the reserved names follow, and from level 11 on the marks of erasures. From level 12
+//! on it ends with the number of the next result, and a result's frame ends with its own number.
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
 //! winners, its players and its erasures, and that deleted hunts, keys, topics and groups come before the digests. The last frame
@@ -78,6 +79,8 @@ numbered_enum! {
         Erasure = 14,
         /// One deleted hunt. Like the previous kind, written at feature level 11 and above.
         Deleted = 15,
+        /// One idempotency key with the short window. Written at feature level 12 and above.
+        ShortKey = 16,
     }
 }
 

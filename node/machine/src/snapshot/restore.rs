@@ -21,10 +21,13 @@ use crate::erasure::{DeletedHunt, Erasures};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEYS,
-    LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_RULINGS, LEVELS, LevelRange, release_of,
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS,
+    LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS, LEVEL_RULINGS,
+    LEVELS, LevelRange, release_of,
 };
-use crate::sessions::{Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, Sessions, UsedKey};
+use crate::sessions::{
+    Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionTable, Sessions, UsedKey,
+};
 use crate::view::{Digests, Hunts};
 use crate::{Digest, Fork, HuntState, Limits, LogId, Machine, PartitionId, View};
 
@@ -110,7 +113,9 @@ struct Parts {
     groups: Vec<ConsumerGroup>,
     sessions: Vec<Session>,
     results: ResultQueue,
-    key_index: KeyIndex,
+    /// The number of the next result, from feature level 12 on.
+    next_result: Option<u64>,
+    key_index: [KeyIndex; 2],
     idle_clock_ms: u64,
     uses: u64,
     /// The kind of the latest frame: frames come in the order of their kinds.
@@ -161,12 +166,14 @@ impl Parts {
             hunts: Hunts::default(),
             groups: Vec::new(),
             sessions: Vec::new(),
-            key_index: KeyIndex::default(),
+            key_index: Default::default(),
+            next_result: None,
             idle_clock_ms: reader.varint("idle clock")?,
             uses: reader.varint("uses")?,
-            results: ResultQueue::starting_at(first_result(&mut reader)?),
+            results: ResultQueue::default(),
             stage: Frame::Head,
         };
+        parts.results.skip_to(result_number(&mut reader)?);
         if level >= LEVEL_PARTITIONS && !reader.is_empty() {
             Arc::make_mut(&mut parts.view.pools).layout.original =
                 read_partition_count(&mut reader)?;
@@ -194,6 +201,9 @@ impl Parts {
         if level >= LEVEL_ERASURE {
             parts.view.erasures = Erasures::read(&mut reader, parts.view.time_ms)?;
         }
+        if level >= LEVEL_REACHABLE_RESULTS {
+            parts.next_result = Some(result_number(&mut reader)?);
+        }
         reader.finish("head")?;
         Ok(parts)
     }
@@ -211,6 +221,7 @@ impl Parts {
             Frame::Key | Frame::Deleted => {
                 self.stage != Frame::Digests && self.view.level >= LEVEL_KEYS
             }
+            Frame::ShortKey => self.stage != Frame::Digests && self.view.level >= LEVEL_KEY_WINDOWS,
             Frame::Topic | Frame::Group => self.stage != Frame::Digests && is_indexed,
             Frame::GroupKey | Frame::GroupParked => self.stage == Frame::Group,
             Frame::Digests => self.stage != Frame::Digests,
@@ -286,20 +297,25 @@ impl Parts {
             Frame::Result => {
                 let result = read_result(&mut reader)?;
                 let previous = reader.varint("previous result")?;
+                if self.next_result.is_some() && !self.results.skip_to(result_number(&mut reader)?)
+                {
+                    return contradiction("order of results");
+                }
                 self.results.push(Queued {
                     result,
                     previous,
                     slot: u32::MAX,
                 });
             }
-            Frame::Key => {
+            Frame::Key | Frame::ShortKey => {
+                let window = usize::from(kind == Frame::ShortKey);
                 let used = read_key(&mut reader)?;
                 if used.used_ms > self.idle_clock_ms {
                     return contradiction("key");
                 }
                 let mut table = KeyTable {
-                    keys: &mut self.view.keys,
-                    index: &mut self.key_index,
+                    keys: &mut self.view.keys[window],
+                    index: &mut self.key_index[window],
                     limits: &self.view.limits,
                 };
                 table.add(used);
@@ -353,6 +369,12 @@ impl Parts {
         if !complete {
             return Err(DecodeError::Contradiction { what: "digests" }.into());
         }
+        if self
+            .next_result
+            .is_some_and(|next| !self.results.skip_to(next))
+        {
+            contradiction::<()>("order of results")?;
+        }
         self.view.hunts = self.hunts;
         for group in self.groups {
             self.view
@@ -361,7 +383,7 @@ impl Parts {
                 .insert(Arc::clone(&group.name), Arc::new(group));
         }
         planted!(dedup_wiped_by_restart(&mut self.sessions));
-        let (sessions, session_index) = Sessions::restore(
+        let (sessions, mut session_index) = Sessions::restore(
             self.sessions,
             self.results,
             self.idle_clock_ms,
@@ -369,6 +391,14 @@ impl Parts {
             self.key_index,
         );
         self.view.sessions = sessions;
+        if self.view.level >= LEVEL_REACHABLE_RESULTS {
+            let mut table = SessionTable {
+                sessions: &mut self.view.sessions,
+                index: &mut session_index,
+                limits: &self.view.limits,
+            };
+            table.keep_only_reachable_results();
+        }
         Ok(Machine::from_parts(self.view, session_index))
     }
 }
@@ -391,10 +421,10 @@ fn read_level(reader: &mut Reader<'_>) -> Result<u32, RestoreError> {
     }
 }
 
-/// Reads the number of the first result. Numbers start at 1. A number of 2^63 or more means
+/// Reads the number of a result. Numbers start at 1. A number of 2^63 or more means
 /// corruption: even with a result every nanosecond, reaching it would take 292 years.
-fn first_result(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
-    let what = "first result";
+fn result_number(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
+    let what = "number of a result";
     match reader.varint(what)? {
         first @ 1..0x8000_0000_0000_0000 => Ok(first),
         _ => Err(DecodeError::OutOfRange { what }),

@@ -13,7 +13,8 @@ use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
 use crate::level::{
-    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_RESULT_LIMITS, LEVELS, release_of,
+    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_REACHABLE_RESULTS, LEVEL_RESULT_LIMITS, LEVELS,
+    release_of,
 };
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
@@ -71,10 +72,13 @@ impl View {
         for session in sessions {
             frames.frame(Frame::Session, |frame| put_session(frame, session))?;
         }
-        for queued in self.sessions.results().iter() {
+        for (number, queued) in self.sessions.results().iter() {
             frames.frame(Frame::Result, |frame| {
                 put_result(frame, &queued.result);
                 frame.put_varint(queued.previous);
+                if self.level >= LEVEL_REACHABLE_RESULTS {
+                    frame.put_varint(number);
+                }
             })?;
         }
         for (id, deleted) in &self.hunts.deleted {
@@ -83,13 +87,15 @@ impl View {
                 deleted.put(frame);
             })?;
         }
-        for used in self.keys.iter().filter(|_| !planted!(SnapshotWithoutKeys)) {
-            frames.frame(Frame::Key, |frame| {
-                frame.put_raw(&used.key.id);
-                frame.put_raw(&used.key.owner.to_le_bytes());
-                frame.put_varint(used.used_ms);
-                put_result(frame, &used.result);
-            })?;
+        for (keys, kind) in self.keys.iter().zip([Frame::Key, Frame::ShortKey]) {
+            for used in keys.iter().filter(|_| !planted!(SnapshotWithoutKeys)) {
+                frames.frame(kind, |frame| {
+                    frame.put_raw(&used.key.id);
+                    frame.put_raw(&used.key.owner.to_le_bytes());
+                    frame.put_varint(used.used_ms);
+                    put_result(frame, &used.result);
+                })?;
+            }
         }
         for (topic, entries) in &self.topics.entries {
             frames.frame(Frame::Topic, |frame| {
@@ -165,6 +171,9 @@ impl View {
         }
         if self.level >= LEVEL_ERASURE {
             self.erasures.put(out);
+        }
+        if self.level >= LEVEL_REACHABLE_RESULTS {
+            out.put_varint(self.sessions.results().next_number());
         }
     }
 }

@@ -1,13 +1,13 @@
 //! Idempotency keys: within its window, a key is applied at most once (I3).
 
 use huntlog_machine::{
-    ApplyError, Batch, BatchOutcome, BatchResult, CommandResult, EncodedCommand, Event,
-    ExpectedRevision, LEVEL_KEYS, Limits, Machine, Refusal, committed, encode_batch,
-    encode_raise_level, key_session,
+    ApplyError, Batch, BatchOutcome, BatchResult, CommandResult, EncodedCommand, Event, EventKind,
+    ExpectedRevision, KeyWindow, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Machine, Refusal,
+    committed, encode_batch, encode_raise_level, key_session,
 };
 
 use crate::forks::{fork, through_a_snapshot};
-use crate::support::{Replica, attempt, batch, create, custom, register, small_definition};
+use crate::support::{Replica, attempt, batch, create, custom, event, register, small_definition};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -17,6 +17,10 @@ fn keyed_batch(key: &str, identity: &str, events: Vec<Event>) -> Batch {
 
 fn keyed(identity: &str, key: &str, events: Vec<Event>) -> EncodedCommand {
     encode_batch(&keyed_batch(key, identity, events)).with_key(identity)
+}
+
+pub(crate) fn short(identity: &str, key: &str, events: Vec<Event>) -> EncodedCommand {
+    encode_batch(&keyed_batch(key, identity, events)).with_key_in(identity, KeyWindow::Short)
 }
 
 fn send(replica: &mut Replica, stamp_ms: u64, command: &EncodedCommand) -> BatchResult {
@@ -68,7 +72,7 @@ fn running(limits: Limits) -> (Replica, u64) {
     let mut replica = Replica::with_limits(limits);
     replica.apply(0, &[encode_raise_level(LEVEL_KEYS)]);
     let epoch = replica.epoch("s", "nonce");
-    let started = crate::support::event("h", "", huntlog_machine::EventKind::HuntStarted);
+    let started = event("h", "", EventKind::HuntStarted);
     let events = vec![
         create("h", small_definition()),
         started,
@@ -255,4 +259,112 @@ fn a_key_below_its_level_is_not_applied() {
             ..
         }
     ));
+}
+
+fn with_windows(keys_per_identity_max: u32) -> Replica {
+    let (mut replica, _) = running(Limits {
+        keys_per_identity_max,
+        ..Limits::default()
+    });
+    replica.apply(0, &[encode_raise_level(LEVEL_KEY_WINDOWS)]);
+    replica
+}
+
+/// Sends the events under new keys, one a second, and returns how many keys were taken.
+fn fill(replica: &mut Replica, identity: &str, events: &[Event]) -> usize {
+    let results = std::iter::repeat_with(|| {
+        let second = replica.log.len() as u64;
+        send(
+            replica,
+            second * 1_000,
+            &keyed(identity, &second.to_string(), events.to_vec()),
+        )
+    });
+    results
+        .take_while(|result| matches!(result, BatchResult::Applied(_)))
+        .count()
+}
+
+/// I43.
+#[test]
+fn positions_leave_keys_for_guesses_and_guesses_for_organisers() {
+    let position = [custom("h", b"x")];
+    let guess = [custom("h", b"x"), attempt("h", "ada", "a", "wrong")];
+    let pause = [event("h", "", EventKind::HuntPaused)];
+    let fill_all = |replica: &mut Replica, identity| {
+        [&position[..], &guess, &pause].map(|events| fill(replica, identity, events))
+    };
+    assert_eq!(fill_all(&mut with_windows(100), "game"), [100, 20, 5]);
+
+    let mut replica = with_windows(100);
+    fill(&mut replica, "game", &position);
+    assert_eq!(fill_all(&mut replica, "other"), [25, 20, 5]);
+    applied(send(
+        &mut replica,
+        0,
+        &short("game", "k", position.to_vec()),
+    ));
+
+    let (mut older, _) = running(replica.machine.view().limits().clone());
+    assert_eq!(fill_all(&mut older, "game"), [100, 0, 0]);
+}
+
+#[test]
+fn a_refused_batch_finds_room_exactly_after_the_reported_wait() {
+    // The first identity is at its own limit, and the second at that of all.
+    for identity in ["game", "third"] {
+        let mut replica = with_windows(20);
+        for key in 0..3 {
+            applied(note(&mut replica, key * 100, "other", &key.to_string()));
+        }
+        fill(&mut replica, "game", &[attempt("h", "ada", "a", "wrong")]);
+        assert!(replica.machine.key_usage(KeyWindow::Day).is_full);
+        let command = keyed(identity, "k", vec![custom("h", b"x")]);
+        let wait_ms = replica.machine.key_shortage(&command).unwrap().wait_ms;
+        let free_ms = replica.machine.view().time_ms() + wait_ms;
+        while let Some(due_ms) = replica
+            .machine
+            .view()
+            .keys_due_ms()
+            .filter(|due_ms| *due_ms < free_ms)
+        {
+            replica.apply(due_ms, &[]);
+        }
+        refusal(send(&mut replica, free_ms - 1, &command));
+        applied(send(&mut replica, free_ms, &command));
+    }
+}
+
+#[test]
+fn the_first_use_decides_the_window_and_a_repeat_may_name_either() {
+    let mut replica = with_windows(Limits::DEFAULT.keys_per_identity_max);
+    let short_note = |key| short("game", key, vec![custom("h", b"x")]);
+    let long = applied(note(&mut replica, 0, "game", "long"));
+    let brief = applied(send(&mut replica, 0, &short_note("brief")));
+    through_a_snapshot(&mut replica);
+    for now_ms in (0..660_000).step_by(10_000) {
+        assert_repeats(note(&mut replica, now_ms, "game", "brief"), &brief);
+        assert_repeats(send(&mut replica, now_ms, &short_note("long")), &long);
+    }
+    let other = short("game", "long", vec![custom("h", b"y")]);
+    assert_eq!(refusal(send(&mut replica, 0, &other)), Refusal::KeyReused);
+    applied(send(&mut replica, 660_000, &short_note("brief")));
+    assert_repeats(send(&mut replica, 660_000, &short_note("long")), &long);
+}
+
+/// The limit and the rate are a five-hundredth of the real ones.
+#[test]
+fn the_short_window_carries_its_rate_for_ever_and_forecasts_a_higher_one() {
+    let mut replica = with_windows(2_000);
+    let mut run = |seconds: std::ops::Range<u64>, rate: u64| {
+        for number in seconds.start * rate..seconds.end * rate {
+            let command = short("game", &number.to_string(), vec![custom("h", b"x")]);
+            applied(send(&mut replica, number * 1_000 / rate, &command));
+        }
+        replica.machine.key_usage(KeyWindow::Short)
+    };
+    let usage = run(0..2_000, 3);
+    assert_eq!((usage.keys, usage.forecast_percent), (1_980, 99));
+    let usage = run(2_000..2_010, 4);
+    assert!(usage.forecast_percent > 100 && !usage.is_full, "{usage:?}");
 }

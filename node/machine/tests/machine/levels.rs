@@ -16,7 +16,7 @@ use huntlog_machine::{
     ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
     LevelRange, Limits, LogId, Machine, RestoreError, encode_backup_time, encode_batch,
     encode_fork, encode_group_command, encode_partitions, encode_pool_command, encode_raise_level,
-    encode_reopen_session, release_of,
+    encode_reopen_session, key_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -86,6 +86,10 @@ fn write_the_fixture() {
             groups::run(&mut replica, out.len() % 2 == 0, &acts.current());
         }
         keys::use_keys(&mut replica, "keyed");
+        replica.apply(
+            0,
+            &[keys::short(keys::OWNER, "short", vec![custom("h", b"x")])],
+        );
         replica.apply(0, &[encode_backup_time(partitions == 2)]);
         forks::fork(&mut replica, "parent", 1 << 50);
         replica.open(0, "restored", "nonce");
@@ -126,6 +130,13 @@ fn write_the_fixture() {
 /// Encodes the same command with this release.
 fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
     match *command {
+        CommandRef::Batch(batch) if batch.session == key_session(keys::OWNER, "short") => {
+            keys::short(
+                keys::OWNER,
+                "short",
+                batch.to_owned().expect("sound").events,
+            )
+        }
         CommandRef::Batch(batch) if batch.session.starts_with("key/") => {
             encode_batch(&batch.to_owned().expect("sound")).with_key(keys::OWNER)
         }

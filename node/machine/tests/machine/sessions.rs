@@ -5,8 +5,9 @@ use huntlog_ids::PartitionId;
 use crate::support::{Replica, attempt, batch, create, custom, event, register, small_definition};
 use crate::text;
 use huntlog_machine::{
-    BatchOutcome, BatchResult, CommandResult, Event, EventKind, EventOutcome, Limits, Machine,
-    Refusal, SessionRefusal, encode_batch, encode_open_session, encode_reopen_session,
+    BatchOutcome, BatchResult, CommandResult, Event, EventKind, EventOutcome, LATEST_LEVEL, Limits,
+    Machine, Refusal, SessionRefusal, encode_batch, encode_open_session, encode_raise_level,
+    encode_reopen_session,
 };
 use proptest::prelude::*;
 
@@ -415,4 +416,65 @@ fn batches_of_one_entry_are_independent() {
             "refused SessionUnknown",
         ]
     );
+}
+
+fn snapshot_of(replica: &Replica) -> Vec<u8> {
+    let mut snapshot = Vec::new();
+    replica.machine.view().write_to(&mut snapshot).unwrap();
+    snapshot
+}
+
+#[test]
+fn from_level_12_on_only_the_results_that_a_retry_can_reach_are_kept() {
+    let limits = Limits {
+        digests_kept: 1,
+        session_idle_ms: 1_000,
+        ..Limits::default()
+    };
+    let (mut replica, epoch) = replica_with_hunt(limits);
+    let note = |sequence| batch("s", epoch, sequence, vec![custom("h", b"x")]);
+    for sequence in 2..=2_000 {
+        replica.append(0, &note(sequence));
+        if sequence == 1_000 {
+            assert!(snapshot_of(&replica).len() > 15_000);
+            replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+        }
+        if sequence % 1_000 == 0 {
+            assert!(snapshot_of(&replica).len() < 2_500);
+            assert!(duplicate(replica.append(0, &note(sequence - 63))).is_some());
+            assert!(duplicate(replica.append(0, &note(sequence - 64))).is_none());
+        }
+    }
+    replica.apply(1_000, &[]);
+    assert!(
+        snapshot_of(&replica).len() < 700,
+        "the session is forgotten"
+    );
+}
+
+proptest! {
+    /// I7: the index of reachable results is rebuilt at a restore, so it must not drift before.
+    #[test]
+    fn a_restored_replica_drops_the_same_results(
+        steps in prop::collection::vec((0..4_u8, 0..4_u64), 1..120),
+        raised_at in 0..40_usize,
+        result_budget_bytes in 50..1_200_u64,
+    ) {
+        let limits = Limits { result_budget_bytes, results_per_session: 3, session_idle_ms: 15, digests_kept: 1, ..Limits::default() };
+        let (mut replica, _) = replica_with_hunt(limits.clone());
+        for (number, (name, elapsed_ms)) in steps.into_iter().enumerate() {
+            let name = name.to_string();
+            let view = replica.machine.view();
+            let command = match view.session(&name) {
+                _ if number == raised_at => encode_raise_level(LATEST_LEVEL),
+                Some(known) => encode_batch(&batch(&name, known.epoch, known.last_sequence + 1, vec![custom("h", b"x")])),
+                None => encode_open_session(&name, b"nonce"),
+            };
+            let entry = replica.entry(view.time_ms() + elapsed_ms, &[command]);
+            let mut restored = Machine::restore(&snapshot_of(&replica)[..], limits.clone()).unwrap();
+            restored.apply(replica.next_log_id(), &entry).unwrap();
+            replica.apply_entry(entry).unwrap();
+            prop_assert_eq!(restored.view().state_hash(), replica.machine.view().state_hash());
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The status of a partition and its members, as responses report it.
 
 use bytes::Bytes;
+use huntlog_machine::KeyWindow;
 use huntlog_proto::v1;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Role};
 
@@ -48,6 +49,9 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
             .clock()
             .lead(partition.id())
             .and_then(duration_to_proto),
+        idempotency_keys_full: KeyWindow::ALL
+            .into_iter()
+            .any(|window| replica.machine().key_usage(window).is_full),
         sessions: view.session_count(),
         hunts: view.hunt_count(),
         digest: digest.map_or_else(Bytes::new, |check| Bytes::copy_from_slice(&check.digest.0)),

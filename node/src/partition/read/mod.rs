@@ -7,6 +7,7 @@ mod peer_history;
 mod read_index;
 mod reader;
 mod recorded;
+mod runs;
 mod tail;
 
 pub(crate) use archive::LogArchive;

@@ -10,6 +10,7 @@ use huntlog_machine::{Blanker, DecodeError, RecordHeader, View, record};
 use huntlog_storage::ReadError;
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::runs::runs;
 use super::tail::{AppliedMark, TailLookup};
 use crate::limits;
 use crate::partition::replica::Replica;
@@ -153,12 +154,13 @@ impl EventReader {
                     Some((entry, room)) => (vec![entry], false, Some(room)),
                     None => {
                         let range = self.next_index..end.next_index;
-                        let (entries, place) = read_disk(&self.replica, range).await?;
+                        let (entries, place) = self.read_concerned(range).await?;
                         (entries, true, Some(place))
                     }
                 },
             };
             for entry in entries {
+                self.next_index = entry.index;
                 if self.deliver(&entry, &mut blanker, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
                         drop(room);
@@ -177,16 +179,46 @@ impl EventReader {
         Ok(true)
     }
 
+    /// Whether the indexes of hunts and of topics can rule entries out.
+    fn can_skip(&self) -> bool {
+        !self.filter.hunts.is_empty() || self.filter.is_of_topics()
+    }
+
+    /// Like [`read_disk`], but leaves out the wide gaps between the entries that can match.
+    async fn read_concerned(
+        &self,
+        range: Range<u64>,
+    ) -> Result<(Vec<ReadEntry>, OwnedSemaphorePermit), ReadEventsError> {
+        if !self.can_skip() {
+            return read_disk(&self.replica, range).await;
+        }
+        let place = self.replica.place_to_read().await;
+        let (replica, filter) = (self.replica.clone(), self.filter.clone());
+        huntlog_raft::blocking::spawn_blocking(move || {
+            let next_concerned = |index| replica.machine().view().next_concerned(&filter, index);
+            let (mut entries, mut bytes_left) = (Vec::new(), limits::READ_MESSAGE_BYTES_TARGET);
+            for run in runs(range, next_concerned).take(limits::READ_RUNS_MAX) {
+                let read = read_entries(&replica, run.clone(), bytes_left)?;
+                let is_whole = read.len() as u64 == run.end - run.start;
+                let bytes = read
+                    .iter()
+                    .map(|entry| entry.data.len() + entry.record.len())
+                    .sum();
+                bytes_left = bytes_left.saturating_sub(bytes);
+                entries.extend(read);
+                if !is_whole || bytes_left == 0 {
+                    break;
+                }
+            }
+            Ok((entries, place))
+        })
+        .await?
+    }
+
     /// Skips the entries that the indexes of hunts and of topics rule out. Returns false when no
     /// entry is left before `end_index`.
     fn skip_to_concerned(&mut self, end_index: u64) -> bool {
-        let Filter {
-            hunts,
-            types,
-            effects,
-            ..
-        } = &self.filter;
-        if hunts.len() + types.len() + effects.len() > 0 && self.next_index < end_index {
+        if self.can_skip() && self.next_index < end_index {
             let next = self
                 .replica
                 .machine()
@@ -248,17 +280,23 @@ pub(super) async fn read_disk(
 ) -> Result<(Vec<ReadEntry>, OwnedSemaphorePermit), ReadEventsError> {
     let place = replica.place_to_read().await;
     let replica = replica.clone();
-    huntlog_raft::blocking::spawn_blocking(move || Ok((read_entries(&replica, range)?, place)))
-        .await?
+    huntlog_raft::blocking::spawn_blocking(move || {
+        // Read only enough for one message. Most further entries would be discarded and read again.
+        Ok((
+            read_entries(&replica, range, limits::READ_MESSAGE_BYTES_TARGET)?,
+            place,
+        ))
+    })
+    .await?
 }
 
 fn read_entries(
     replica: &Replica,
     Range { start, end }: Range<u64>,
+    max_bytes: usize,
 ) -> Result<Vec<ReadEntry>, ReadEventsError> {
     let log = replica.log();
-    // Read only enough for one message. Most further entries would be discarded and read again.
-    let entries = log.read_history(start..end, limits::READ_MESSAGE_BYTES_TARGET)?;
+    let entries = log.read_history(start..end, max_bytes)?;
     let end = entries.last().map_or(start, |entry| entry.id.index + 1);
     let records = log.records(start..end, limits::RECORDS_READ_BYTES_MAX)?;
     // There may be fewer records than entries only if the read hit its size limit. Otherwise a

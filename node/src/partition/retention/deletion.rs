@@ -5,6 +5,9 @@
 //! snapshot must be newer than the base. If that newer snapshot turns out damaged, nothing is
 //! lost: every later state can be derived from the base.
 //!
+//! Usually one of the kept snapshots is near the limit. If none is, and the log exceeds the limit by
+//! more than a tenth, a snapshot is derived there by a replay.
+//!
 //! The base and the newest snapshot are verified before anything is deleted. First openraft's
 //! log is purged through the base: a follower that needs earlier entries then receives the
 //! base. Then readers lose access to the same entries. Last, storage deletes the segments
@@ -17,75 +20,23 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use huntlog_machine::{EntryRef, RecordHeader};
-use huntlog_raft::{RaftGroup, entry_data};
+use huntlog_raft::{MachineRules, RaftGroup, entry_data};
 use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore, Storage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::dormant_tail::copy_dormant_tail;
+use super::policy::{Base, Retention, next_base};
 use super::rebuild_records;
+use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::snapshot_through;
 use crate::limits;
 use crate::partition::PartitionTotal;
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use crate::telemetry::Attempts;
-
-/// Limits of the history; `None` means no limit. The oldest segment is deleted once either
-/// limit is exceeded.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Retention {
-    /// The age at which events may be deleted, measured in the log's time.
-    pub max_age: Option<Duration>,
-    /// The total size of all segments above which the oldest are deleted.
-    pub max_bytes: Option<u64>,
-}
-
-impl Retention {
-    pub fn is_for_ever(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Returns the last log index to be deleted, if any. `time_of` gives the log's time of
-    /// an entry, if it is known.
-    fn last_to_go(
-        &self,
-        segments: &[ClosedSegment],
-        open_bytes: u64,
-        now_ms: u64,
-        time_of: impl Fn(u64) -> Option<u64>,
-    ) -> Option<u64> {
-        let closed: u64 = segments.iter().map(|segment| segment.bytes).sum();
-        let mut bytes = closed + open_bytes;
-        let mut last_to_go = None;
-        for segment in segments {
-            let too_large = self.max_bytes.is_some_and(|max| bytes > max);
-            let Some(last) = segment.last_index else {
-                // The segment has no entries of this partition. It is deleted with those
-                // around it.
-                bytes -= segment.bytes;
-                continue;
-            };
-            let too_old = || {
-                let max_age_ms = u64::try_from(self.max_age?.as_millis()).ok()?;
-                Some(time_of(last)?.saturating_add(max_age_ms) < now_ms)
-            };
-            let goes = if too_large { Some(true) } else { too_old() };
-            match goes {
-                Some(true) => last_to_go = Some(last),
-                Some(false) => break,
-                // Raft's internal entries have no time stamp, so a segment that ends with one
-                // has no known age. It is deleted once a later segment is too old.
-                None => {}
-            }
-            bytes -= segment.bytes;
-        }
-        last_to_go
-    }
-}
 
 pub(in crate::partition) struct RetentionTask {
     pub(in crate::partition) raft: RaftGroup,
@@ -95,6 +46,7 @@ pub(in crate::partition) struct RetentionTask {
     /// The number of partitions, which all write to the same segments.
     pub(in crate::partition) total: PartitionTotal,
     pub(in crate::partition) storage: Storage,
+    pub(in crate::partition) rules: MachineRules,
     /// The number of bytes by which shared segments may grow before a snapshot must cover this
     /// partition's new entries.
     pub(in crate::partition) snapshot_every_bytes: u64,
@@ -114,7 +66,7 @@ impl RetentionTask {
             match self.round(&mut delay).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
-                    tracing::warn!(partition, %error, "the snapshots that the retained history needs cannot be read or copied; retention deletes nothing for now");
+                    tracing::warn!(partition, %error, "the snapshots that the retained history needs cannot be read or written; retention deletes nothing for now");
                     attempts.back_off().await;
                 }
                 Err(RoundError::Ending) => {
@@ -134,10 +86,17 @@ impl RetentionTask {
             return Ok(());
         }
         let log = self.replica.log();
-        let Some(kept_start) = log.history().first().map(|range| range.start) else {
+        let kept_start = log.history().first().map(|range| range.start);
+        self.remove_unreachable_snapshots(kept_start.unwrap_or(log.history_start()))
+            .await?;
+        let Some(kept_start) = kept_start else {
             return Ok(());
         };
-        let (segments, last) = self.survey_segments(kept_start).await?;
+        let Survey {
+            segments,
+            last,
+            is_overdue,
+        } = self.survey_segments(kept_start).await?;
         if self.replica.is_dormant() && !planted!(DormantTailPins) {
             copy_dormant_tail(&self.storage, &self.replica, &segments).await;
         }
@@ -157,6 +116,7 @@ impl RetentionTask {
         let indexes: Vec<u64> = snapshots.iter().map(|info| info.log_id.index).collect();
         match next_base(&indexes, last, log.history_start(), self.applied_index()) {
             Base::At(base) => {
+                self.snapshots.keep_as_next_base(log.id(), base);
                 let resting_on: Vec<_> = snapshots
                     .into_iter()
                     .filter(|info| {
@@ -170,10 +130,57 @@ impl RetentionTask {
                 Ok(())
             }
             Base::Alone if self.total.is_several() => self.duplicate_newest().await,
+            Base::Alone | Base::Later if is_overdue => self.derive_base(&snapshots, last).await,
             // No snapshot is usable yet; one of the next rounds may find one.
             Base::Alone | Base::Later => Ok(()),
             Base::Missing => self.take_snapshot().await,
         }
+    }
+
+    async fn remove_unreachable_snapshots(&self, kept_start: u64) -> Result<(), RoundError> {
+        let (store, id) = (self.snapshots.clone(), self.replica.log().id());
+        let removed = huntlog_raft::blocking::spawn_blocking(move || {
+            store.remove_unreachable(id, kept_start)
+        });
+        removed.await.map_err(|_| RoundError::Ending)
+    }
+
+    /// Writes a snapshot at `last`, which the next round chooses as the base.
+    async fn derive_base(&self, snapshots: &[SnapshotInfo], last: u64) -> Result<(), RoundError> {
+        let log = self.replica.log();
+        // The base must be older than the newest snapshot.
+        let before_newest = snapshots
+            .last()
+            .and_then(|info| info.log_id.index.checked_sub(1));
+        let start = log.history_start();
+        let Some(index) = before_newest
+            .min(Some(last))
+            .filter(|index| *index >= start)
+        else {
+            return Ok(());
+        };
+        // If the present base is lost, deletion has to wait until the next snapshot is old enough.
+        let present_base = snapshots
+            .iter()
+            .filter(|info| info.log_id.index + 1 == start);
+        let present_base: Vec<_> = present_base.cloned().collect();
+        if (start > 0 && present_base.is_empty()) || !self.all_whole(present_base).await? {
+            return Ok(());
+        }
+        let _turn = self.replica.budgets.snapshots.deriving.lock().await;
+        tracing::info!(
+            partition = log.id().0,
+            index,
+            "retention replays the log for a snapshot at its limit"
+        );
+        self.snapshots.keep_as_next_base(log.id(), index);
+        let derived = derive_snapshot(
+            log.clone(),
+            self.snapshots.clone(),
+            index,
+            self.rules.clone(),
+        );
+        derived.await.map_err(RoundError::Unreadable)
     }
 
     /// Returns whether the segments have grown by [`Self::snapshot_every_bytes`] since the first
@@ -238,12 +245,7 @@ impl RetentionTask {
         whole.map_err(RoundError::Unreadable)
     }
 
-    /// Returns the closed segments, starting at the first that holds a kept entry. Also returns the
-    /// last log index to be deleted.
-    async fn survey_segments(
-        &self,
-        kept_start: u64,
-    ) -> Result<(Vec<ClosedSegment>, Option<u64>), RoundError> {
+    async fn survey_segments(&self, kept_start: u64) -> Result<Survey, RoundError> {
         let replica = self.replica.clone();
         let (retention, shared) = (self.retention, self.total.is_several());
         let found = huntlog_raft::blocking::spawn_blocking(move || {
@@ -268,11 +270,14 @@ impl RetentionTask {
             let lead_ms = u64::try_from(lead.as_millis()).unwrap_or(u64::MAX);
             let now_ms = replica
                 .now_ms()
-                .ok()
-                .map(|now_ms| now_ms.saturating_sub(lead_ms));
-            let last =
-                now_ms.and_then(|now_ms| retention.last_to_go(&kept, open_bytes, now_ms, time_of));
-            (kept, last)
+                .map_or(0, |now_ms| now_ms.saturating_sub(lead_ms));
+            let last_within =
+                |limits: Retention| limits.last_to_go(&kept, open_bytes, now_ms, time_of);
+            Survey {
+                last: last_within(retention),
+                is_overdue: last_within(retention.with_tolerance(&kept)).is_some(),
+                segments: kept,
+            }
         });
         found.await.map_err(|_| RoundError::Ending)
     }
@@ -309,6 +314,16 @@ impl RetentionTask {
     }
 }
 
+/// The segments, compared with the limits.
+struct Survey {
+    /// The closed segments, starting at the first that holds a kept entry.
+    segments: Vec<ClosedSegment>,
+    /// The last log index to be deleted.
+    last: Option<u64>,
+    /// Whether a limit is exceeded by more than its tolerance.
+    is_overdue: bool,
+}
+
 /// The wait for followers and backups that are being sent the base. They need the entries after it
 /// next.
 struct TransferDelay {
@@ -341,42 +356,6 @@ enum RoundError {
     Ending,
 }
 
-/// Choice of the snapshot that the remaining history is based on.
-#[derive(Debug, PartialEq, Eq)]
-enum Base {
-    /// The snapshot at this index. There is a newer one, so the entries that this one
-    /// covers can be deleted.
-    At(u64),
-    /// The newest snapshot could be the base, but no newer one can be taken, because no entries
-    /// were applied after it.
-    Alone,
-    /// No usable snapshot yet; a later round may find one.
-    Later,
-    /// No usable snapshot, but there are new entries, so a snapshot can be taken.
-    Missing,
-}
-
-/// Chooses the base, given that all entries through `last` may be deleted. `indexes` are the
-/// snapshots' log indexes, in ascending order. `history_start` is the first index of the
-/// history, and `applied` is the last applied index.
-fn next_base(indexes: &[u64], last: u64, history_start: u64, applied: Option<u64>) -> Base {
-    let Some((newest, older)) = indexes.split_last() else {
-        // A node that has just started may not know yet what is committed.
-        return applied.map_or(Base::Later, |_| Base::Missing);
-    };
-    let mut usable = older.iter().filter(|index| **index >= history_start);
-    if let Some(base) = usable.clone().rfind(|index| **index <= last) {
-        return Base::At(*base);
-    }
-    if applied == Some(*newest) && (history_start..=last).contains(newest) {
-        return Base::Alone;
-    }
-    if usable.next().is_some() || *newest > last || applied <= Some(*newest) {
-        return Base::Later;
-    }
-    Base::Missing
-}
-
 /// Returns the time with which the entry at `index` was stamped. `None` if the entry is
 /// Raft's own or cannot be read.
 fn stamp_of(log: &PartitionLog, index: u64) -> Option<u64> {
@@ -407,28 +386,6 @@ fn log_time_at(replica: &Replica, index: u64) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// Returns segments of 100 bytes each, which end with the log indexes 10, 20 and so on.
-    /// The third has nothing of the partition.
-    fn segments() -> Vec<ClosedSegment> {
-        [Some(10), Some(20), None, Some(40), Some(50)]
-            .into_iter()
-            .zip(1..)
-            .map(|(last_index, number)| ClosedSegment {
-                number,
-                bytes: 100,
-                last_index,
-            })
-            .collect()
-    }
-
-    fn last_to_go(max_age_seconds: Option<u64>, max_bytes: Option<u64>) -> Option<u64> {
-        let retention = Retention {
-            max_age: max_age_seconds.map(Duration::from_secs),
-            max_bytes,
-        };
-        retention.last_to_go(&segments(), 50, 60_000, |index| Some(index * 1_000))
-    }
-
     #[tokio::test(start_paused = true)]
     async fn a_transfer_delays_the_retention_for_a_limited_time() {
         let mut delay = TransferDelay::new();
@@ -437,76 +394,5 @@ mod tests {
         assert!(!delay.applies(true));
         assert!(!delay.applies(false));
         assert!(delay.applies(true), "the next transfer has its own time");
-    }
-
-    #[test]
-    fn without_limits_no_segment_is_deleted() {
-        assert!(Retention::default().is_for_ever());
-        assert_eq!(last_to_go(None, None), None);
-    }
-
-    #[test]
-    fn the_oldest_segments_are_deleted_while_over_the_size_limit() {
-        assert_eq!(last_to_go(None, Some(550)), None);
-        assert_eq!(last_to_go(None, Some(549)), Some(10));
-        assert_eq!(last_to_go(None, Some(350)), Some(20));
-        // The segment without entries is deleted with those before it, so its bytes no
-        // longer count.
-        assert_eq!(last_to_go(None, Some(249)), Some(40));
-        // The open segment is never deleted.
-        assert_eq!(last_to_go(None, Some(0)), Some(50));
-    }
-
-    #[test]
-    fn a_segment_is_deleted_once_its_last_entry_is_too_old() {
-        assert_eq!(last_to_go(Some(50), None), None);
-        assert_eq!(last_to_go(Some(49), None), Some(10));
-        assert_eq!(last_to_go(Some(15), None), Some(40));
-    }
-
-    #[test]
-    fn either_the_age_or_the_size_limit_triggers_deletion() {
-        assert_eq!(last_to_go(Some(49), Some(350)), Some(20));
-        assert_eq!(last_to_go(Some(15), Some(549)), Some(40));
-    }
-
-    #[test]
-    fn the_base_snapshot_is_never_the_only_snapshot() {
-        let applied = Some(200);
-        assert_eq!(next_base(&[], 100, 0, applied), Base::Missing);
-        // Nothing is applied, so there is nothing to take a snapshot of.
-        assert_eq!(next_base(&[], 100, 0, None), Base::Later);
-        assert_eq!(next_base(&[40, 90, 130], 100, 0, applied), Base::At(90));
-        assert_eq!(next_base(&[40, 90], 100, 0, applied), Base::At(40));
-        assert_eq!(next_base(&[130], 100, 0, applied), Base::Later);
-        assert_eq!(next_base(&[120, 130], 100, 0, applied), Base::Later);
-        // A snapshot can be the base only if a newer snapshot exists.
-        assert_eq!(next_base(&[90], 100, 0, applied), Base::Missing);
-        // Nothing was applied after the snapshot, so another one would be the same.
-        assert_eq!(next_base(&[90], 100, 0, Some(90)), Base::Alone);
-        assert_eq!(next_base(&[90, 90], 100, 0, Some(90)), Base::At(90));
-        assert_eq!(next_base(&[90, 90], 100, 91, Some(90)), Base::Later);
-        // The snapshot at 40 is already the base, so it is not chosen again.
-        assert_eq!(next_base(&[40], 100, 41, applied), Base::Missing);
-        assert_eq!(next_base(&[40, 90], 100, 41, applied), Base::Missing);
-        assert_eq!(next_base(&[40, 90, 95], 100, 41, applied), Base::At(90));
-        assert_eq!(next_base(&[40, 130], 100, 41, applied), Base::Later);
-    }
-
-    #[test]
-    fn a_segment_of_unknown_age_is_kept_unless_a_later_one_expired() {
-        let retention = Retention {
-            max_age: Some(Duration::from_secs(1)),
-            max_bytes: None,
-        };
-        let found = retention.last_to_go(&segments(), 0, 60_000, |_| None);
-        assert_eq!(found, None);
-        // A segment of unknown age is at least as old as any later segment.
-        for (known, expected) in [(20, Some(20)), (50, Some(50))] {
-            let found = retention.last_to_go(&segments(), 0, 60_000, |index| {
-                (index == known).then_some(index * 1_000)
-            });
-            assert_eq!(found, expected);
-        }
     }
 }

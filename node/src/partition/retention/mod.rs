@@ -3,12 +3,13 @@
 
 mod deletion;
 mod dormant_tail;
+mod policy;
 mod rebuild_records;
 mod rebuild_snapshot;
 mod snapshots;
 
-pub(crate) use deletion::Retention;
 pub(super) use deletion::RetentionTask;
+pub(crate) use policy::Retention;
 pub(crate) use rebuild_records::RebuildRecordsError;
 pub(crate) use rebuild_records::{
     apply as apply_stored, fill_gap as fill_records, replay as replay_stored,

@@ -1,12 +1,10 @@
-//! Recovery from an older snapshot, after the newest was lost.
+//! Deriving a snapshot from an older one: for retention, and after the newest was lost.
 //!
 //! When openraft starts, it applies the entries after the newest snapshot. Its log may be
 //! purged up to that snapshot, so losing the snapshot can leave a gap between the previous
 //! snapshot and the log. This node may still have the purged entries as history. It applies
 //! them to the older state, and writes the result as a new snapshot that ends where openraft's
 //! log begins. If the history does not reach back far enough, the partition does not start.
-
-use std::ops::Range;
 
 use huntlog_machine::Machine;
 use huntlog_raft::{MachineRules, SnapshotDescription};
@@ -24,32 +22,43 @@ pub(in crate::partition) async fn rebuild_snapshot(
     if range.is_empty() {
         return Ok(());
     }
-    let rules = rules.clone();
-    huntlog_raft::blocking::spawn_blocking(move || write_snapshot(&log, &snapshots, range, &rules))
+    tracing::warn!(
+        partition = log.id().0,
+        ?range,
+        "the newest readable snapshot is older than the purge point; rebuilding it from the retained log"
+    );
+    derive_snapshot(log, snapshots, range.end - 1, rules.clone()).await
+}
+
+/// Writes the snapshot of a past log `index`, by a replay from the snapshot before it.
+pub(super) async fn derive_snapshot(
+    log: PartitionLog,
+    snapshots: SnapshotStore,
+    index: u64,
+    rules: MachineRules,
+) -> Result<(), RebuildRecordsError> {
+    huntlog_raft::blocking::spawn_blocking(move || write_snapshot(&log, &snapshots, index, &rules))
         .await?
 }
 
 fn write_snapshot(
     log: &PartitionLog,
     snapshots: &SnapshotStore,
-    range: Range<u64>,
+    index: u64,
     rules: &MachineRules,
 ) -> Result<(), RebuildRecordsError> {
-    tracing::warn!(
-        partition = log.id().0,
-        ?range,
-        "the newest readable snapshot is older than the purge point; rebuilding it from the retained log"
-    );
-    let (mut machine, mut description) = newest_state(log, snapshots, rules)?;
-    replay(log, &mut machine, range, |applied| {
+    let (mut machine, mut description) = state_before(log, snapshots, index, rules)?;
+    let next = machine.view().last_applied().map_or(0, |id| id.index + 1);
+    replay(log, &mut machine, next..index + 1, |applied| {
         for (entry, _) in applied {
             description.advance(&entry)?;
         }
         Ok(())
     })?;
-    let last = log
-        .last_purged()
-        .expect("only what was purged is brought forward");
+    let last = machine
+        .view()
+        .last_applied()
+        .expect("at least one entry was replayed");
     let mut writer =
         snapshots.create(log.id(), last, description.encode(machine.view().level()))?;
     machine
@@ -60,13 +69,15 @@ fn write_snapshot(
     Ok(())
 }
 
-/// Returns the state of the newest snapshot, or an empty one.
-fn newest_state(
+/// Returns the state of the last snapshot before `index`, or an empty one.
+fn state_before(
     log: &PartitionLog,
     snapshots: &SnapshotStore,
+    index: u64,
     rules: &MachineRules,
 ) -> Result<(Machine, SnapshotDescription), RebuildRecordsError> {
-    let Some(info) = snapshots.newest(log.id()) else {
+    let mut all = snapshots.list(log.id()).into_iter();
+    let Some(info) = all.rfind(|info| info.log_id.index < index) else {
         return Ok((rules.empty(log.id()), SnapshotDescription::default()));
     };
     let mut reader = snapshots.open(&info)?;

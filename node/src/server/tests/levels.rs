@@ -24,7 +24,7 @@ impl Platform for Release {
 const OLD: LevelRange = LevelRange::UNTOLD;
 const NEW: LevelRange = LevelRange::SUPPORTED;
 /// The first release that reads the latest level.
-const RELEASE: &str = "0.11.0";
+const RELEASE: &str = "0.12.0";
 
 async fn start(levels: &[LevelRange]) -> Nodes {
     let platforms = (1..).zip(levels).map(|(id, levels)| {

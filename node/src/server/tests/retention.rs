@@ -105,3 +105,60 @@ async fn an_idle_partition_without_history_survives_a_damaged_snapshot() {
     write_until_idle_entries_are_gone(&nodes).await;
     nodes.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_keeps_its_limit_though_no_snapshot_is_near_it() {
+    const NODE: NodeId = NodeId(1);
+    const MAX_BYTES: u64 = 10 * SEGMENT_BYTES;
+    let mut nodes = start(1, |config| config.retention.max_bytes = MAX_BYTES).await;
+    let storage = nodes.running[&NODE].storage.clone();
+    let log = storage.partition(PartitionId(0));
+    let log_bytes = || {
+        let (closed, open_bytes) = log.segments();
+        open_bytes + closed.iter().map(|segment| segment.bytes).sum::<u64>()
+    };
+    for number in 0..800 {
+        let partition = nodes.partition(NODE);
+        let response = partition
+            .submit(opening(&format!("{number:0100}")))
+            .expect("room");
+        response.await.expect("a response").expect("applied");
+        if number == 1 {
+            partition.take_snapshot(TIMEOUT).await.expect("taken");
+        }
+    }
+    let oldest = || storage.snapshots().list(log.id())[0].log_id.index;
+    let at_rest = async {
+        while log_bytes() > MAX_BYTES * 11 / 10 + 2 * SEGMENT_BYTES
+            || oldest() + 1 != log.history_start()
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(3 * TIMEOUT, at_rest)
+        .await
+        .expect("the log is at its limit");
+    assert!(
+        log_bytes() > MAX_BYTES - 2 * SEGMENT_BYTES,
+        "no more was deleted"
+    );
+
+    // The derived base alone leads to the same state.
+    let before = nodes
+        .partition(NODE)
+        .replica()
+        .digest_check()
+        .expect("applied");
+    nodes.stop(NODE).await;
+    for newer in &storage.snapshots().list(log.id())[1..] {
+        std::fs::remove_file(&newer.path).expect("removed");
+    }
+    nodes.start_node(NODE, 1).await;
+    all_ready(&nodes, NODE).await;
+    let view = nodes.partition(NODE).replica().machine().view().clone();
+    assert_eq!(
+        (view.digest_at(before.index), view.session_count()),
+        (Some(before.digest), 800)
+    );
+    nodes.stop_all().await;
+}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_raft::blocking::spawn_blocking;
-use huntlog_storage::PartitionLog;
+use huntlog_storage::{PartitionLog, Storage};
 
 use super::METRICS_INTERVAL;
 use crate::limits;
@@ -49,5 +49,16 @@ pub(in crate::server) async fn measure_log(log: PartitionLog, metrics: Arc<Metri
         if measured.await.is_err() {
             return;
         }
+    }
+}
+
+/// Measures the whole data directory periodically.
+pub(in crate::server) async fn measure_directory(storage: Storage, metrics: Arc<Metrics>) {
+    loop {
+        let storage = storage.clone();
+        if let Ok(bytes) = spawn_blocking(move || storage.directory_bytes()).await {
+            metrics.storage.directory_bytes.set(bytes);
+        }
+        tokio::time::sleep(LOG_SIZE_INTERVAL).await;
     }
 }

@@ -2,13 +2,15 @@
 
 mod fatal;
 mod gauges;
+mod keys;
 mod readiness;
 mod warnings;
 
 use std::time::Duration;
 
 pub(super) use fatal::{watch_digests, watch_raft, watch_tasks};
-pub(super) use gauges::{keep_earlier_metrics, measure_log, sample};
+pub(super) use gauges::{keep_earlier_metrics, measure_directory, measure_log, sample};
+pub(super) use keys::watch_keys;
 pub(super) use readiness::{await_partitions, become_ready, watch_leader};
 pub(super) use warnings::{
     watch_clock, watch_jobs, watch_members, watch_names, watch_platform, watch_writes,

@@ -58,6 +58,10 @@ pub(crate) trait Files: Send + Sync {
     /// Makes the directory's names durable.
     fn sync_dir(&self, dir: &str) -> io::Result<()>;
     fn space(&self) -> io::Result<DiskSpace>;
+    /// The disk space that the whole tree takes; 0 if it is not on a disk.
+    fn used_bytes(&self) -> u64 {
+        0
+    }
 }
 
 impl dyn Files + '_ {

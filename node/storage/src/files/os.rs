@@ -6,6 +6,7 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -38,6 +39,17 @@ impl OsFiles {
 fn is_root() -> bool {
     let users = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     rustix::process::geteuid().is_root() && users.split_whitespace().take(2).eq(["0", "0"])
+}
+
+/// Adds up the allocated blocks below `dir`, as `du` does. Files that vanish meanwhile count as empty.
+fn used_bytes(dir: &Path) -> u64 {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let sizes = entries.map(|entry| match entry.metadata() {
+        Ok(found) if found.is_dir() => used_bytes(&entry.path()),
+        Ok(found) => found.blocks() * 512,
+        Err(_) => 0,
+    });
+    sizes.sum()
 }
 
 impl Files for OsFiles {
@@ -90,6 +102,10 @@ impl Files for OsFiles {
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
         fs::File::open(self.path(dir))?.sync_all()
+    }
+
+    fn used_bytes(&self) -> u64 {
+        used_bytes(&self.path(""))
     }
 
     fn space(&self) -> io::Result<DiskSpace> {

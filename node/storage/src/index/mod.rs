@@ -2,30 +2,43 @@
 //! records can be derived again.
 //!
 //! [`Index`] defines the keys; a [`KeyValue`] stores them: sled in production, and in the
-//! simulation a map that can lose its last batches. Every kept entry must have its key: if
-//! a lookup does not find one, the index is damaged.
+//! simulation a map that can lose its last batches. If a lookup does not find a kept entry, the
+//! index is damaged.
+//!
+//! sled's memory follows its number of keys. So from data version 12 on, locations and small
+//! records are stored in blocks. Large records have their own keys, as all items had before.
 
 pub(crate) mod keys;
+mod lookup;
+mod maintenance;
+mod shrinking;
 #[cfg(feature = "simulation")]
 mod sim_store;
 mod sled_store;
 mod writer;
 
 pub(crate) use keys::entry::Location;
+pub(crate) use maintenance::Maintenance;
+pub(crate) use shrinking::ShrinkingStore;
 #[cfg(feature = "simulation")]
 pub use sim_store::SimIndex;
 pub(crate) use sled_store::SledStore;
 pub(crate) use writer::IndexWriter;
 
+use crate::data_version::BLOCKS_DATA_VERSION;
 use crate::error::is_full;
+use crate::limits::{BLOCK_ENTRIES, INDEX_BATCH_KEYS_MAX, MAINTENANCE_STEP_BYTES};
 use crate::ranges::RangeSet;
 use crate::segment::Position;
 use bytes::Bytes;
 use huntlog_ids::{LogId, PartitionId};
+use keys::block;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) const DIR: &str = "index";
 /// The file whose presence makes the next start rebuild the index.
@@ -94,17 +107,38 @@ pub(crate) trait KeyValue: Send + Sync {
     fn sync(&self) -> Result<(), IndexError>;
     /// Notes that the disk has failed, so that closing does not touch it again.
     fn forget(&self) {}
+    /// Does one step of giving unused space back to the file system. Returns whether that is done.
+    fn shrink(&self) -> Result<bool, IndexError> {
+        Ok(true)
+    }
 }
 
 /// The index, with typed keys and values, on top of a [`KeyValue`].
 #[derive(Clone)]
 pub(crate) struct Index {
     store: Arc<dyn KeyValue>,
+    writes_blocks: Arc<AtomicBool>,
+    /// Locked while items move into their block, since a lookup could miss them in both places.
+    converting: Arc<RwLock<()>>,
 }
 
 impl Index {
     pub(crate) fn new(store: Arc<dyn KeyValue>) -> Self {
-        Self { store }
+        Self {
+            store,
+            writes_blocks: Arc::default(),
+            converting: Arc::default(),
+        }
+    }
+
+    /// Writes the format of this data version from now on. The version must be durable.
+    pub(crate) fn set_data_version(&self, version: u32) {
+        self.writes_blocks
+            .store(version >= BLOCKS_DATA_VERSION, Ordering::Relaxed);
+    }
+
+    pub(crate) fn writes_blocks(&self) -> bool {
+        self.writes_blocks.load(Ordering::Relaxed)
     }
 
     pub(crate) fn apply(&self, changes: Changes) -> Result<(), IndexError> {
@@ -151,144 +185,37 @@ impl Index {
         keys::segment::decode(&value).ok_or_else(|| IndexError::malformed("a segment's count"))
     }
 
-    /// Locates consecutive entries from the start of `range`. Stops at the end of the range, at
-    /// the first missing entry, or at `max_bytes` of payload. The first entry may exceed
-    /// `max_bytes`.
-    pub(crate) fn locate(
-        &self,
-        partition: PartitionId,
-        range: Range<u64>,
-        max_bytes: usize,
-    ) -> Result<Vec<(u64, Location)>, IndexError> {
-        let mut found: Vec<(u64, Location)> = Vec::new();
-        let mut fault = None;
-        let mut bytes = 0;
-        let mut expected = range.start;
-        let keys = keys::entry::key(partition, range.start).to_vec()
-            ..keys::entry::key(partition, range.end).to_vec();
-        self.store.scan(keys, &mut |key, value| {
-            let (Some(index), Some(location)) =
-                (keys::entry::index_of(key), keys::entry::decode(value))
-            else {
-                fault = Some(IndexError::malformed("an entry's location"));
-                return false;
-            };
-            bytes += location.length as usize;
-            if index != expected || (bytes > max_bytes && !found.is_empty()) {
-                return false;
-            }
-            expected += 1;
-            found.push((index, location));
-            bytes < max_bytes
-        })?;
-        fault.map_or(Ok(found), Err)
-    }
-
-    /// Reads the existing records of a range in ascending order, until `max_bytes` is reached.
-    /// The byte limit never excludes the first record.
-    pub(crate) fn records(
-        &self,
-        partition: PartitionId,
-        range: Range<u64>,
-        max_bytes: usize,
-    ) -> Result<Vec<(u64, Bytes)>, IndexError> {
-        let mut found: Vec<(u64, Bytes)> = Vec::new();
-        let mut bytes = 0;
-        let mut open: Option<(u64, u16, keys::record::Assembly)> = None;
-        let mut fault = None;
-        let keys = keys::record::key(partition, range.start, 0).to_vec()
-            ..keys::record::key(partition, range.end, 0).to_vec();
-        self.store.scan(keys, &mut |key, value| {
-            let Some((index, chunk)) = keys::record::place_of(key) else {
-                fault = Some(IndexError::malformed("a record's key"));
-                return false;
-            };
-            match &mut open {
-                Some((of, next, assembly))
-                    if *of == index && *next == chunk && !assembly.is_whole() =>
-                {
-                    assembly.push(value);
-                    *next += 1;
-                }
-                // The remaining chunks are from a longer record that was overwritten.
-                Some((of, _, assembly)) if *of == index && assembly.is_whole() => return true,
-                _ if chunk == 0 => {
-                    if let Err(error) = close(open.take(), &mut found, &mut bytes) {
-                        fault = Some(error);
-                        return false;
-                    }
-                    if bytes >= max_bytes && !found.is_empty() {
-                        return false;
-                    }
-                    let Some(assembly) = keys::record::Assembly::begin(value) else {
-                        fault = Some(IndexError::malformed("a record"));
-                        return false;
-                    };
-                    open = Some((index, 1, assembly));
-                }
-                _ => {
-                    fault = Some(IndexError::Damage(format!(
-                        "chunk {chunk} of the record of entry {index} has no predecessor"
-                    )));
-                    return false;
-                }
-            }
-            true
-        })?;
-        if let Some(fault) = fault {
-            return Err(fault);
-        }
-        close(open, &mut found, &mut bytes)?;
-        Ok(found)
-    }
-
-    /// Removes the entries and records of a range of log indexes, in steps that keep
-    /// readers waiting only briefly.
-    pub(crate) fn remove_range(
-        &self,
-        partition: PartitionId,
-        range: Range<u64>,
-    ) -> Result<(), IndexError> {
-        for (from, to) in [
-            (
-                keys::entry::key(partition, range.start).to_vec(),
-                keys::entry::key(partition, range.end).to_vec(),
-            ),
-            (
-                keys::record::key(partition, range.start, 0).to_vec(),
-                keys::record::key(partition, range.end, 0).to_vec(),
-            ),
+    /// Removes some of the keys of a range of log indexes, and returns whether there were any.
+    /// Blocks that reach beyond the range stay.
+    fn remove_some(&self, partition: PartitionId, range: Range<u64>) -> Result<bool, IndexError> {
+        let whole_blocks = range.start.next_multiple_of(BLOCK_ENTRIES).min(range.end)..range.end;
+        let keys_of =
+            |range: &Range<u64>, key: &dyn Fn(u64) -> Vec<u8>| key(range.start)..key(range.end);
+        let mut changes = Changes::default();
+        for keys in [
+            keys_of(&range, &|index| keys::entry::key(partition, index).into()),
+            keys_of(&range, &|index| {
+                keys::record::key(partition, index, 0).into()
+            }),
+            keys_of(&whole_blocks, &|index| {
+                block::key::<Location>(partition, index).into()
+            }),
+            keys_of(&whole_blocks, &|index| {
+                block::key::<Bytes>(partition, index).into()
+            }),
         ] {
-            loop {
-                let mut changes = Changes::default();
-                self.store.scan(from.clone()..to.clone(), &mut |key, _| {
-                    changes.remove(key);
-                    changes.len() < crate::limits::INDEX_BATCH_KEYS_MAX
-                })?;
-                if changes.len() == 0 {
-                    break;
-                }
-                self.store.apply(changes)?;
-            }
+            let mut bytes = 0;
+            self.store.scan(keys, &mut |key, value| {
+                changes.remove(key);
+                bytes += value.len();
+                changes.len() < INDEX_BATCH_KEYS_MAX && bytes < MAINTENANCE_STEP_BYTES
+            })?;
         }
-        Ok(())
+        if changes.len() == 0 {
+            return Ok(false);
+        }
+        self.store.apply(changes).map(|()| true)
     }
-}
-
-fn close(
-    open: Option<(u64, u16, keys::record::Assembly)>,
-    found: &mut Vec<(u64, Bytes)>,
-    bytes: &mut usize,
-) -> Result<(), IndexError> {
-    let Some((index, _, assembly)) = open else {
-        return Ok(());
-    };
-    let record = assembly
-        .finish()
-        .ok_or_else(|| IndexError::Damage(format!("the record of entry {index} is incomplete")))?;
-    *bytes += record.len();
-    found.push((index, record));
-    Ok(())
 }
 
 /// The index changes that follow from one batch, or from one replayed segment.
@@ -313,6 +240,6 @@ pub(crate) enum IndexOperation {
         partition: PartitionId,
         range: Range<u64>,
     },
-    /// History that was released, with its records.
+    /// History that was released, with its records. [`Maintenance`] removes the keys later.
     Release { partition: PartitionId, before: u64 },
 }

@@ -74,7 +74,7 @@ impl SledStore {
 
 /// Waits for the threads of a database that this process has just closed. They can hold its lock
 /// a little longer, and a failure to open would lead to a needless rebuild of the index.
-fn wait_until_unlocked(path: &Path) {
+pub(super) fn wait_until_unlocked(path: &Path) {
     // sled reports every error itself, also a lock that is still held after the timeout.
     let Ok(file) = fs::File::open(path) else {
         return;
@@ -134,7 +134,7 @@ fn caught<T>(run: impl FnOnce() -> T) -> std::thread::Result<T> {
     result
 }
 
-fn disk(operation: &'static str) -> impl Fn(std::io::Error) -> IndexError {
+pub(super) fn disk(operation: &'static str) -> impl Fn(std::io::Error) -> IndexError {
     move |error| IndexError::Disk {
         operation,
         kind: error.kind(),

@@ -254,16 +254,14 @@ impl Comparison<'_> {
         state: &PartitionState,
     ) -> Result<RecordsInspection, IndexError> {
         let mut claims = self.index.claims(partition)?;
-        claims.cut_below(state.history.first().map_or(0, |range| range.start));
+        claims.cut_below(state.kept_start());
         for range in claims.iter() {
             let mut at = range.start;
             while at < range.end {
                 let found = self.index.records(partition, at..range.end, STEP_BYTES)?;
-                let gap = found.iter().zip(at..).find(|((index, _), at)| index != at);
-                let missing = gap.map(|(_, at)| at).or(found.is_empty().then_some(at));
-                if let Some(missing) = missing {
+                if found.is_empty() {
                     return Err(IndexError::Damage(format!(
-                        "the record of entry {missing} of partition {partition} is missing"
+                        "the record of entry {at} of partition {partition} is missing"
                     )));
                 }
                 at += found.len() as u64;

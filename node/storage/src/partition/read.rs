@@ -150,11 +150,19 @@ impl PartitionLog {
     }
 
     /// Returns the number and the size on disk of the first entries of `range`, up to about
-    /// `max_bytes`. It stops at an entry that is not indexed yet; `None` if the index cannot be
-    /// read. Blocks.
+    /// `max_bytes`. `None` if the index cannot be read. Blocks.
     pub fn measure(&self, range: Range<u64>, max_bytes: usize) -> Option<(u64, u64)> {
         let index = self.pipeline().open_index().ok()?;
-        let places = index.locate(self.partition.id, range, max_bytes).ok()?;
+        let places = index
+            .locate(self.partition.id, range.clone(), max_bytes)
+            .ok()?;
+        if places.is_empty() {
+            // The newest entries wait in memory until there are enough for a block.
+            let live = self.partition.live.read();
+            let waiting = range.map_while(|index| live.tail.get(&index));
+            let sizes = waiting.map(|tail| (tail.entry.payload.len() + FRAME_HEADER_BYTES) as u64);
+            return Some((sizes.clone().count() as u64, sizes.sum()));
+        }
         let sizes = places
             .iter()
             .map(|(_, place)| u64::from(place.length) + FRAME_HEADER_BYTES as u64);

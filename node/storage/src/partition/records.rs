@@ -74,17 +74,17 @@ impl PartitionLog {
                 .pending_records(self.partition.id, at..range.end);
             let disk_end = pending.first().map_or(range.end, |(index, _)| *index);
             if at < disk_end {
-                let read = index
-                    .records(
-                        self.partition.id,
-                        at..disk_end,
-                        max_bytes.saturating_sub(bytes),
-                    )
-                    .map_err(|fault| self.pipeline().fail_index(fault))?;
-                if read.first().is_none_or(|(first, _)| *first != at) {
-                    if !self.partition.live.read().claims.contains(at) {
-                        return Ok(found);
-                    }
+                let read = index.records(
+                    self.partition.id,
+                    at..disk_end,
+                    max_bytes.saturating_sub(bytes),
+                );
+                // Records that were released meanwhile can be half removed, which is no damage.
+                if !self.partition.live.read().claims.contains(at) {
+                    return Ok(found);
+                }
+                let read = read.map_err(|fault| self.pipeline().fail_index(fault))?;
+                if read.is_empty() {
                     let fault = format!(
                         "the record of entry {at} of partition {} is missing",
                         self.partition.id
@@ -92,9 +92,6 @@ impl PartitionLog {
                     return Err(self.pipeline().fail_index(IndexError::Damage(fault)).into());
                 }
                 for (index, record) in read {
-                    if index != at {
-                        break;
-                    }
                     at += 1;
                     bytes += record.len();
                     found.push((index, record));

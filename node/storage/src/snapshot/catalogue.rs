@@ -95,6 +95,8 @@ pub(crate) struct Catalogue {
     pub(super) files: Arc<dyn Files>,
     snapshots: Mutex<BTreeMap<SortKey, SnapshotInfo>>,
     temporary_files: AtomicU64,
+    /// The log index of the snapshot up to which each partition is about to delete its history.
+    pub(super) next_bases: Mutex<BTreeMap<PartitionId, u64>>,
 }
 
 /// The partition, log index, term, leader and file name of a snapshot.
@@ -141,6 +143,7 @@ impl Catalogue {
             files: files.clone(),
             snapshots: Mutex::new(snapshots),
             temporary_files: AtomicU64::new(0),
+            next_bases: Mutex::default(),
         })
     }
 
@@ -194,18 +197,21 @@ impl Catalogue {
             .map(|info| info.log_id.index)
             .collect();
         indexes.dedup();
-        let surplus = thinning::surplus(&indexes, history);
-        for old in self
-            .list(info.partition)
-            .into_iter()
-            .filter(|old| surplus.contains(&old.log_id.index))
-        {
+        let next_base = self.next_bases.lock().get(&info.partition).copied();
+        let surplus = thinning::surplus(&indexes, history, next_base);
+        self.remove_where(info.partition, |index| surplus.contains(&index));
+        Ok(())
+    }
+
+    /// Removes the partition's snapshots whose log indexes are obsolete.
+    pub(super) fn remove_where(&self, partition: PartitionId, is_obsolete: impl Fn(u64) -> bool) {
+        let snapshots = self.list(partition).into_iter();
+        for old in snapshots.filter(|old| is_obsolete(old.log_id.index)) {
             self.snapshots.lock().remove(&sort_key(&old));
-            if let Err(error) = files.remove_gradually(&old.name()) {
+            if let Err(error) = self.files.remove_gradually(&old.name()) {
                 tracing::warn!(file = %old.path.display(), %error, "an obsolete snapshot could not be removed, and stays until the next start");
             }
         }
-        Ok(())
     }
 
     pub(super) fn contains(&self, info: &SnapshotInfo) -> bool {

@@ -74,6 +74,23 @@ impl SnapshotStore {
         file.publish_as(SnapshotInfo { path, ..*info })
     }
 
+    /// Keeps the partition's snapshot at `log_index` from being thinned out, until the next call.
+    /// The snapshot need not exist yet.
+    pub fn keep_as_next_base(&self, partition: PartitionId, log_index: u64) {
+        self.catalogue
+            .next_bases
+            .lock()
+            .insert(partition, log_index);
+    }
+
+    /// Removes the snapshots from which no replay reaches `first_kept`, except the newest. The release
+    /// of the earlier entries must be durable. Blocks.
+    pub fn remove_unreachable(&self, partition: PartitionId, first_kept: u64) {
+        let newest = self.newest(partition).map_or(0, |info| info.log_id.index);
+        self.catalogue
+            .remove_where(partition, |index| index + 1 < first_kept && index < newest);
+    }
+
     pub fn newest(&self, partition: PartitionId) -> Option<SnapshotInfo> {
         self.list(partition).pop()
     }

@@ -7,6 +7,7 @@
     reason = "a test panics where it fails; its numbers are small; histories are lists of ranges"
 )]
 
+mod blocks;
 mod crash;
 mod damage;
 mod data_versions;

@@ -6,6 +6,9 @@ use huntlog_storage::{
 };
 use std::sync::mpsc;
 
+/// The first data version whose index has blocks.
+pub(crate) const BLOCKS: u32 = 12;
+
 pub(crate) fn id(term: u64, index: u64) -> LogId {
     LogId {
         term,

@@ -224,6 +224,9 @@ pub(crate) struct LoadArguments {
     /// this can use up all that the identity may have.
     #[arg(long, value_enum, value_name = "PROTOCOL", conflicts_with_all = ["rate", "verify", "connections"])]
     pub keys: Option<Protocol>,
+    /// Keep the keys for ten minutes instead of a day.
+    #[arg(long, requires = "keys", conflicts_with_all = ["rate", "verify", "connections"])]
+    pub short_window: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -52,14 +52,16 @@ impl From<EventOutcome> for proto::EventOutcome {
 pub(super) struct HttpCaller {
     address: String,
     timeout: Duration,
+    has_short_window: bool,
     connection: Option<SendRequest<String>>,
 }
 
 impl HttpCaller {
-    pub(super) fn new(address: String, timeout: Duration) -> Self {
+    pub(super) fn new(address: String, timeout: Duration, has_short_window: bool) -> Self {
         Self {
             address,
             timeout,
+            has_short_window,
             connection: None,
         }
     }
@@ -106,11 +108,14 @@ impl HttpCaller {
             }
         };
         let events = Vec::from_iter(events.iter().map(huntlog_json::Event::from));
-        let request = Request::post("/v1/events")
+        let mut request = Request::post("/v1/events")
             .header(header::HOST, &self.address)
             .header(header::CONTENT_TYPE, "application/json")
-            .header("idempotency-key", key)
-            .body(serde_json::to_string(&events)?)?;
+            .header("idempotency-key", key);
+        if self.has_short_window {
+            request = request.header("idempotency-window", "short");
+        }
+        let request = request.body(serde_json::to_string(&events)?)?;
         connection.ready().await?;
         let (head, body) = connection.send_request(request).await?.into_parts();
         let body = serde_json::from_slice(&body.collect().await?.to_bytes())?;

@@ -141,12 +141,16 @@ impl Load {
                 let turns = (first as u64..)
                     .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
                     .skip(callers.len() % spread);
+                let is_short = self.arguments.short_window;
                 let caller = match self.arguments.keys {
                     None => Caller::Sessions(Arc::clone(&self.producers)),
+                    Some(Protocol::Grpc) if is_short => {
+                        Caller::Keyed(self.client.with_short_keys())
+                    }
                     Some(Protocol::Grpc) => Caller::Keyed(self.client.clone()),
                     Some(Protocol::Http) => {
                         let leader = self.leaders[first % self.leaders.len()].clone();
-                        Caller::Http(HttpCaller::new(leader, self.client.timeout()))
+                        Caller::Http(HttpCaller::new(leader, self.client.timeout(), is_short))
                     }
                 };
                 callers.spawn(call_in_turn(caller, turns, Arc::clone(run)));

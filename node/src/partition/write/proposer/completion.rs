@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{BatchResult, CommandResult};
+use huntlog_machine::{BatchResult, CommandResult, Refusal};
 use huntlog_raft::{EntryResults, Proposal, ProposalError};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -62,6 +62,7 @@ pub(super) fn respond(
         result,
         log_index,
         time_ms,
+        key_shortage: None,
         trace: None,
     };
     let mut to_look_up = Vec::new();
@@ -70,6 +71,11 @@ pub(super) fn respond(
         match result {
             CommandResult::Batch(dropped @ BatchResult::DuplicateDropped { .. }) => {
                 to_look_up.push((submission, dropped));
+            }
+            CommandResult::Batch(BatchResult::Refused(Refusal::KeysFull { .. })) => {
+                let mut refused = committed(result);
+                refused.key_shortage = replica.machine().key_shortage(&submission.command);
+                submission.respond(refused, metrics);
             }
             result => submission.respond(committed(result), metrics),
         }

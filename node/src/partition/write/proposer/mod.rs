@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::{CommandResult, EncodedCommand, EntryBuilder};
+use huntlog_machine::{CommandResult, EncodedCommand, EntryBuilder, KeyShortage};
 use huntlog_raft::RaftGroup;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -40,6 +40,8 @@ pub struct Committed {
     pub log_index: u64,
     /// The log's time once that entry is applied, in milliseconds since 1970.
     pub time_ms: u64,
+    /// The cause, if the batch was refused because a table of idempotency keys is full.
+    pub(crate) key_shortage: Option<KeyShortage>,
     /// The trace of a client's batch, which ends once the caller is done with this result.
     trace: Option<Box<AppendTrace>>,
 }

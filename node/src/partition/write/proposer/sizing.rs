@@ -85,6 +85,10 @@ impl Proposer {
     /// bytes. Beside a cold partition, entries are few and small, so that a hot partition's backlog
     /// waits in its own queue, and not in those that all partitions share (I15).
     pub(super) fn entry_limits(&self, replica: &Replica) -> (u32, usize) {
+        #[cfg(feature = "planted-bugs")]
+        if huntlog_planted::wants_single_entries() {
+            return (1, 0);
+        }
         let commits = *self.shared.commits.lock();
         match replica.budgets.activity.neighbours_of(replica.log().id()) {
             Neighbours::Idle if gains_by_waiting(&self.shared.queue.lock().waiting, &commits) => {

@@ -20,6 +20,10 @@ pub(crate) fn key(partition: PartitionId, index: u64) -> [u8; 13] {
     key
 }
 
+pub(crate) fn partition_of(key: &[u8]) -> Option<PartitionId> {
+    be_u32(key, 1).map(PartitionId)
+}
+
 pub(crate) fn index_of(key: &[u8]) -> Option<u64> {
     (key.len() == 13).then(|| be_u64(key, 5)).flatten()
 }

@@ -1,10 +1,12 @@
 //! The keys of the index; each kind has its own file. The tags are stored on disk, so never
 //! reuse one.
 
+pub(crate) mod block;
 pub(crate) mod claims;
 pub(crate) mod committed;
 pub(crate) mod cursor;
 pub(crate) mod entry;
+pub(crate) mod peak;
 pub(crate) mod record;
 pub(crate) mod segment;
 
@@ -14,6 +16,9 @@ pub(crate) const TAG_CURSOR: u8 = 3;
 pub(crate) const TAG_COMMITTED: u8 = 4;
 pub(crate) const TAG_CLAIMS: u8 = 5;
 pub(crate) const TAG_SEGMENT: u8 = 6;
+pub(crate) const TAG_LOCATION_BLOCK: u8 = 7;
+pub(crate) const TAG_RECORD_BLOCK: u8 = 8;
+pub(crate) const TAG_PEAK: u8 = 9;
 
 /// Reads a big-endian integer. Keys are big-endian so that they sort as numbers do.
 fn be_u32(bytes: &[u8], at: usize) -> Option<u32> {

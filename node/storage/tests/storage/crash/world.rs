@@ -2,7 +2,7 @@
 //! state after a crash.
 
 use crate::model::{Model, Op};
-use crate::samples::{entry, identify};
+use crate::samples::{BLOCKS, entry, identify};
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
@@ -105,6 +105,7 @@ impl World {
         Options {
             segment_bytes,
             tail_bytes: 4000,
+            data_version_max: BLOCKS,
             reserve_bytes: if self.random.one_in(2) { 0 } else { 3000 },
             ..Options::default()
         }
@@ -326,6 +327,10 @@ impl World {
     }
 
     fn act(&mut self, storage: &Storage) {
+        // Most worlds convert their index at some time. A crash can make this fail.
+        if self.random.one_in(200) {
+            drop(storage.raise_data_version(BLOCKS, "0.12.0"));
+        }
         let id = self.random.below(u64::from(PARTITIONS)) as u32;
         let log = storage.partition(PartitionId(id));
         match self.random.below(24) {

@@ -1,0 +1,121 @@
+//! The index's background work, in steps so short that no append waits for one.
+//!
+//! It removes the keys of released history, moves the items of earlier data versions into blocks,
+//! and then shrinks the file. Each step is atomic, and a start finds out what is left to do.
+
+use super::keys::{self, block};
+use super::{Changes, Index, IndexError, IndexWriter};
+use crate::limits::{BLOCK_ENTRIES, BLOCK_RECORD_BYTES_MAX};
+use huntlog_ids::PartitionId;
+use std::collections::BTreeMap;
+
+/// The log indexes that one step converts.
+const CONVERSION_STEP: u64 = 4 * BLOCK_ENTRIES;
+
+pub(crate) struct Maintenance {
+    /// For each partition, the log index below which keys may remain to be removed.
+    released: BTreeMap<PartitionId, u64>,
+    is_shrinking: bool,
+}
+
+impl Maintenance {
+    /// Resumes the work after a start, given the first kept log index of each partition.
+    pub(crate) fn resume(mut released: BTreeMap<PartitionId, u64>) -> Self {
+        released.retain(|_, before| *before > 0);
+        Self {
+            released,
+            is_shrinking: false,
+        }
+    }
+
+    pub(crate) fn note_release(&mut self, partition: PartitionId, before: u64) {
+        self.released.insert(partition, before);
+    }
+
+    /// Protects a new entry. A log that was truncated to nothing can begin again at any index.
+    pub(crate) fn note_entry(&mut self, partition: PartitionId, index: u64) {
+        if let Some(before) = self.released.get_mut(&partition) {
+            *before = index.min(*before);
+        }
+    }
+
+    /// Does one step, and returns whether there is more to do. `entries` counts those that are kept.
+    pub(crate) fn step(&mut self, index: &Index, entries: u64) -> Result<bool, IndexError> {
+        while let Some((partition, before)) = self.released.first_key_value() {
+            if index.remove_some(*partition, 0..*before)? {
+                return Ok(true);
+            }
+            self.released.pop_first();
+        }
+        if index.writes_blocks() && index.convert_some()? {
+            return Ok(true);
+        }
+        // sled reuses free space, so a log that stays near its limit needs no shrinking.
+        self.is_shrinking |= entries < index.peak()? / 2;
+        if self.is_shrinking && index.store.shrink()? {
+            self.is_shrinking = false;
+            index.set_peak(entries)?;
+        }
+        Ok(self.is_shrinking)
+    }
+}
+
+impl Index {
+    fn peak(&self) -> Result<u64, IndexError> {
+        let value = self.store.get(&keys::peak::KEY)?;
+        Ok(value
+            .and_then(|value| keys::peak::decode(&value))
+            .unwrap_or(0))
+    }
+
+    fn set_peak(&self, entries: u64) -> Result<(), IndexError> {
+        let mut changes = Changes::default();
+        changes.put(&keys::peak::KEY, &keys::peak::value(entries));
+        self.apply(changes)
+    }
+
+    /// Records that the index has held this many entries.
+    pub(crate) fn raise_peak(&self, entries: u64) -> Result<(), IndexError> {
+        self.set_peak(entries.max(self.peak()?))
+    }
+
+    /// Moves the first entries that have their own keys into blocks, with their small records.
+    /// Returns whether there were any. An item that is in its block already is the newer one.
+    fn convert_some(&self) -> Result<bool, IndexError> {
+        let mut first = None;
+        self.store.scan(
+            vec![keys::TAG_ENTRY]..vec![keys::TAG_ENTRY + 1],
+            &mut |key, _| {
+                first = keys::entry::partition_of(key).zip(keys::entry::index_of(key));
+                false
+            },
+        )?;
+        let Some((partition, first)) = first else {
+            return Ok(false);
+        };
+        let end = block::range_of(first).start.saturating_add(CONVERSION_STEP);
+        let mut writer = IndexWriter::new(self);
+        for (index, location) in self.single_locations(partition, first..end)? {
+            writer
+                .locations
+                .slot(partition, index)?
+                .get_or_insert(location);
+            writer.changes.remove(&keys::entry::key(partition, index));
+
+            let key = keys::record::key(partition, index, 0);
+            let first_chunk = self.store.get(&key)?;
+            let record =
+                first_chunk.and_then(|chunk| keys::record::Assembly::begin(&chunk)?.finish());
+            if let Some(record) = record.filter(|record| record.len() <= BLOCK_RECORD_BYTES_MAX) {
+                writer.records.slot(partition, index)?.get_or_insert(record);
+                writer.changes.remove(&key);
+            }
+        }
+        // Only a new file frees the memory of the old keys, so ask for one.
+        writer
+            .changes
+            .put(&keys::peak::KEY, &keys::peak::value(u64::MAX));
+        let _no_lookup = self.converting.write();
+        writer.flush().map(|()| true)
+    }
+}

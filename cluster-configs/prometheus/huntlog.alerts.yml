@@ -122,6 +122,26 @@ groups:
           description: "Hunts start and end early by that lead. The log's time advances at half speed until the clocks reach it, so lockouts and retries take twice as long. Correct the clocks if they are behind. Otherwise the lead is gone after twice its length. Until then, start and finish hunts by command, and use `huntctl hunt reopen` on those that have ended early. If that takes too long, restore a backup to a time before the jump, which gives up the later events."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#log_time_ahead
+      - alert: HuntlogKeysFull
+        expr: 'max by (job) (huntlog_health{code="keys_full"} == 1)'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A partition's table of idempotency keys is full"
+          description: "New keys for custom events get `KEYS_FULL`. From feature level 12 on, guesses and organisers' events go on from a reserve. Send frequent events with `Idempotency-Window: short`, several in a request, or in a session. Only time frees keys: a restart or a deleted hunt does not."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#keys_full
+      - alert: HuntlogKeysFilling
+        expr: 'max by (job) (huntlog_health{code="keys_filling"} == 1)'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "At the present rate a partition runs out of idempotency keys"
+          description: "An identity can keep up 11 new keys a second, or 1,500 with the short window. A higher rate does no harm if it ends before a million keys. Send frequent events with `Idempotency-Window: short`, several in a request, or in a session."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#keys_filling
       - alert: HuntlogDiskNearlyFull
         expr: 'max by (job, instance) (huntlog_health{code="disk_nearly_full"} == 1 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 and huntlog_disk_free_bytes offset 2m)'
         for: 30s
@@ -559,7 +579,7 @@ groups:
           severity: warning
         annotations:
           summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, in batches or in sessions. Delete old hunts, or add a pool for further ones."
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure
@@ -769,7 +789,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node uses most of the memory that its machine or cgroup has"
-          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players and sessions."
+          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players, sessions and idempotency keys. Below feature level 12, each retained log entry also takes 65 bytes."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#memory_near_limit
       - alert: HuntlogDescriptorsNearLimit

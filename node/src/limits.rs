@@ -711,6 +711,10 @@ pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Smallest size limit that the retention accepts: two segments.
 pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
+/// The segments that retention replays before it deletes them and goes on.
+pub(crate) const RETENTION_REPLAY_SEGMENTS: usize = 64;
+/// The cost of beginning a run of a filtered read, as the bytes of log that take as long to read.
+pub(crate) const READ_RUN_COST_BYTES: usize = 4 * KIB;
 /// The widest gap between matching entries that a filtered read reads through, in entries.
 pub(crate) const READ_GAP_MAX: u64 = 4;
 /// The most runs of matching entries that a filtered read takes from the disk at a time.

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `scripts/test --all`: the parts that take too long for every change.
 
-parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http console notifier bugs seeds matrix disks catch-up)
+parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http console notifier bugs seeds matrix disks catch-up ageing)
 release_parts=(older-upgrades packages)
 chosen=()
 
@@ -89,7 +89,8 @@ long() {
             "$target/debug/huntlog-jepsen" matrix --short --out "$scratch/short"
             ;;
         upgrade)
-            upgrade_from "1b; \$b; d"
+            # One test needs the last release without fast failover.
+            upgrade_from "1b; /^v0.10.0 /b; \$b; d"
             jepsen-tests/python/environment "$target/python"
             test_clusters --include-ignored --nocapture upgrade:: an_upgraded_cluster version_skew_is \
                 --skip write_the --skip older_releases
@@ -152,6 +153,7 @@ long() {
             ;;
         disks) scripts/power-loss ;;
         catch-up) scripts/catch-up ;;
+        ageing) scripts/ageing cluster ;;
         packages) scripts/check-packages ;;
     esac
 }

@@ -2,11 +2,11 @@
 
 use huntlog_jepsen::Cluster;
 
-use crate::support::{end_offset, metric, run, run_text, until};
+use crate::support::{end_offset, metric_of, run, run_text, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_keyed_append_is_applied_once_and_reported() {
-    let cluster = Cluster::start_partitioned(1, 1).await.expect("a cluster");
+    let mut cluster = Cluster::start_partitioned(1, 1).await.expect("a cluster");
     let hunt = "title = 'T'\nclues = [{ id = 'c', answers = ['a'], points = 1 }]\n";
     std::fs::write(cluster.dir().join("h.toml"), hunt).expect("written");
     run(&cluster, "hunt create h --file h.toml").await.done();
@@ -34,13 +34,14 @@ async fn a_repeated_keyed_append_is_applied_once_and_reported() {
     append("--key=").await.misused("--key");
     assert_eq!(end_offset(&cluster).await, 3);
 
+    let node = cluster.node(1).spec().clone();
     for protocol in ["grpc", "http", "grpc --short-window", "http --short-window"] {
         let gauge = if protocol.contains("short") {
             "huntlog_short_idempotency_keys"
         } else {
             "huntlog_idempotency_keys"
         };
-        let keys = async || metric(&cluster, 1, gauge).await;
+        let keys = async || metric_of(&node, gauge).await;
         let keys_before = keys().await;
         let before = end_offset(&cluster).await;
         let load = "--batch 2 --in-flight 2 --warm-up 0s --duration 500ms";

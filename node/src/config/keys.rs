@@ -255,6 +255,8 @@ keys! {
     snapshot: SnapshotConfig {
         /// Take a snapshot after this many bytes of log, summed over all partitions. Higher values
         /// slow down restarts, lower values cause more writes. Taking a snapshot deletes no events.
+        /// With `retention.max_bytes`, the interval is at most a tenth of that limit or 64 MiB,
+        /// whichever is larger.
         every_bytes: u64 = Ok(256 << 20), number(1 << 20, 1 << 40);
         /// Also take a snapshot after this many seconds, if there are new entries.
         every_seconds: u64 = Ok(600), number(1, 7 * 24 * 3600);
@@ -266,7 +268,7 @@ keys! {
         /// lacks can be read from another that still has them. 0 keeps events forever.
         max_age_seconds: u64 = Ok(0), number(0, 100 * 366 * 24 * 3600);
         /// Delete the oldest events while the log is larger than this, at least 134217728 (128
-        /// MiB). The log can exceed the limit temporarily by about two segments of 64 MiB. 0 sets
+        /// MiB). The log can exceed the limit by a tenth and two segments of 64 MiB. 0 sets
         /// no limit.
         max_bytes: u64 = Ok(0), retention_bytes;
     }

@@ -193,6 +193,7 @@ impl Partition {
             storage: partition.storage.clone(),
             snapshot_every_bytes: snapshot_every.bytes,
             rules: parts.rules,
+            lost_base_reported: 0.into(),
         };
         partition.spawn_tasks(parts.peers, snapshot_every, retention_task, &parts.metrics);
         Ok(partition)

@@ -20,7 +20,7 @@ pub(crate) fn note(hunt: &str, text: &str) -> Value {
 }
 
 /// Returns a batch that starts `hunt` with `players`. Its clue `c` has the answer `a`.
-fn running_hunt(hunt: &str, players: &[&str]) -> Value {
+pub(crate) fn running_hunt(hunt: &str, players: &[&str]) -> Value {
     let definition = json!({"clues": [{"id": "c", "answers": ["a"], "points": 1}]});
     let mut events = vec![
         json!({"hunt": hunt, "hunt_created": {"definition": definition}}),
@@ -49,7 +49,7 @@ async fn with_retries(cluster: &Cluster, request: impl AsyncFn() -> Response) ->
 }
 
 /// Appends through the node `id`. All events must be accepted.
-async fn append(cluster: &Cluster, id: u64, key: &str, events: &Value) -> Value {
+pub(crate) async fn append(cluster: &Cluster, id: u64, key: &str, events: &Value) -> Value {
     let curl = Curl::of(cluster, id);
     let appended = with_retries(cluster, async || curl.post(key, events).await).await;
     for outcome in items(&appended["outcomes"]) {

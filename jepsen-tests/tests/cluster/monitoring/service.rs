@@ -2,6 +2,7 @@
 
 use huntlog_client::{NotDone, WorkerOptions, event, partition_of};
 use huntlog_conditions::Condition::*;
+use huntlog_jepsen::Cluster;
 use huntlog_jepsen::Injection;
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -12,8 +13,8 @@ use crate::groups::Stage;
 use crate::groups::operating::start_with_gap;
 use crate::http::{Curl, append, note, running_hunt};
 use crate::support::{
-    LONG_TIMERS, append_batch, ask_text, client_of, create_hunt, events_at, from_offset, open,
-    open_writer, prepare, request, require, run, run_text, start_cluster, write,
+    LONG_TIMERS, append_batch, ask_text, assert_contains, client_of, create_hunt, events_at,
+    from_offset, open, open_writer, prepare, request, require, run, run_text, start_cluster, write,
 };
 
 const SLOW_SYNC: &str = "fdatasync:delay_enter=600000";

@@ -114,7 +114,8 @@ impl EventReader {
         self.replica.machine().view().clone()
     }
 
-    /// Returns the size of the entries that have been passed so far, without those skipped unread.
+    /// Returns the size of the entries that have been passed so far, with a small charge for each gap
+    /// that was skipped on disk.
     pub(crate) fn read_bytes(&self) -> usize {
         self.read_bytes
     }
@@ -160,6 +161,9 @@ impl EventReader {
                 },
             };
             for entry in entries {
+                if entry.index > self.next_index {
+                    self.read_bytes += limits::READ_RUN_COST_BYTES;
+                }
                 self.next_index = entry.index;
                 if self.deliver(&entry, &mut blanker, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
@@ -198,7 +202,11 @@ impl EventReader {
             let next_concerned = |index| replica.machine().view().next_concerned(&filter, index);
             let (mut entries, mut bytes_left) = (Vec::new(), limits::READ_MESSAGE_BYTES_TARGET);
             for run in runs(range, next_concerned).take(limits::READ_RUNS_MAX) {
-                let read = read_entries(&replica, run.clone(), bytes_left)?;
+                let read = match read_entries(&replica, run.clone(), bytes_left) {
+                    // The next call meets the error, after these entries are delivered.
+                    Err(_) if !entries.is_empty() => break,
+                    read => read?,
+                };
                 let is_whole = read.len() as u64 == run.end - run.start;
                 let bytes = read
                     .iter()

@@ -19,7 +19,7 @@
 //! one. Nothing is proposed, so this works on followers too, and without a quorum.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_raft::{MachineRules, RaftGroup, entry_data};
@@ -47,6 +47,8 @@ pub(in crate::partition) struct RetentionTask {
     pub(in crate::partition) total: PartitionTotal,
     pub(in crate::partition) storage: Storage,
     pub(in crate::partition) rules: MachineRules,
+    /// The start of the history whose lost base was last logged.
+    pub(in crate::partition) lost_base_reported: AtomicU64,
     /// The number of bytes by which shared segments may grow before a snapshot must cover this
     /// partition's new entries.
     pub(in crate::partition) snapshot_every_bytes: u64,
@@ -66,7 +68,7 @@ impl RetentionTask {
             match self.round(&mut delay).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
-                    tracing::warn!(partition, %error, "the snapshots that the retained history needs cannot be read or written; retention deletes nothing for now");
+                    tracing::warn!(partition, %error, "a snapshot that the retained history needs cannot be read, copied or derived; retention deletes nothing for now");
                     attempts.back_off().await;
                 }
                 Err(RoundError::Ending) => {
@@ -107,7 +109,7 @@ impl RetentionTask {
         let Some(last) = last.min(log.last().map(|id| id.index)) else {
             return Ok(());
         };
-        if self.total.is_several() && (kept_start..log.history_start()).contains(&last) {
+        if (kept_start..log.history_start()).contains(&last) {
             // These entries precede the gap that a peer's snapshot has left. No state can be
             // derived from them, so they need no base.
             return self.give_up(last).await;
@@ -130,7 +132,15 @@ impl RetentionTask {
                 Ok(())
             }
             Base::Alone if self.total.is_several() => self.duplicate_newest().await,
-            Base::Alone | Base::Later if is_overdue => self.derive_base(&snapshots, last).await,
+            Base::Alone | Base::Later if is_overdue => {
+                // Each step frees its space, and a restart does not repeat it.
+                let ends = segments.iter().filter_map(|segment| segment.last_index);
+                let step_end = ends
+                    .filter(|end| *end >= log.history_start())
+                    .nth(limits::RETENTION_REPLAY_SEGMENTS);
+                self.derive_base(&snapshots, last.min(step_end.unwrap_or(last)))
+                    .await
+            }
             // No snapshot is usable yet; one of the next rounds may find one.
             Base::Alone | Base::Later => Ok(()),
             Base::Missing => self.take_snapshot().await,
@@ -139,6 +149,13 @@ impl RetentionTask {
 
     async fn remove_unreachable_snapshots(&self, kept_start: u64) -> Result<(), RoundError> {
         let (store, id) = (self.snapshots.clone(), self.replica.log().id());
+        if store
+            .list(id)
+            .first()
+            .is_none_or(|oldest| oldest.log_id.index + 1 >= kept_start)
+        {
+            return Ok(());
+        }
         let removed = huntlog_raft::blocking::spawn_blocking(move || {
             store.remove_unreachable(id, kept_start)
         });
@@ -159,12 +176,20 @@ impl RetentionTask {
         else {
             return Ok(());
         };
-        // If the present base is lost, deletion has to wait until the next snapshot is old enough.
         let present_base = snapshots
             .iter()
             .filter(|info| info.log_id.index + 1 == start);
         let present_base: Vec<_> = present_base.cloned().collect();
-        if (start > 0 && present_base.is_empty()) || !self.all_whole(present_base).await? {
+        if start > 0 && present_base.is_empty() {
+            if self.lost_base_reported.swap(start, Ordering::Relaxed) != start {
+                tracing::warn!(
+                    partition = log.id().0,
+                    "the oldest snapshot is lost; the log exceeds its retention limit until the next one is old enough"
+                );
+            }
+            return Ok(());
+        }
+        if !self.all_whole(present_base).await? {
             return Ok(());
         }
         let _turn = self.replica.budgets.snapshots.deriving.lock().await;
@@ -251,14 +276,9 @@ impl RetentionTask {
         let found = huntlog_raft::blocking::spawn_blocking(move || {
             let log = replica.log();
             let (segments, open_bytes) = log.segments();
-            let start = if shared {
-                kept_start
-            } else {
-                log.history_start()
-            };
             let kept: Vec<_> = segments
                 .into_iter()
-                .skip_while(|segment| segment.last_index < Some(start))
+                .skip_while(|segment| segment.last_index < Some(kept_start))
                 .collect();
             let time_of = |index| match shared {
                 true => log_time_at(&replica, index),
@@ -273,9 +293,11 @@ impl RetentionTask {
                 .map_or(0, |now_ms| now_ms.saturating_sub(lead_ms));
             let last_within =
                 |limits: Retention| limits.last_to_go(&kept, open_bytes, now_ms, time_of);
+            let last = last_within(retention);
             Survey {
-                last: last_within(retention),
-                is_overdue: last_within(retention.with_tolerance(&kept)).is_some(),
+                last,
+                is_overdue: last.is_some()
+                    && last_within(retention.with_tolerance(&kept)).is_some(),
                 segments: kept,
             }
         });

@@ -4,7 +4,7 @@
 //! and then shrinks the file. Each step is atomic, and a start finds out what is left to do.
 
 use super::keys::{self, block};
-use super::{Changes, Index, IndexError, IndexWriter};
+use super::{Changes, Index, IndexError, IndexWriter, Shrinking};
 use crate::limits::{BLOCK_ENTRIES, BLOCK_RECORD_BYTES_MAX};
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ const CONVERSION_STEP: u64 = 4 * BLOCK_ENTRIES;
 pub(crate) struct Maintenance {
     /// For each partition, the log index below which keys may remain to be removed.
     released: BTreeMap<PartitionId, u64>,
-    is_shrinking: bool,
+    shrinking: Shrinking,
 }
 
 impl Maintenance {
@@ -24,7 +24,7 @@ impl Maintenance {
         released.retain(|_, before| *before > 0);
         Self {
             released,
-            is_shrinking: false,
+            shrinking: Shrinking::Done,
         }
     }
 
@@ -47,16 +47,27 @@ impl Maintenance {
             }
             self.released.pop_first();
         }
-        if index.writes_blocks() && index.convert_some()? {
+        // An earlier release reads no blocks, and its compaction would leave erased texts in a copy.
+        if !index.writes_blocks() {
+            return Ok(false);
+        }
+        if index.convert_some()? {
             return Ok(true);
         }
         // sled reuses free space, so a log that stays near its limit needs no shrinking.
-        self.is_shrinking |= entries < index.peak()? / 2;
-        if self.is_shrinking && index.store.shrink()? {
-            self.is_shrinking = false;
-            index.set_peak(entries)?;
+        let is_wanted = match self.shrinking {
+            Shrinking::InProgress => true,
+            Shrinking::Done => entries < index.peak()? / 2,
+            // The peak stays, so the next start tries again.
+            Shrinking::Failed => false,
+        };
+        if is_wanted {
+            self.shrinking = index.store.shrink()?;
+            if self.shrinking == Shrinking::Done {
+                index.set_peak(entries)?;
+            }
         }
-        Ok(self.is_shrinking)
+        Ok(self.shrinking == Shrinking::InProgress)
     }
 }
 

@@ -93,6 +93,14 @@ impl Changes {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shrinking {
+    InProgress,
+    Done,
+    /// The store works as before, and keeps its size.
+    Failed,
+}
+
 /// A sorted map of bytes with atomic batches.
 pub(crate) trait KeyValue: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError>;
@@ -107,9 +115,9 @@ pub(crate) trait KeyValue: Send + Sync {
     fn sync(&self) -> Result<(), IndexError>;
     /// Notes that the disk has failed, so that closing does not touch it again.
     fn forget(&self) {}
-    /// Does one step of giving unused space back to the file system. Returns whether that is done.
-    fn shrink(&self) -> Result<bool, IndexError> {
-        Ok(true)
+    /// Does one step of giving unused space back to the file system.
+    fn shrink(&self) -> Result<Shrinking, IndexError> {
+        Ok(Shrinking::Done)
     }
 }
 

@@ -5,7 +5,7 @@
 //! After a crash, the directory `index` is therefore whole, and the other one is deleted.
 
 use super::sled_store::{disk, wait_until_unlocked};
-use super::{Changes, DIR, IndexError, KeyValue, SledStore};
+use super::{Changes, DIR, IndexError, KeyValue, Shrinking, SledStore};
 use crate::files::{Files, with_descriptor};
 use crate::limits::{INDEX_BATCH_KEYS_MAX, INDEX_SHRINK_BYTES_MIN, MAINTENANCE_STEP_BYTES};
 use parking_lot::{Mutex, RwLock};
@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::{fs, io};
 
 const COPY_DIR: &str = "index-copy";
-/// Free disk space below which a copy is given up, since the log needs the rest.
-const ROOM_LEFT_BYTES: u64 = 256 << 20;
+/// Free disk space below which a copy is given up, before the node warns of a full disk.
+const ROOM_LEFT_BYTES: u64 = 1_280 << 20;
 
 pub(crate) struct ShrinkingStore {
     files: Arc<dyn Files>,
@@ -58,6 +58,9 @@ impl ShrinkingStore {
         let (index_dir, copy_dir) = (self.files.path(DIR), self.files.path(COPY_DIR));
         let PartialCopy { store, next_key } = match copy {
             Some(copy) => copy,
+            None if index_dir.is_symlink() => {
+                return Err(disk("copy")(io::Error::other("it is a symbolic link")));
+            }
             None => {
                 Self::remove_copy(&*self.files).map_err(disk("remove"))?;
                 let store = SledStore::open(&copy_dir, self.cache_bytes)?;
@@ -84,15 +87,10 @@ impl ShrinkingStore {
         store.sync()?;
         renameat_with(CWD, &index_dir, CWD, &copy_dir, RenameFlags::EXCHANGE)
             .map_err(|error| disk("rename")(error.into()))?;
+        // sled keeps the copy's path. It would use that only for values too large for its file, which
+        // the limits on chunks and blocks rule out.
         std::mem::swap(&mut *self.current.write(), store);
         Ok(true)
-    }
-
-    /// Whether the file is large, and in the data directory: a symbolic link has to stay one.
-    fn is_worth_copying(&self) -> bool {
-        let dir = self.files.path(DIR);
-        let bytes = dir.join("db").metadata().map_or(0, |file| file.len());
-        bytes > INDEX_SHRINK_BYTES_MIN && !dir.is_symlink()
     }
 }
 
@@ -134,28 +132,33 @@ impl KeyValue for ShrinkingStore {
         self.current.read().forget();
     }
 
-    fn shrink(&self) -> Result<bool, IndexError> {
+    fn shrink(&self) -> Result<Shrinking, IndexError> {
         let mut copy = self.copy.lock();
-        if copy.is_none() && !self.is_worth_copying() {
-            return Ok(true);
+        let file = self.files.path(DIR).join("db").metadata();
+        if copy.is_none() && file.is_ok_and(|file| file.len() <= INDEX_SHRINK_BYTES_MIN) {
+            return Ok(Shrinking::Done);
         }
-        match self.copy_some(&mut copy) {
-            Ok(false) => return Ok(false),
+        let end = match self.copy_some(&mut copy) {
+            Ok(false) => return Ok(Shrinking::InProgress),
             Ok(true) => {
                 with_descriptor(|| self.files.sync_dir("")).map_err(disk("sync"))?;
                 tracing::info!("the index has given its free space back");
+                Shrinking::Done
             }
-            Err(fault) => tracing::warn!(
-                reason = fault.reason(),
-                "the index keeps its free space for new entries; `huntlog-node compact` gives it back"
-            ),
-        }
+            Err(fault) => {
+                tracing::warn!(
+                    reason = fault.reason(),
+                    "the index keeps its free space for new entries; the next start tries again to give it back"
+                );
+                Shrinking::Failed
+            }
+        };
         *copy = None;
         // The next start deletes whatever is left.
         let large_file = format!("{COPY_DIR}/db");
         wait_until_unlocked(&self.files.path(&large_file));
         self.files.remove_gradually(&large_file).ok();
         Self::remove_copy(&*self.files).ok();
-        Ok(true)
+        Ok(end)
     }
 }

@@ -117,6 +117,8 @@ impl ReceivedSnapshot {
     /// Makes the snapshot visible, and opens it for reading its state. Blocks, and waits
     /// for a free file descriptor if there is none.
     pub fn publish(self) -> Result<SnapshotReader, SnapshotError> {
+        // No start replays the entries before this snapshot, so their records must be durable.
+        self.file.log.sync_records()?;
         let catalogue = self.file.catalogue.clone();
         let info = self.file.publish(self.header.log_id)?;
         let opened = with_descriptor(|| catalogue.files.open(&info.name()));

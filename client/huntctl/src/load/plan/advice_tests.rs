@@ -173,7 +173,7 @@ fn the_smallest_cluster_names_the_disk_that_saves_nodes() {
             &format!("[machine]\ndisk = '{bytes} B'"),
         )
     };
-    let small = with_disk(2e9);
+    let small = with_disk(7e8);
     assert!(small.recommended.expect("more nodes fit").nodes > 3);
     let (cluster, needs) = small.smallest();
     assert_eq!((cluster.nodes, cluster.partitions, needs.len()), (3, 1, 1));
@@ -260,7 +260,7 @@ fn each_missed_target_is_named() {
         (
             "retention = '365d'",
             10,
-            "",
+            "[machine]\nmemory = '9000 GB'",
             "disk space: enough for less than 0.01 times",
         ),
         (

@@ -14,8 +14,10 @@ pub(super) const WORKERS_MAX: u32 = 256;
 /// The size and the number of events at which a leader begins a new entry.
 const ENTRY_BYTES: f64 = 1_048_576.0;
 const ENTRY_EVENTS: f64 = 4_096.0;
-/// The growth of the index for each entry, which no metric shows. See "Sizing" in storage.md.
-const INDEX_BYTES_PER_ENTRY: f64 = 570.0;
+/// The growth of the index for each entry. See "Sizing" in storage.md.
+const INDEX_BYTES_PER_ENTRY: f64 = 110.0;
+/// The memory that each retained entry takes, in the index and in the state.
+const MEMORY_BYTES_PER_ENTRY: f64 = 2.0;
 /// The share of a machine's cores that its node can keep busy.
 pub(super) const CORES_USABLE: f64 = 0.9;
 /// The highest multiple of a load that is told apart from no limit.
@@ -231,11 +233,19 @@ impl Model<'_> {
         self.load.work(rates, entries)
     }
 
+    fn average_work(&self, multiple: f64) -> Terms {
+        let rates: Vec<_> = self
+            .load
+            .kinds
+            .iter()
+            .map(|kind| kind.average * multiple)
+            .collect();
+        self.work(&rates)
+    }
+
     /// Returns the bytes per second by which the fullest disk grows, at a `multiple` of the average.
     pub(crate) fn growth(&self, multiple: f64) -> f64 {
-        let work = self.work(&Vec::from_iter(
-            self.load.kinds.iter().map(|it| it.average * multiple),
-        ));
+        let work = self.average_work(multiple);
         self.busiest().1 * (self.cost(&work).log_bytes + work.entry * INDEX_BYTES_PER_ENTRY)
     }
 
@@ -257,9 +267,15 @@ impl Model<'_> {
         // A trial on one machine is too short to fill either.
         if !self.deployment.is_shared {
             let players = self.busiest().1 * f64::from(load.players) * multiple;
-            let memory = profile.memory_bytes + players * profile.player_bytes;
+            let kept = load.duration.into_iter().chain(load.retention).min();
+            let entries = kept.map_or(0.0, |kept| {
+                self.busiest().1 * self.average_work(multiple).entry * kept.as_secs_f64()
+            });
+            let memory = profile.memory_bytes
+                + players * profile.player_bytes
+                + entries * MEMORY_BYTES_PER_ENTRY;
             uses.push(use_of(Resource::Memory, memory, load.machine.memory_bytes));
-            if let Some(kept) = load.duration.into_iter().chain(load.retention).min() {
+            if let Some(kept) = kept {
                 let bytes = self.growth(multiple) * kept.as_secs_f64();
                 uses.push(use_of(Resource::DiskSpace, bytes, load.machine.disk_bytes));
             }

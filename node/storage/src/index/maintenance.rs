@@ -15,6 +15,7 @@ const CONVERSION_STEP: u64 = 4 * BLOCK_ENTRIES;
 pub(crate) struct Maintenance {
     /// For each partition, the log index below which keys may remain to be removed.
     released: BTreeMap<PartitionId, u64>,
+    is_converting: bool,
     shrinking: Shrinking,
 }
 
@@ -24,6 +25,7 @@ impl Maintenance {
         released.retain(|_, before| *before > 0);
         Self {
             released,
+            is_converting: false,
             shrinking: Shrinking::Done,
         }
     }
@@ -51,7 +53,13 @@ impl Maintenance {
         if !index.writes_blocks() {
             return Ok(false);
         }
-        if index.convert_some()? {
+        let was_converting = std::mem::replace(&mut self.is_converting, index.convert_some()?);
+        match (was_converting, self.is_converting) {
+            (false, true) => tracing::info!("converting the index to blocks"),
+            (true, false) => tracing::info!("the index is converted"),
+            _ => {}
+        }
+        if self.is_converting {
             return Ok(true);
         }
         // sled reuses free space, so a log that stays near its limit needs no shrinking.

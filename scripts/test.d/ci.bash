@@ -21,7 +21,7 @@ require_ci_tools() {
 
 lint() {
     cargo fmt --all --check
-    shellcheck --external-sources scripts/{capacity,compact,console,fuzz-http,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
+    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
         scripts/check-packages cluster-configs/one-machine/copy-to-bucket
     shellcheck --external-sources --check-sourced scripts/test scripts/test.d/cap-lints .ci/{install,run}
     # The skipped rule compares selectors that never match the same element.

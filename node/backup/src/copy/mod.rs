@@ -156,8 +156,13 @@ pub async fn back_up(
 ) -> Result<Summary, CopyError> {
     let stored = Manifest::load(store)?;
     // This waits for a node that belongs to a cluster.
-    client.cluster_id().await?;
-    let status = client.status().await?;
+    let cluster_id = client.cluster_id().await?;
+    let mut status = client.status().await?;
+    // A node that waits to join can respond too, but knows neither the id nor the partitions.
+    if status.cluster_id.is_empty() {
+        let mut members = survey(client, options, &cluster_id).await?;
+        status = members.pop().ok_or(CopyError::NoReplica)?.status;
+    }
     let partitions = status.partition_count.max(1);
     let mut manifest = Manifest::new(status.cluster_id, status.cluster_name, partitions);
     match stored {

@@ -17,7 +17,7 @@ _numbers = itertools.count()
 def _private_environment(tmp_path_factory):
     """Keeps the user's contexts and endpoints out of the tests."""
     with pytest.MonkeyPatch.context() as patch:
-        for name in [name for name in os.environ if name.startswith("HUNTLOG_")]:
+        for name in [name for name in os.environ if name.startswith(("HUNTLOG_", "SITE_"))]:
             patch.delenv(name)
         patch.delenv("GRPC_ENABLE_FORK_SUPPORT", raising=False)
         patch.setenv("XDG_CONFIG_HOME", str(tmp_path_factory.mktemp("config")))
@@ -102,12 +102,12 @@ def python(nodes):
     """Starts a program that uses the library, with the cluster's endpoints in its environment."""
     started = []
     library = str(Path(huntlog.__file__).parents[1])
-    environment = os.environ | {"HUNTLOG_ENDPOINTS": nodes.endpoints, "PYTHONPATH": library}
+    settings = {"HUNTLOG_ENDPOINTS": nodes.endpoints, "PYTHONPATH": library}
 
     def python(code, *arguments, **options):
         command = [sys.executable, "-u", "-c", code, *arguments]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE} | options
-        started.append(subprocess.Popen(command, env=environment, text=True, **pipes))
+        started.append(subprocess.Popen(command, env=os.environ | settings, text=True, **pipes))
         return started[-1]
 
     yield python

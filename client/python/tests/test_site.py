@@ -1,0 +1,286 @@
+"""The players' site in examples/, through Flask's test client, with the tutorial's hunt."""
+
+import base64
+import importlib
+import itertools
+import json
+import re
+import runpy
+import tomllib
+
+import pytest
+from nodes import REPOSITORY, free_addresses
+from pages import EXAMPLES, hidden_fields, scores
+
+import huntlog
+from huntlog import events
+
+ORCHARD = tomllib.loads((REPOSITORY / "docs/organising/orchard.toml").read_text())
+TEXTS = tomllib.loads((EXAMPLES / "texts.toml").read_text())
+_numbers = itertools.count()
+
+
+class Browser:
+    def __init__(self, app):
+        self.http = app.test_client()
+
+    def get(self, path="/"):
+        response = self.http.get(path)
+        assert response.status_code == 200
+        return response.text
+
+    def form(self, **fields):
+        """Loads the home page, and fills in its form."""
+        return hidden_fields(self.get()) | fields
+
+    def post(self, path, form, status=200):
+        response = self.http.post(path, data=form, follow_redirects=True)
+        assert response.status_code == status
+        return response.text
+
+    def register(self, name):
+        return self.post("/register", self.form(name=name))
+
+    def guess(self, clue, answer):
+        return self.post("/guess", self.form(clue=clue, answer=answer))
+
+
+@pytest.fixture(scope="module")
+def module(cluster):
+    cluster.heal()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SITE_SECRET", "test")
+        patch.setenv("HUNTLOG_ENDPOINTS", cluster.endpoints)
+        patch.syspath_prepend(EXAMPLES)
+        players = importlib.import_module("players")
+        with players.client:
+            yield players
+
+
+@pytest.fixture
+def site(module, monkeypatch):
+    """The site's module, with a new hunt that is open."""
+    hunt = f"site-{next(_numbers)}"
+    monkeypatch.setattr(module, "HUNT", hunt)
+    module.client.append(events.hunt_created(hunt, ORCHARD), events.hunt_opened(hunt), key=hunt)
+    return module
+
+
+@pytest.fixture
+def owls(site):
+    """The browser of a team in a running hunt."""
+    organise(site, "hunt_started")
+    browser = Browser(site.app)
+    browser.register("Owls")
+    return browser
+
+
+def organise(site, kind, player="", **fields):
+    event = events.event(site.HUNT, kind, player, **fields)
+    (outcome,) = site.client.append(event, key=f"site-{next(_numbers)}")
+    assert outcome.accepted
+
+
+def attempts(site):
+    return sum(clue.attempts for clue in site.client.hunt(site.HUNT).clues)
+
+
+def revealed(page):
+    """Returns the ids of the clues and hints whose title or text is anywhere in the page."""
+    texts = [(clue["id"], clue["title"]) for clue in ORCHARD["clues"]]
+    for clue, entry in TEXTS.items():
+        texts += [(clue, entry["text"]), *entry.get("hints", {}).items()]
+    return {name for name, text in texts if text in page}
+
+
+def test_only_open_clues_and_taken_hints_are_shown(site):
+    owls, foxes = Browser(site.app), Browser(site.app)
+    page = owls.register("Owls")
+    assert "has not started" in page and not revealed(page)
+    organise(site, "hunt_started")
+    assert not revealed(foxes.get())
+    assert revealed(foxes.register("Foxes")) == {"gate"}
+    assert revealed(owls.guess("hive", "bees")) == {"gate"}
+    assert revealed(owls.post("/hint", owls.form(clue="hive", hint="nudge"))) == {"gate"}
+    assert revealed(owls.guess("gate", "five")) == {"hive", "shed"}
+    page = owls.post("/hint", owls.form(clue="hive", hint="nudge"))
+    assert revealed(page) == {"hive", "shed", "nudge"}
+    assert revealed(foxes.guess("gate", "5")) == {"hive", "shed"}
+    assert scores(owls.get("/scoreboard")) == {"Foxes": 10, "Owls": 8}
+
+
+def test_missing_texts_leave_the_title_and_sell_no_hint(site, owls, tmp_path, monkeypatch):
+    assert "Take hint" in owls.guess("gate", "5")
+    monkeypatch.setattr(site, "TEXTS", tmp_path / "texts.toml")
+    site.TEXTS.touch()
+    page = owls.get()
+    assert revealed(page) == {"hive", "shed"} and "Take hint" not in page
+
+
+def test_post_needs_the_browsers_own_csrf_token(site, owls):
+    form = owls.form(name="Foxes", answer="5", hint="nudge")
+    for path in ("/register", "/guess", "/hint"):
+        for token in (None, "", "ë", Browser(site.app).form()["csrf"]):
+            owls.post(path, form | {"csrf": token}, 403)
+        Browser(site.app).post(path, form | {"csrf": ""}, 403)
+    assert attempts(site) == 0
+    assert "Correct!" in owls.post("/guess", form)
+
+
+def test_forged_cookie_has_no_team(site, owls):
+    forger = Browser(site.app)
+    form = forger.form(clue="gate", answer="5", nonce="1")
+    assert "Register a team first" in forger.post("/guess", form, 403)
+    _, *signature = forger.http.get_cookie("session").value.rsplit(".", 2)
+    content = json.dumps({"csrf": form["csrf"], "team": "owls"}).encode()
+    payload = base64.urlsafe_b64encode(content).decode().rstrip("=")
+    forger.http.set_cookie("session", ".".join([payload, *signature]))
+    forger.post("/guess", form, 403)
+    assert "Team name" in forger.get()
+
+
+def test_cookie_is_not_valid_in_another_hunt(site, owls, monkeypatch):
+    # The module's key was made for the default hunt, and this copy's is made for the test's.
+    monkeypatch.setenv("SITE_HUNT", site.HUNT)
+    other = runpy.run_path(site.__file__)
+    with other["client"]:
+        browser = Browser(other["app"])
+        browser.http.set_cookie("session", owls.http.get_cookie("session").value)
+        assert "Team name" in browser.get()
+
+
+def test_site_needs_a_secret(module, monkeypatch):
+    monkeypatch.setenv("SITE_SECRET", "")
+    with pytest.raises(SystemExit, match="SITE_SECRET"):
+        runpy.run_path(module.__file__)
+
+
+def test_repeated_post_counts_once(site, owls):
+    form = owls.form(answer="four")
+    for _ in range(2):
+        assert "That is wrong" in owls.post("/guess", form)
+    assert attempts(site) == 1
+    # The same answer from a new page counts, and so does another answer from the old page.
+    owls.guess("gate", "four")
+    for _ in range(2):
+        assert "Correct!" in owls.post("/guess", form | {"answer": "five"})
+    assert attempts(site) == 3
+
+
+def test_registration_survives_a_lost_response(site):
+    browser = Browser(site.app)
+    form, cookie = browser.form(name="Owls"), browser.http.get_cookie("session").value
+    browser.post("/register", form)
+    browser.http.set_cookie("session", cookie)
+    assert "is registered" in browser.register("Owls")
+    assert "a team already" in browser.post("/register", form | {"name": "Foxes"})
+    assert scores(browser.get("/scoreboard")) == {"Owls": 0}
+
+
+def test_rejected_registration_can_succeed_later(site, owls):
+    organise(site, "definition_amended", definition=ORCHARD | {"max_players": 1})
+    foxes = Browser(site.app)
+    assert "is full" in foxes.register("Foxes")
+    organise(site, "player_disqualified", "owls")
+    assert "is registered" in foxes.register("Foxes")
+
+
+def test_names_are_text_and_unique(site):
+    for name, shown in [("<b>", "&lt;b&gt;"), ("Zoë", "Zoë")]:
+        browser = Browser(site.app)
+        for page in (browser.register(name), browser.get("/scoreboard")):
+            assert f"<bdi>{shown}</bdi>" in page and "<b>" not in page
+    for name in ("Zoë", " ZOË ", "Zoe\u0308"):
+        page = Browser(site.app).register(name)
+        assert "name is taken" in page and "Team name" in page
+    organise(site, "hunt_started")
+    assert "Correct!" in browser.guess("gate", "5")
+
+
+def test_bad_input_changes_nothing(site, owls):
+    revision, visitor = site.client.hunt(site.HUNT).revision, Browser(site.app)
+    for name in (" ", "x" * 31):
+        assert "1 to 30 characters" in visitor.register(name)
+    for name in (None, "a\0b", "Owls\u200b"):
+        visitor.post("/register", visitor.form(name=name), 400)
+    assert "Type an answer" in owls.guess("gate", " ")
+    assert "cannot do that" in owls.guess("nowhere", "5")
+    form = owls.form(answer="5")
+    for change in ({"answer": None}, {"answer": "x" * 5000}, {"clue": ""}, {"nonce": None}):
+        owls.post("/guess", form | change, 400)
+    owls.post("/guess", form | {"answer": "x" * 20_000}, 413)
+    assert site.client.hunt(site.HUNT).revision == revision
+
+
+def test_lockout_shows_the_wait(site, owls):
+    organise(site, "clue_released", clue="press")
+    for answer in ("oil", "wine"):
+        assert "Too many" not in owls.guess("press", answer)
+    (wait,) = re.findall(r"Wait (\d+) s", owls.guess("press", "news"))
+    assert 0 < int(wait) <= 60
+    assert "have to wait" in owls.guess("press", "cider")
+    organise(site, "attempts_granted", "owls", clue="press")
+    assert "Correct!" in owls.guess("press", "cider")
+
+
+def test_last_attempt_removes_the_form(owls):
+    owls.guess("gate", "5")
+    page = owls.guess("shed", "a")
+    assert "Attempts left: 1" in page and 'value="shed"' in page
+    page = owls.guess("shed", "b")
+    assert "Attempts left: 0" in page and 'value="shed"' not in page
+
+
+def test_pause_hides_clues_and_rejects_guesses(site, owls):
+    form = owls.form(answer="5")
+    organise(site, "hunt_paused")
+    page = owls.post("/guess", form)
+    assert "is paused" in page and "did not count" in page and not revealed(page)
+    organise(site, "hunt_resumed")
+    assert "Correct!" in owls.guess("gate", "5")
+
+
+def test_freeze_holds_the_scoreboard_but_not_the_clues(site, owls):
+    organise(site, "scoreboard_frozen")
+    assert revealed(owls.guess("gate", "5")) == {"hive", "shed"}
+    page = owls.get("/scoreboard")
+    assert "frozen" in page and scores(page) == {"Owls": 0}
+
+
+def test_erased_team_cannot_play_and_is_not_named(site, owls):
+    form = owls.form(answer="5")
+    organise(site, "player_erased", "owls")
+    assert "have erased" in owls.post("/guess", form)
+    assert "owls" not in owls.get("/scoreboard").lower()
+
+
+def test_disqualified_team_sees_no_clues(site, owls):
+    organise(site, "player_disqualified", "owls")
+    page = owls.get()
+    assert "out of the hunt" in page and not revealed(page)
+
+
+def test_unknown_team_can_register_again(owls):
+    with owls.http.session_transaction() as session:
+        session["team"] = "nobody"
+    assert "is registered" in owls.register("Foxes")
+
+
+def test_unknown_hunt_is_named_and_signs_nobody_out(site, owls, monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(site, "HUNT", "nowhere")
+        response = owls.http.get("/")
+    assert response.status_code == 404 and "no hunt nowhere" in response.text
+    assert "Owls" in owls.get()
+
+
+def test_unreachable_cluster_offers_the_same_form_again(site, owls, monkeypatch):
+    form = owls.form(answer='"><b>')
+    owls.post("/guess", form)
+    with huntlog.Client(free_addresses(1), timeout=0.05) as dead, monkeypatch.context() as patch:
+        patch.setattr(site, "client", dead)
+        assert [owls.http.get(path).status_code for path in ("/", "/scoreboard")] == [503, 503]
+        page = owls.post("/guess", form, 503)
+    assert "cannot be reached" in page and "<b>" not in page
+    assert "That is wrong" in owls.post("/guess", hidden_fields(page))
+    assert attempts(site) == 1

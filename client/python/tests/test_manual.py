@@ -1,25 +1,26 @@
 """Runs the programs of the manual, the slow tests under real servers."""
 
-import io
-import json
 import re
+import shutil
 import signal
 import socket
 import subprocess
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
-from http.client import HTTPConnection
-from urllib.parse import quote
+from http.cookiejar import CookieJar
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import HTTPCookieProcessor, ProxyHandler, build_opener
 
 import pytest
 from nodes import REPOSITORY, free_addresses, until
+from pages import EXAMPLES, hidden_fields, scores
 
 import huntlog
 from huntlog import events
 
 PAGE = (REPOSITORY / "docs/developing/python.md").read_text()
-SERVER, POSITIONS, HANDLER = re.findall(r"```py\n(.*?)```", PAGE, re.DOTALL)
+POSITIONS, HANDLER = re.findall(r"```py\n(.*?)```", PAGE, re.DOTALL)
 
 
 def test_version_is_the_workspace_s():
@@ -28,29 +29,11 @@ def test_version_is_the_workspace_s():
     assert project["version"] == huntlog.__version__ == workspace["package"]["version"]
 
 
-def test_the_game_server_and_the_handler(python, nodes, client, hunt, payloads, monkeypatch):
-    assert SERVER.count("\n") < 30 and HANDLER.count("\n") < 30
+def test_the_handler_awards_a_badge(python, nodes, client, hunt, payloads):
+    assert HANDLER.count("\n") < 30
     nodes.ctl("group", "create", "badges", "--effect", "clue_solved", "--ordering", "player")
-    handling, server = python(HANDLER), {}
-    monkeypatch.setenv("HUNTLOG_ENDPOINTS", nodes.endpoints)
-    exec(SERVER, server)
-
-    def request(method, path, body="", key=None):
-        request = {"REQUEST_METHOD": method, "PATH_INFO": path, "CONTENT_LENGTH": len(body)}
-        request["wsgi.input"] = io.BytesIO(body.encode())
-        request |= {"HTTP_IDEMPOTENCY_KEY": key} if key else {}
-        return json.loads(*server["application"](request, lambda *_: None))
-
-    with server["client"]:
-        path = f"/{hunt}/ada/bollard"
-        assert request("POST", path, "six", "a") == {"solved": False, "rejection": None}
-        assert request("POST", path, "seven", "a") == {"error": "KEY_REUSED"}
-        assert "Idempotency-Key" in request("POST", path, "seven")["error"]
-        for _ in range(2):
-            assert request("POST", path, "Seven!", "b") == {"solved": True, "rejection": None}
-        assert request("POST", path, "seven", "c") == {"solved": False, "rejection": "clue_solved"}
-        assert request("GET", f"/{hunt}") == {"ada": 5}
-        assert request("GET", "/nowhere") == {"error": "NOT_FOUND"}
+    handling = python(HANDLER)
+    client.producer().append(events.clue_attempted(hunt, "ada", "bollard", "seven"))
     until(lambda: payloads(hunt))
     handling.terminate()
     assert handling.wait(30) == 0
@@ -58,9 +41,11 @@ def test_the_game_server_and_the_handler(python, nodes, client, hunt, payloads, 
 
 
 @pytest.fixture
-def serve(python, tmp_path):
+def serve(python, tmp_path, hunt, monkeypatch):
     """Starts a server with the manual's files. Returns its process, and a way to send requests."""
-    (tmp_path / "server.py").write_text(SERVER)
+    monkeypatch.setenv("SITE_SECRET", "test")
+    monkeypatch.setenv("SITE_HUNT", hunt)
+    shutil.copytree(EXAMPLES, tmp_path, dirs_exist_ok=True)
     (tmp_path / "positions.py").write_text(POSITIONS)
     (address,), started = free_addresses(1), []
     host, port = address.split(":")
@@ -69,11 +54,16 @@ def serve(python, tmp_path):
         with socket.socket() as probe:
             return probe.connect_ex((host, int(port))) == 0
 
-    def request(method, path, body=None, key=""):
-        with closing(HTTPConnection(address, timeout=30)) as connection:
-            connection.request(method, quote(path, "/?="), body, {"Idempotency-Key": key})
-            response = connection.getresponse()
-            return response.status, json.load(response)
+    def request(path, form=None, cookies=None):
+        """Sends a GET, or a POST if there is a form, and follows redirects."""
+        opener = build_opener(ProxyHandler({}), HTTPCookieProcessor(cookies))
+        body = None if form is None else urlencode(form).encode()
+        try:
+            response = opener.open(f"http://{address}{path}", body, timeout=60)
+        except HTTPError as error:
+            response = error
+        with response:
+            return response.status, response.read().decode()
 
     def serve(command):
         program, *arguments = command.split()
@@ -102,44 +92,60 @@ def serve(python, tmp_path):
 )
 def test_repeated_posts_count_once_while_the_leader_dies(serve, nodes, client, hunt, command):
     players = ["zoë", *(f"player-{n}" for n in range(119))]
-    client.producer().append(*(events.player_registered(hunt, it) for it in players))
-    server, request = serve(f"{command} server:application")
+    server, request = serve(f"{command} players:app")
+    cookies = {player: CookieJar() for player in [*players, "late"]}
+
+    def load(player, path, form=None):
+        def attempt():
+            status, page = request(path, form, cookies[player])
+            assert status in (200, 503)
+            return status == 200 and page
+
+        return until(attempt, 120)
+
+    def register(player):
+        form = hidden_fields(load(player, "/")) | {"name": player}
+        return hidden_fields(load(player, "/register", form))
 
     def answer(player):
-        while (response := request("POST", f"/{hunt}/{player}/bollard", "seven", "k"))[0] == 503:
-            assert response[1]["error"] == "DEADLINE"
-        return response
+        # The rules would accept a wrong answer twice, so only its key makes it count once.
+        load(player, "/guess", forms[player] | {"answer": "six"})
+        return load(player, "/guess", forms[player] | {"answer": "seven"})
 
     with ThreadPoolExecutor(8) as pool:
-        responses = pool.map(answer, sorted(2 * players))
-        first, leader = next(responses), nodes.leaders()[0]
+        forms = dict(zip(cookies, pool.map(register, cookies), strict=True))
+        leader = nodes.leaders()[0]
+        pages = pool.map(answer, sorted(2 * players))
+        first = next(pages)
         nodes.kill(leader)
-        assert [first, *responses] == 240 * [(200, {"solved": True, "rejection": None})]
-    assert len(list(client.read(hunt, kinds="clue_attempted"))) == 120
+        assert all("Solved: 1" in page and "already" not in page for page in [first, *pages])
+    assert len(list(client.read(hunt, kinds="clue_attempted"))) == 240
 
     client.producer().append(events.event(hunt, "scoreboard_frozen"))
-    assert answer("ada")[1]["solved"]
-    assert request("GET", f"/{hunt}") == (200, dict.fromkeys(players, 5) | {"ada": 0})
+    assert "Correct!" in answer("late")
+    frozen = dict.fromkeys(players, 5) | {"Unnamed team": 0, "late": 0}
+    assert scores(load("late", "/scoreboard")) == frozen
     server.terminate()
     assert server.wait(30) in (0, -signal.SIGTERM)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("flags", ["", "--preload"])
-def test_under_gevent_each_call_fails_and_names_the_cause(serve, hunt, flags, capfd):
-    _, request = serve(f"gunicorn --worker-class gevent {flags} server:application")
-    for method, path in [("GET", f"/{hunt}"), ("POST", f"/{hunt}/ada/bollard")]:
-        assert request(method, path) == (503, {"error": "GREEN_THREADS"})
-    assert "gevent has patched" in capfd.readouterr().err
+def test_under_gevent_each_call_fails_and_names_the_cause(serve, flags, capfd):
+    _, request = serve(f"gunicorn --worker-class gevent {flags} players:app")
+    for path in ("/", "/scoreboard"):
+        assert request(path)[0] == 503
+        log = capfd.readouterr().err
+        assert "GREEN_THREADS" in log and "gevent has patched" in log
 
 
 @pytest.mark.slow
 def test_shutdown_of_uvicorn_flushes_submitted_events(serve, nodes, hunt, payloads):
     server, request = serve("uvicorn positions:app")
-    request("POST", f"/{hunt}/ada?at=0")
+    request(f"/{hunt}/ada?at=0", {})
     nodes.signal(signal.SIGSTOP, *nodes.processes)
     for n in range(1, 20):
-        assert request("POST", f"/{hunt}/ada?at={n}")[0] == 202
+        assert request(f"/{hunt}/ada?at={n}", {})[0] == 202
     server.terminate()
     with pytest.raises(subprocess.TimeoutExpired):
         server.wait(1)

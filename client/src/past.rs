@@ -8,7 +8,7 @@ use crate::cluster::Repeat;
 use crate::error::CallError;
 
 /// The highest feature level that has added kinds of events.
-const EVENTS_LEVEL: u32 = 11;
+const EVENTS_LEVEL: u32 = 12;
 
 impl Client {
     /// Returns all frames of a scoreboard's history. If the stream breaks, it begins again.

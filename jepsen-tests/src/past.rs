@@ -1,10 +1,11 @@
-//! The checks of I21 and I36 as a client can make them, in the simulation and on real clusters.
+//! The checks of I21, I36 and I44 as a client can make them, in the simulation and on real clusters.
 //!
 //! A round plays a small hunt, asks for its scoreboard at random moments, amends it, and asks
 //! again. The expected scoreboards come from the rules written out here, not from the machine's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use huntlog_client::proto::effect::Effect;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::proto::what_if_request::Change;
@@ -17,6 +18,8 @@ const CLUES: [&str; 3] = ["a", "b", "c"];
 const RIGHT: &str = "right";
 /// The answer that should have counted for the first clue.
 const OVERLOOKED: &str = "overlooked";
+/// The players whose effects are compared with their queries.
+const FOLLOWED: [&str; 2] = ["p0", "p1"];
 const MOMENTS_PER_ROUND: u64 = 8;
 
 /// The reason why a round has ended early.
@@ -252,7 +255,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
     /// Amends the answer, alone or together with a title and a new first clue. A request for a
     /// lower feature level makes those two impossible.
     async fn amend(&mut self) -> Result<(), Stop> {
-        let feature_level = [10, 11][self.index_below(2)];
+        let feature_level = [10, 12][self.index_below(2)];
         let mut whole = definition();
         whole.title = "amended".to_owned();
         whole.clues[0].answers.push(OVERLOOKED.to_owned());
@@ -303,6 +306,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             feature_level,
             ..Default::default()
         };
+        let has_effects = self.has_correction_effects().await?;
         let what_if = self.client.what_if(request).await?;
         if what_if.events.is_empty() {
             return Ok(false);
@@ -311,11 +315,86 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             self.hunt,
             what_if.state_revision,
         )];
-        self.producer
-            .append_batch_expecting(what_if.events, unchanged)
-            .await?
-            .await?;
+        let before = self.open_clues().await?;
+        let append = self
+            .producer
+            .append_batch_expecting(what_if.events.clone(), unchanged);
+        let outcomes = append.await?.await?.outcomes.ok_or(Stop::OutcomesDropped)?;
+        if has_effects {
+            self.check_effects(before, &what_if.events, outcomes)
+                .await?;
+        }
         Ok(true)
+    }
+
+    /// Returns whether the hunt's partition is at feature level 12.
+    async fn has_correction_effects(&self) -> Result<bool, Stop> {
+        let partitions = self.client.status().await?.partitions;
+        let own = partitions
+            .iter()
+            .find(|status| status.partition == self.client.partition());
+        Ok(own.is_some_and(|status| status.feature_level >= 12))
+    }
+
+    /// Returns each player's open clues, as pairs of ids.
+    async fn open_clues(&self) -> Result<BTreeSet<(String, String)>, Stop> {
+        let mut open = BTreeSet::new();
+        for player in FOLLOWED {
+            let request = proto::GetPlayerRequest {
+                hunt: self.hunt.to_owned(),
+                player: player.to_owned(),
+                ..Default::default()
+            };
+            let found = self
+                .client
+                .player(request)
+                .await?
+                .player
+                .unwrap_or_default();
+            open.extend(
+                found
+                    .open_clues
+                    .into_iter()
+                    .map(|clue| (player.to_owned(), clue)),
+            );
+        }
+        Ok(open)
+    }
+
+    /// Checks that the effects of an amendment lead from the `open` clues before it to those after it.
+    async fn check_effects(
+        &self,
+        mut open: BTreeSet<(String, String)>,
+        events: &[proto::Event],
+        outcomes: Vec<proto::EventOutcome>,
+    ) -> Result<(), Stop> {
+        for (event, outcome) in events.iter().zip(outcomes) {
+            let Some(Outcome::Accepted(accepted)) = outcome.outcome else {
+                continue;
+            };
+            for effect in accepted
+                .effects
+                .into_iter()
+                .filter_map(|effect| effect.effect)
+            {
+                let player = event.player.clone();
+                match effect {
+                    Effect::ClueUnlocked(unlocked) => open.insert((player, unlocked.clue)),
+                    Effect::ClueLocked(locked) => open.remove(&(player, locked.clue)),
+                    Effect::ClueSolved(solved) => open.remove(&(player, solved.clue)),
+                    _ => continue,
+                };
+            }
+        }
+        open.retain(|(player, _)| FOLLOWED.contains(&player.as_str()));
+        let queried = self.open_clues().await?;
+        if open == queried {
+            return Ok(());
+        }
+        Err(Stop::Violation(format!(
+            "I44: the effects of amending {} leave {open:?} open, and the queries {queried:?}",
+            self.hunt
+        )))
     }
 
     async fn check_scoreboard(

@@ -61,6 +61,17 @@ impl DefinitionFile {
         describe.collect()
     }
 
+    /// Replaces a node's refusal of the definition with the faults and their lines.
+    pub(crate) fn with_lines(&self, failure: Failure) -> Failure {
+        match (failure, self.faults()) {
+            (Failure::Refused(why), faults) if why.contains("INVALID") && !faults.is_empty() => {
+                let faults = faults.join("\n");
+                Failure::Refused(format!("the definition is not valid (INVALID):\n{faults}"))
+            }
+            (failure, _) => failure,
+        }
+    }
+
     /// Returns a fault if the end has passed: a new hunt would finish at once, and use up its id.
     pub(crate) fn passed_end(&self) -> Option<String> {
         let consequence = "so the hunt would finish at once";
@@ -124,17 +135,7 @@ pub(crate) async fn submit_definition(
         return Err(Failure::Usage(format!("{fault}; nothing was sent")));
     }
     output::warn(&file.warnings());
-    append
-        .await
-        .map_err(|failure| match (failure, file.faults()) {
-            (Failure::Refused(why), faults) if why.contains("INVALID") && !faults.is_empty() => {
-                Failure::Refused(format!(
-                    "the definition is not valid (INVALID):\n{}",
-                    faults.join("\n")
-                ))
-            }
-            (failure, _) => failure,
-        })
+    append.await.map_err(|failure| file.with_lines(failure))
 }
 
 #[cfg(test)]

@@ -196,6 +196,8 @@ bugs! {
     PositionsTakeReserve "positions-take-reserve" => "I43",
     /// An amendment with a key that cannot change still has the events for its other keys.
     AmendmentInPart "amendment-in-part" => "I36",
+    /// An amendment does not reassess the players whose open clues its definition changes.
+    RedefinitionWithoutEffects "redefinition-without-effects" => "I44",
     /// Blanking also empties the answer of a solve.
     SolveBlanked "solve-blanked" => "I37",
     /// Blanking leaves the payloads of custom events.

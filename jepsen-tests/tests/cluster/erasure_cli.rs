@@ -60,7 +60,13 @@ async fn an_erased_player_has_no_texts_in_any_track_and_the_export_replays() {
     assert!(!before.contains("erased"), "{before}");
 
     let erased = run(&cluster, "player erase pier ada --yes").await;
-    assert_contains!(erased.error, "Ada secret", "cannot be undone", SHARDS[2]);
+    assert_contains!(
+        erased.error,
+        "ada: registered",
+        "cannot be undone",
+        SHARDS[2]
+    );
+    assert!(!erased.error.contains("secret"), "{}", erased.error);
     assert_eq!(
         erased.done_saying("huntlog-node compact"),
         json!({"hunt": "pier", "player": "ada", "shards": SHARDS})
@@ -110,6 +116,10 @@ async fn a_deletion_spares_the_tracks_of_a_running_hunt_and_finishes_when_repeat
     assert_eq!(deleted.done_saying("compact")["shards"], json!(SHARDS[1..]));
     assert_eq!(hunts(&cluster).await, [namesake]);
     assert_eq!(client.delete_hunt("pier").await, Ok(Vec::new()));
+    assert_contains!(
+        run_text(&cluster, "event export --hunt pier").await.0,
+        "hunt_deleted"
+    );
     let again = append(&client, vec![created("pier")]).await;
     assert_contains!(format!("{again:?}"), "HuntDeleted");
 }

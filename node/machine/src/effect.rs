@@ -6,7 +6,7 @@
 use crate::codec::event::KindRef;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::numbered::numbered_enum;
-use crate::{EncodedRuling, HuntState};
+use crate::{EncodedRuling, HuntState, LEVEL_CORRECTION_EFFECTS, LEVEL_GROUPS};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect<'a> {
@@ -59,6 +59,20 @@ pub enum Effect<'a> {
         requested: u64,
         applied: u64,
     },
+    /// A correction has locked or removed a clue that was open to the player.
+    ClueLocked {
+        clue: &'a str,
+    },
+    /// More clues were locked than this entry can list by name.
+    FurtherLocked {
+        count: u32,
+    },
+    /// A correction has taken the solve back.
+    SolveRevoked {
+        clue: &'a str,
+    },
+    /// The player had solved every clue, and after a correction no longer has.
+    WinRevoked,
 }
 
 numbered_enum! {
@@ -73,6 +87,19 @@ numbered_enum! {
         HuntStateChanged = HUNT_STATE_CHANGED,
         HintRevealed = HINT_REVEALED,
         DeductionCut = DEDUCTION_CUT,
+        ClueLocked = CLUE_LOCKED,
+        SolveRevoked = SOLVE_REVOKED,
+        WinRevoked = WIN_REVOKED,
+    }
+}
+
+impl EffectType {
+    /// Returns the lowest feature level at which a group's filter may name the effect.
+    pub(crate) fn level(self) -> u32 {
+        match self {
+            Self::ClueLocked | Self::SolveRevoked | Self::WinRevoked => LEVEL_CORRECTION_EFFECTS,
+            _ => LEVEL_GROUPS,
+        }
     }
 }
 
@@ -89,6 +116,9 @@ impl Effect<'_> {
             Self::HuntStateChanged { .. } => EffectType::HuntStateChanged,
             Self::HintRevealed { .. } => EffectType::HintRevealed,
             Self::DeductionCut { .. } => EffectType::DeductionCut,
+            Self::ClueLocked { .. } | Self::FurtherLocked { .. } => EffectType::ClueLocked,
+            Self::SolveRevoked { .. } => EffectType::SolveRevoked,
+            Self::WinRevoked => EffectType::WinRevoked,
         }
     }
 }
@@ -136,6 +166,10 @@ const HUNT_STATE_CHANGED: u8 = 6;
 const HINT_REVEALED: u8 = 7;
 const FURTHER_UNLOCKED: u8 = 8;
 const DEDUCTION_CUT: u8 = 9;
+const CLUE_LOCKED: u8 = 10;
+const FURTHER_LOCKED: u8 = 11;
+const SOLVE_REVOKED: u8 = 12;
+const WIN_REVOKED: u8 = 13;
 
 /// Appends an effect, without the names that [`EventNames`] holds.
 pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
@@ -178,6 +212,16 @@ pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
             out.put_varint(requested);
             out.put_varint(applied);
         }
+        Effect::ClueLocked { clue } => {
+            out.put_u8(CLUE_LOCKED);
+            out.put_str(clue);
+        }
+        Effect::FurtherLocked { count } => {
+            out.put_u8(FURTHER_LOCKED);
+            out.put_varint(count.into());
+        }
+        Effect::SolveRevoked { .. } => out.put_u8(SOLVE_REVOKED),
+        Effect::WinRevoked => out.put_u8(WIN_REVOKED),
     }
 }
 
@@ -220,6 +264,14 @@ fn read_effect<'a>(
             requested: reader.varint("points")?,
             applied: reader.varint("points")?,
         },
+        CLUE_LOCKED => Effect::ClueLocked {
+            clue: reader.str("clue")?,
+        },
+        FURTHER_LOCKED => Effect::FurtherLocked {
+            count: reader.varint_u32("clues")?,
+        },
+        SOLVE_REVOKED => Effect::SolveRevoked { clue: own.clue },
+        WIN_REVOKED => Effect::WinRevoked,
         tag => {
             return Err(DecodeError::UnknownTag {
                 what: "effect",

@@ -3,7 +3,10 @@
 
 use bytes::Bytes;
 
-use crate::level::{FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_RULINGS, LEVELS};
+use crate::level::{
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS, LEVEL_RULINGS,
+    LEVELS,
+};
 use crate::numbered::numbered_enum;
 use crate::{HuntDefinition, Ruling, Timestamp};
 
@@ -205,6 +208,7 @@ numbered_enum! {
         HuntReopened = 33 "HuntReopened",
         PlayerErased = 34 "PlayerErased",
         HuntDeleted = 35 "HuntDeleted",
+        PlayerReassessed = 36 "PlayerReassessed",
     }
 }
 
@@ -214,6 +218,7 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVELS,
+            Self::PlayerReassessed => LEVEL_CORRECTION_EFFECTS,
             _ if self > Self::DefinitionReplaced => LEVEL_AMENDMENTS,
             _ if self > Self::ClueReleased => LEVEL_CORRECTIONS,
             _ if self > Self::Announced => LEVEL_RULINGS,

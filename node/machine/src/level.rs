@@ -82,6 +82,15 @@ pub const LEVEL_KEY_WINDOWS: u32 = 12;
 /// Drops the results of batches as soon as no retry can reach them.
 pub(crate) const LEVEL_REACHABLE_RESULTS: u32 = 12;
 
+/// Asks for no further compaction after a ruling without text on a player who is erased already.
+pub(crate) const LEVEL_REPEATED_ERASURES: u32 = 12;
+
+/// Adds the public view of events for any reader. An earlier release ignores that wish in a relayed read.
+pub const LEVEL_PUBLIC_EVENTS: u32 = 12;
+
+/// Adds the effects of corrections: locked clues, revoked solves and wins, and reassessed players.
+pub const LEVEL_CORRECTION_EFFECTS: u32 = 12;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

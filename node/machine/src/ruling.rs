@@ -98,6 +98,13 @@ pub enum RulingKind {
     PlayerErased,
     /// Makes the hunt's texts unreadable, and removes all of its state but the id.
     HuntDeleted,
+    /// Changes nothing. Its effects tell what a change of the definition has done to the player.
+    PlayerReassessed {
+        /// The clues to report as unlocked or locked. A clue that does not exist is locked.
+        clues: Vec<String>,
+        /// Whether to report the player's win, or its loss.
+        win: bool,
+    },
 }
 
 /// The record of a player's progress at one clue, besides the solve itself.
@@ -147,6 +154,7 @@ impl RulingKind {
             Self::HuntReopened { .. } => EventType::HuntReopened,
             Self::PlayerErased => EventType::PlayerErased,
             Self::HuntDeleted => EventType::HuntDeleted,
+            Self::PlayerReassessed { .. } => EventType::PlayerReassessed,
         }
     }
 }
@@ -217,6 +225,10 @@ impl Ruling {
                 out.put_option(*started_ms, Put::put_varint);
             }
             RulingKind::PlayerRenamed { display_name } => out.put_str(display_name),
+            RulingKind::PlayerReassessed { clues, win } => {
+                out.put_list(clues, |out, clue| out.put_str(clue));
+                out.put_flag(*win);
+            }
             RulingKind::ClueRevoked
             | RulingKind::PlayerReinstated
             | RulingKind::PlayerErased
@@ -335,6 +347,10 @@ impl<'a> EncodedRuling<'a> {
             },
             EventType::PlayerErased => RulingKind::PlayerErased,
             EventType::HuntDeleted => RulingKind::HuntDeleted,
+            EventType::PlayerReassessed => RulingKind::PlayerReassessed {
+                clues: reader.list(what, |reader| reader.string(what))?,
+                win: reader.flag(what)?,
+            },
             other => {
                 return Err(DecodeError::UnknownTag {
                     what,

@@ -63,6 +63,11 @@ impl Topics {
         self.first_index.is_some_and(|first| first <= log_index)
     }
 
+    pub(crate) fn of_effect(&self, kind: EffectType) -> EntryIndex {
+        let entries = self.entries.get(&(FIRST_EFFECT + kind.number()));
+        entries.cloned().unwrap_or_default()
+    }
+
     pub(crate) fn add_entry(&mut self, log_index: u64, topics: TopicSet) {
         for number in topics.numbers() {
             self.entries.entry(number).or_default().push(log_index);

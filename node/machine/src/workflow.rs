@@ -62,7 +62,7 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// finish too, which is when most mistakes come to light, and from feature level 8 on so is a
 /// disqualification. A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 35] = [
+const TABLE: [(EventType, [Step; 6]); 36] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -99,6 +99,7 @@ const TABLE: [(EventType, [Step; 6]); 35] = [
     (EventType::HuntReopened,       [WRONG,         WRONG,         WRONG,         WRONG,         To(Running), OVER]),
     (EventType::PlayerErased,       [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
     (EventType::HuntDeleted,        [Stay,          WRONG,         WRONG,         WRONG,         Stay,    Stay]),
+    (EventType::PlayerReassessed,   [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due

@@ -194,6 +194,13 @@ fn every_ruling() -> Vec<v1::Event> {
         ),
         event("p", Kind::PlayerErased(v1::PlayerErased {})),
         event("", Kind::HuntDeleted(v1::HuntDeleted {})),
+        event(
+            "p",
+            Kind::PlayerReassessed(v1::PlayerReassessed {
+                clues: vec!["c".into()],
+                win: true,
+            }),
+        ),
     ]
 }
 

@@ -26,7 +26,7 @@ use v1::event::Kind;
 
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{clue_of_ruling, hash_answers, ruling_field};
+use super::ruling::{REASSESSED_CLUES_MAX, clue_of_ruling, hash_answers, ruling_field};
 use super::work::acks_from_proto;
 use crate::limits;
 
@@ -233,6 +233,11 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 if let Kind::ProgressCorrected(v1::ProgressCorrected { clue, hints, .. }) = kind {
                     for hint in hints.iter_mut().take(HINTS_PER_CLUE_MAX) {
                         settle_id(hint, |id| hunt.is_some_and(|hunt| hunt.has_hint(clue, id)));
+                    }
+                }
+                if let Kind::PlayerReassessed(reassessed) = kind {
+                    for clue in reassessed.clues.iter_mut().take(REASSESSED_CLUES_MAX) {
+                        settle_id(clue, is_clue);
                     }
                 }
                 if let Kind::AnswersChanged(changed) = kind {

@@ -125,6 +125,16 @@ pub fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
         Effect::DeductionCut { requested, applied } => {
             Wire::DeductionCut(v1::DeductionCut { requested, applied })
         }
+        Effect::ClueLocked { clue } => Wire::ClueLocked(v1::ClueLocked {
+            clue: clue.to_owned(),
+        }),
+        Effect::FurtherLocked { count } => {
+            Wire::FurtherCluesLocked(v1::FurtherCluesLocked { count })
+        }
+        Effect::SolveRevoked { clue } => Wire::SolveRevoked(v1::SolveRevoked {
+            clue: clue.to_owned(),
+        }),
+        Effect::WinRevoked => Wire::WinRevoked(v1::WinRevoked {}),
     };
     v1::Effect {
         effect: Some(effect),

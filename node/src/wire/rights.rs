@@ -169,6 +169,7 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::HuntReopened(_)
         | Kind::PlayerErased(_)
         | Kind::HuntDeleted(_)
+        | Kind::PlayerReassessed(_)
         | Kind::DefinitionReplaced(_) => true,
         Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
         Kind::PlayerWithdrawn(_)
@@ -202,6 +203,7 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::HuntReopened(_)
         | Kind::PlayerErased(_)
         | Kind::HuntDeleted(_)
+        | Kind::PlayerReassessed(_)
         | Kind::DefinitionReplaced(_)
         | Kind::ClueCredited(_)
         | Kind::ClueRevoked(_)

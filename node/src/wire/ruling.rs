@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, HINTS_PER_CLUE_MAX};
+use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CLUES_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTIONS, LEVEL_ERASURE, LEVEL_RULINGS,
-    Progress, Ruling, RulingKind, Timestamp,
+    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS,
+    LEVEL_ERASURE, LEVEL_RULINGS, Progress, Ruling, RulingKind, Timestamp,
 };
 use huntlog_proto::v1::{self, event::Kind};
 
@@ -18,6 +18,9 @@ use super::time::{
     deadline_of_ms, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
 };
 use crate::limits;
+
+/// An amendment can remove all clues, and add as many.
+pub(super) const REASSESSED_CLUES_MAX: usize = 2 * CLUES_MAX;
 
 /// Returns the field of `Event` that holds `kind`, if that is a ruling.
 pub(super) fn ruling_field(kind: &Kind) -> Option<&'static str> {
@@ -53,6 +56,7 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
         Kind::HuntReopened(_) => ("hunt_reopened", false, LEVEL_AMENDMENTS),
         Kind::PlayerErased(_) => ("player_erased", true, LEVEL_ERASURE),
         Kind::HuntDeleted(_) => ("hunt_deleted", false, LEVEL_ERASURE),
+        Kind::PlayerReassessed(_) => ("player_reassessed", true, LEVEL_CORRECTION_EFFECTS),
         _ => return None,
     })
 }
@@ -233,6 +237,20 @@ pub(super) fn ruling_from_proto(
             });
             (kind, it.reason, it.of_amendment)
         }
+        Kind::PlayerReassessed(v1::PlayerReassessed { clues, win }) => {
+            if clues.len() > REASSESSED_CLUES_MAX {
+                let message = format!("at most {REASSESSED_CLUES_MAX} clues are allowed");
+                faults.add(format_args!("{path}.clues"), message);
+            }
+            for (position, clue) in (0..REASSESSED_CLUES_MAX).zip(&clues) {
+                faults.id(clue, format_args!("{path}.clues[{position}]"));
+            }
+            (
+                RulingKind::PlayerReassessed { clues, win },
+                String::new(),
+                true,
+            )
+        }
         Kind::TreasureCorrected(it) => {
             faults.id(clue.insert(it.treasure), format_args!("{path}.treasure"));
             let kind = RulingKind::TreasureCorrected(it.won.then_some(Claim {
@@ -404,6 +422,9 @@ pub(super) fn ruling_to_proto(
             Kind::PlayerRenamed(v1::PlayerRenamed { display_name })
         }
         RulingKind::PlayerErased => Kind::PlayerErased(v1::PlayerErased {}),
+        RulingKind::PlayerReassessed { clues, win } => {
+            Kind::PlayerReassessed(v1::PlayerReassessed { clues, win })
+        }
         RulingKind::HuntDeleted => Kind::HuntDeleted(v1::HuntDeleted {}),
         RulingKind::HuntReopened { ends_at } => Kind::HuntReopened(v1::HuntReopened {
             ends_at: Some(timestamp_to_proto(ends_at)),

@@ -1,6 +1,7 @@
 //! An event as JSON.
 
 use huntlog_proto::v1::{self as proto, event::Kind};
+use schemars::transform::RecursiveTransform;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -25,8 +26,6 @@ macro_rules! kinds {
             $(#[serde(skip_serializing_if = "Option::is_none")]
             $field: Option<payload::$kind>,)*
         }
-
-        const KINDS: &[&str] = &[$(stringify!($field)),*];
 
         /// Returns the name of the field that holds the event's kind, such as `clue_attempted`.
         pub fn kind_name(event: &proto::Event) -> &'static str {
@@ -107,6 +106,7 @@ kinds! {
     hunt_reopened: HuntReopened,
     player_erased: PlayerErased,
     hunt_deleted: HuntDeleted,
+    player_reassessed: PlayerReassessed,
 }
 
 /// Returns the JSON Schemas of [`Event`] and its parts by name, for `/components/schemas` of an
@@ -114,14 +114,15 @@ kinds! {
 pub fn event_schemas() -> serde_json::Map<String, serde_json::Value> {
     let mut settings = schemars::generate::SchemaSettings::draft2020_12();
     settings.definitions_path = "/components/schemas".into();
-    let mut generator = settings.into_generator();
+    // Generators make a field with a default required.
+    let without_defaults = RecursiveTransform(|schema: &mut schemars::Schema| {
+        schema.remove("default");
+    });
+    let mut generator = settings.with_transform(without_defaults).into_generator();
     generator.subschema_for::<Event>();
     let mut schemas = generator.take_definitions(true);
-    // The parser checks these rules after serde, so they are not derived.
-    let kinds = KINDS
-        .iter()
-        .map(|kind| json!({"required": [kind], "properties": {*kind: {"type": "object"}}}));
-    schemas["Event"]["oneOf"] = kinds.collect();
+    // The parser checks these rules after serde, so they are not derived. A `oneOf` could also demand
+    // exactly one kind, but generators turn it into types that no event satisfies.
     schemas["Event"]["required"] = json!(["hunt"]);
     schemas["Event"]["properties"]["hunt"] = json!({"type": "string", "minLength": 1});
     schemas

@@ -31,6 +31,10 @@ pub fn effect(effect: &proto::Effect) -> Value {
         Some(Effect::DeductionCut(e)) => {
             json!({"deduction_cut": {"requested": e.requested, "applied": e.applied}})
         }
+        Some(Effect::ClueLocked(e)) => json!({"clue_locked": {"clue": e.clue}}),
+        Some(Effect::FurtherCluesLocked(e)) => json!({"further_clues_locked": {"count": e.count}}),
+        Some(Effect::SolveRevoked(e)) => json!({"solve_revoked": {"clue": e.clue}}),
+        Some(Effect::WinRevoked(_)) => json!({"win_revoked": {}}),
         None => json!({"unknown": {}}),
     }
 }

@@ -70,6 +70,7 @@ rulings! {
     ScoreboardThawed {};
     PlayerErased {};
     HuntDeleted {};
+    PlayerReassessed { clues: Vec<String>, win: bool };
     ClueReleased { clue: String };
     PlayerReinstated { reason: String };
     ProgressCorrected {

@@ -279,7 +279,9 @@ impl<'de> Visitor<'de> for LenientVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
         while let Some((key, Lenient(value))) = entries.next_entry::<String, _>()? {
-            if !value.is_null() && fields.insert(snake_case(&key), value).is_some() {
+            // JavaScript writes NaN as null, and an adjustment by that must not pass for one by 0.
+            let is_absent = value.is_null() && key != "delta";
+            if !is_absent && fields.insert(snake_case(&key), value).is_some() {
                 return Err(de::Error::custom(format!("`{key}` is given twice")));
             }
         }
@@ -325,6 +327,10 @@ mod tests {
             (
                 r#""points_adjusted":{"delta":5.5}"#,
                 "line 3: points_adjusted.delta: a whole number is needed, not `5.5`",
+            ),
+            (
+                r#""points_adjusted":{"delta":null}"#,
+                "line 3: points_adjusted.delta: a whole number is needed, not null",
             ),
             (
                 r#""hunt_opened":true"#,

@@ -18,7 +18,7 @@ pub(super) async fn run(
     yes: bool,
 ) -> Result<(), Failure> {
     confirm::check_possible(yes, format, "give --yes")?;
-    output::print_message(&describe(client, hunt, player).await?);
+    output::print_message(&describe(client, hunt, player, yes).await?);
     confirm::ask(yes, "Go on?").await?;
     let (shards, done) = match player {
         Some(player) => (client.erase_player(hunt, player).await?, "player erased"),
@@ -36,7 +36,12 @@ pub(super) async fn run(
 }
 
 /// Says what the command will do, with enough detail to show a misspelt id.
-async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<String, Failure> {
+async fn describe(
+    client: &Client,
+    hunt: &str,
+    player: Option<&str>,
+    yes: bool,
+) -> Result<String, Failure> {
     let state = match found(lookup::hunt(client, hunt).await)? {
         Some(it) => format!(
             "{:?}, {}, {}",
@@ -59,6 +64,8 @@ async fn describe(client: &Client, hunt: &str, player: Option<&str>) -> Result<S
     let response = found(lookup::player(client, hunt, player, None).await)?;
     let name = match response.and_then(|it| it.player) {
         Some(it) if it.display_name.is_empty() => "has no name, or is erased already".to_owned(),
+        // The name would stay in the log of a job.
+        Some(_) if yes => "registered".to_owned(),
         Some(it) => format!("named {:?}", it.display_name),
         None => "NOT REGISTERED; check the id".to_owned(),
     };

@@ -3,7 +3,7 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
-use huntlog_client::{Client, proto};
+use huntlog_client::{CallError, Client, proto};
 use huntlog_json::csv::Text;
 use huntlog_json::text::printable;
 use indicatif::{ProgressBar, ProgressFinish};
@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::args::ExportFormat;
 use super::selection::{Selection, read_partition};
 use crate::failure::Failure;
-use crate::{output, progress, scoreboard};
+use crate::{lookup, output, progress, scoreboard};
 
 const WRITING: &str = "writing to standard output";
 
@@ -56,6 +56,25 @@ impl ExportFile {
     }
 }
 
+/// Checks that a hunt exists, or that it is deleted and still has events.
+async fn check_known(client: &Client, hunt: &str) -> Result<(), Failure> {
+    let Err(error) = scoreboard::fetch(client, hunt, 1, None).await else {
+        return Ok(());
+    };
+    if matches!(&error, CallError::Refused(refusal) if refusal.reason == proto::ErrorReason::NotFound)
+    {
+        let filter = proto::Filter {
+            hunts: vec![hunt.to_owned()],
+            ..Default::default()
+        };
+        let client = client.at(client.locate(hunt).await?);
+        if let Ok(Some(_)) = lookup::first_event(&client, 0, Some(filter)).await {
+            return Ok(());
+        }
+    }
+    Err(error.into())
+}
+
 pub(super) async fn events(
     client: &Client,
     format: ExportFormat,
@@ -63,7 +82,7 @@ pub(super) async fn events(
 ) -> Result<(), Failure> {
     // A misspelt hunt would give an empty file.
     for hunt in &selection.filter.hunts {
-        scoreboard::fetch(client, hunt, 1, None).await?;
+        check_known(client, hunt).await?;
     }
     let mut file = ExportFile::new();
     if format == ExportFormat::Csv {

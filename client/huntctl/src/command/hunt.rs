@@ -93,16 +93,8 @@ pub(crate) async fn run(
             reason,
         } => {
             let ends_at = Some(ends_at);
-            let reopened = Kind::HuntReopened(proto::HuntReopened { ends_at, reason });
-            let reopened = vec![event::of_kind(&hunt, "", reopened)];
-            return match append_one(client, format, session, reopened, Vec::new()).await {
-                Err(Failure::Refused(why)) if why.contains("rejected") => {
-                    Err(Failure::Refused(format!(
-                        "{why}: only a hunt that its `ends_at` has finished can be reopened, and the new end must be in the future"
-                    )))
-                }
-                result => result,
-            };
+            let reopened = proto::HuntReopened { ends_at, reason };
+            return past::reopen(client, session, format, &hunt, reopened).await;
         }
         HuntCommand::Delete { hunt, yes } => {
             return erasure::run(client, format, &hunt, None, yes).await;

@@ -52,8 +52,14 @@ pub(crate) async fn amend(
         reason,
         yes,
     };
-    let (Some(file), state @ (Draft | Open)) = (file, hunt.state()) else {
+    let Some(file) = file else {
         return amendment.correct().await;
+    };
+    let state @ (Draft | Open) = hunt.state() else {
+        return amendment
+            .correct()
+            .await
+            .map_err(|failure| file.with_lines(failure));
     };
     // A replacement needs neither the history nor the right to answers, and takes larger files.
     submit_definition(&file, async {
@@ -68,6 +74,33 @@ pub(crate) async fn amend(
         amendment.correct().await
     })
     .await
+}
+
+/// Appends the corrections that make a hunt agree with its own definition, and returns their number.
+pub(super) async fn judge_again(
+    client: &Client,
+    session: &str,
+    hunt: &str,
+    reason: String,
+) -> Result<usize, Failure> {
+    let amendment = Amendment {
+        client,
+        session,
+        // No table is printed in this format.
+        format: Format::Json,
+        request: proto::WhatIfRequest {
+            hunt: hunt.to_owned(),
+            change: Some(proto::what_if_request::Change::Changes(Default::default())),
+            ..Default::default()
+        },
+        reason,
+        yes: true,
+        may_be_impossible: false,
+        new_clue: None,
+    };
+    let mut appended = 0;
+    amendment.append_all(&mut appended).await?;
+    Ok(appended)
 }
 
 struct Amendment<'a> {
@@ -105,7 +138,7 @@ impl Amendment<'_> {
     /// confirmed again unless they are the same.
     async fn append_all(&self, appended: &mut usize) -> Result<proto::WhatIfResponse, Failure> {
         let (client, request, hunt) = (self.client, &self.request, &self.request.hunt);
-        let (mut producer, mut confirmed, mut conflicts) = (None, Vec::new(), 0);
+        let (mut producer, mut confirmed, mut conflicts) = (None, None, 0);
         loop {
             let response = client.what_if(request.clone()).await?;
             if !response.refusals.is_empty() {
@@ -134,17 +167,24 @@ impl Amendment<'_> {
                     "this change cannot be made by appending events: {caveats}"
                 )));
             }
-            if response.events.is_empty() || response.events != confirmed {
+            let proposed = Some((response.events.clone(), response.caveats.clone()));
+            if proposed != confirmed {
                 if self.format == Format::Table {
                     print(&response)?;
                     note_cuts(&response, self.format, request.outcomes_skip);
+                } else {
+                    output::warn(&response.caveats);
                 }
                 if response.events.is_empty() {
                     return Ok(response);
                 }
                 let events = output::counted(response.events.len(), "event");
                 confirm::ask(self.yes, &format!("Append {events} to {hunt}?")).await?;
-                confirmed.clone_from(&response.events);
+                confirmed = proposed;
+                // A new start or end may have passed while the question was open.
+                if !self.yes {
+                    continue;
+                }
             }
 
             let producer = match &producer {

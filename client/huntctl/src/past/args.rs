@@ -16,7 +16,7 @@ pub(crate) struct HistoryArguments {
     /// The first moment, as for --at [default: the hunt's start].
     #[arg(long, value_name = "MOMENT")]
     pub from: Option<At>,
-    /// The last moment [default: the hunt's last change].
+    /// The last moment [default: the hunt's finish, with the present standings; or its last change].
     #[arg(long, value_name = "MOMENT")]
     pub to: Option<At>,
     /// The clock that times refer to.

@@ -31,7 +31,10 @@ pub(crate) async fn what_if(
     let mut request = request_of(client, change, file.as_ref()).await?;
     request.at = resolve(client, &request.hunt, at).await?;
     let skipped = request.outcomes_skip;
-    let response = client.what_if(request).await?;
+    let response = client.what_if(request).await.map_err(|error| match &file {
+        Some(file) => file.with_lines(error.into()),
+        None => error.into(),
+    })?;
     match format {
         Format::Json => output::json(&to_json(&response))?,
         Format::Table => print(&response)?,
@@ -194,8 +197,19 @@ fn outcomes(response: &proto::WhatIfResponse, verdict: Naming) -> Vec<Value> {
     response.outcomes.iter().map(outcome).collect()
 }
 
+/// Prints the warnings last, so that they stand next to the question of `hunt amend`.
 pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
+    print_changes(response)?;
+    if response.rank_count > 0 && response.as_of.is_some_and(|as_of| as_of.frozen) {
+        output::print_message(
+            "the scoreboard is frozen, so the public sees these places only after `hunt thaw`",
+        );
+    }
     output::warn(&response.caveats);
+    Ok(())
+}
+
+fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     if !response.changed_keys.is_empty() {
         output::line(&format!("changes: {}", response.changed_keys.join(", ")))?;
     }

@@ -76,12 +76,17 @@ impl Context {
             .unwrap_or_default();
         let effects = || committed.effects.iter().filter_map(|it| it.effect.as_ref());
 
+        let has_solved = effects().any(|effect| matches!(effect, Effect::ClueSolved(_)));
+        let has_won = effects().any(|effect| matches!(effect, Effect::HuntWon(_)));
+
         let what = match &event.kind {
-            _ if effects().any(|it| matches!(it, Effect::HuntWon(_))) => {
+            _ if has_solved && has_won => {
                 format!("{who} solved {clue} and finished the hunt{now}")
             }
-            _ if effects().any(|it| matches!(it, Effect::ClueSolved(_))) => {
-                format!("{who} solved {clue}{now}")
+            _ if has_solved => format!("{who} solved {clue}{now}"),
+            _ if has_won => format!("{who} finished the hunt by an amendment{now}"),
+            Some(Kind::PlayerReassessed(_)) => {
+                format!("an amendment changed the open clues of {who}")
             }
             Some(Kind::ClueAttempted(_)) => format!("{who} gave a wrong answer to {clue}"),
             Some(Kind::TreasureClaimed(_)) => format!("{who} won {treasure}{now}"),

@@ -1,7 +1,7 @@
 //! Changes of a hunt from its opening to its reopening, through huntctl.
 
 use huntlog_client::event;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Played, rows_of};
 use crate::support::{append, assert_contains, run, run_text, transcript};
@@ -30,6 +30,7 @@ async fn an_open_hunt_is_postponed_and_a_running_one_amended_whole_or_not_at_all
     played.file("roomy.toml", &roomy);
     played.file("exact.toml", &exact);
     played.file("mixed.toml", &FIRST.replace("points = 5", "points = 50"));
+    played.file("broken.toml", &format!("{roomy}requires = ['x']"));
     played.file("typo.toml", &roomy.replace("id = 'c'", "id = 'C'"));
     let steps = "
         hunt create d --file first.toml
@@ -62,6 +63,7 @@ async fn an_open_hunt_is_postponed_and_a_running_one_amended_whole_or_not_at_all
     let before = run(&played.cluster, "hunt get d").await.done();
     let steps = "
         hunt amend d --yes --file mixed.toml => 3 max_players: it cannot change
+        hunt amend d --yes --file broken.toml => 3 line 7
         hunt amend d --yes --file typo.toml => 3 clues[c] (removed): players have solved it
     ";
     transcript(&played.cluster, steps).await;
@@ -112,13 +114,15 @@ async fn a_new_name_shows_at_every_moment_and_only_the_clock_s_finish_is_reopene
         .1;
     assert_contains!(warned, "which has passed, so the hunt is finished");
     let reopen = "hunt reopen h --ends-at 2126-01-01T00:00Z";
-    let steps =
-        format!("{reopen} => 3 only a hunt that\nhunt amend h --yes --ends-at 2021-01-01T00:00Z");
+    let steps = format!(
+        "{reopen} => 3 only a hunt that\nhunt amend h --yes --ends-at 2021-01-01T00:00Z => 0 this finishes the hunt"
+    );
     transcript(&played.cluster, &steps).await;
+    assert_eq!(played.scoreboard("").await, "bob=1 ann=0");
     let steps = format!(
         "hunt amend h --yes --ends-at 2126-01-01T00:00Z => 3 ends_at: the hunt is finished
         hunt reopen h --ends-at 2022-01-01T00:00Z => 3 must be in the future
-        {reopen}
+        {reopen} => 0 counts again
         player register h cy
         hunt finish h
         {reopen} => 3 only a hunt that"
@@ -126,4 +130,23 @@ async fn a_new_name_shows_at_every_moment_and_only_the_clock_s_finish_is_reopene
     // The clock finishes the hunt with the next entry at the latest.
     append(&played.client, vec![event::announced("other", "", "tick")]).await;
     transcript(&played.cluster, &steps).await;
+    assert_eq!(played.scoreboard("").await, "bob=3 ann=0 cy=0");
+
+    // A change after the finish reaches the last frame, and moves no frame.
+    let before = run(&played.cluster, "hunt history h --frames 5")
+        .await
+        .documents();
+    transcript(
+        &played.cluster,
+        "player erase h bob --yes\nplayer adjust h cy 9",
+    )
+    .await;
+    let after = run(&played.cluster, "hunt history h --frames 5")
+        .await
+        .documents();
+    let times = |frames: &[Value]| -> Vec<Value> {
+        frames.iter().map(|frame| frame["time"].clone()).collect()
+    };
+    assert_eq!(times(&after), times(&before));
+    assert_eq!(rows_of(&after[4]), "cy=9 bob=3 ann=0");
 }

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{ApplyContext, VALIDATED};
-use crate::EventRef;
 use crate::codec::batch::BatchRef;
 use crate::codec::entry::EncodedCommandRef;
 use crate::erasure::DeletedHunt;
+use crate::level::LEVEL_REPEATED_ERASURES;
+use crate::{EventRef, KindRef};
 
 impl<'e> ApplyContext<'_, 'e> {
     /// Marks the entry if it brings texts that are erased already. The log has them even if their
@@ -21,6 +22,12 @@ impl<'e> ApplyContext<'_, 'e> {
             hunts.push(&self.hunts[index]);
         }
         let is_erased = |event: EventRef<'_>| {
+            // A blanked ruling has had a text, and must decide as it did then.
+            let is_bare = !event.is_erased
+                && matches!(event.kind, KindRef::Ruling(ruling) if !ruling.has_text());
+            if is_bare && self.view.level >= LEVEL_REPEATED_ERASURES {
+                return false;
+            }
             let slot = hunts[event.hunt_index].slot;
             slot.is_some_and(|it| self.view.hunts.at(it).erased.contains(event.player))
         };
@@ -37,10 +44,13 @@ impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn finish_erasures(&mut self) {
         let (view, log_index) = (&mut *self.view, self.log_id.index);
         let mut erased = BTreeSet::new();
+        let mut needs_compaction = view.level < LEVEL_REPEATED_ERASURES;
         for (offset, hunt, player) in std::mem::take(&mut self.erased) {
             view.erasures.end_offset = offset + 1;
             erased.insert((hunt, player));
             let slot = view.hunts.slot(hunt);
+            let first = slot.and_then(|slot| view.hunts.at(slot).erased.offsets.get(player));
+            needs_compaction |= first.is_none_or(|first| *first == offset);
             let Some(slot) = slot.filter(|_| player.is_empty()) else {
                 continue;
             };
@@ -53,7 +63,9 @@ impl<'e> ApplyContext<'_, 'e> {
             };
             view.hunts.delete(slot, deleted, self.hunt_names);
         }
-        view.erasures.mark(log_index, view.time_ms);
+        if needs_compaction {
+            view.erasures.mark(log_index, view.time_ms);
+        }
         // The key of a whole hunt may have failed at any player's event.
         let hunts = BTreeSet::from_iter(erased.iter().map(|(hunt, _)| *hunt));
         view.groups.erase_reasons(|hunt, player| {

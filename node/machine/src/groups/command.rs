@@ -37,8 +37,9 @@ impl Policy {
             OnRejected::Done => LEVEL_GROUPS,
             OnRejected::Retry | OnRejected::Park => LEVEL_GROUP_CONTROLS,
         };
-        let kinds = self.filter.types.iter();
-        kinds.map(|kind| kind.level()).fold(least, u32::max)
+        let kinds = self.filter.types.iter().map(|kind| kind.level());
+        let effects = self.filter.effects.iter().map(|effect| effect.level());
+        kinds.chain(effects).fold(least, u32::max)
     }
 }
 

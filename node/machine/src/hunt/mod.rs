@@ -1,6 +1,7 @@
 //! One hunt: its definition, its state, its players, and the rules that decide their
 //! events.
 
+mod correction_effects;
 mod entry_index;
 mod places;
 mod play;

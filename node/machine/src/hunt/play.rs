@@ -67,11 +67,14 @@ impl Hunt {
             rejected_position: at.rejected_position,
             points: definition.points,
         };
-        self.solve(event.player, index, solve, at, names, effects);
+        if let Some(rank) = self.solve(event.player, index, solve, at, names, effects) {
+            put_effect(effects, &Effect::HuntWon { rank });
+        }
         Ok(())
     }
 
-    /// Gives a registered player a clue that the player has not solved yet.
+    /// Gives a registered player a clue that the player has not solved yet. If that was the last
+    /// clue, returns the next rank among the wins, whose effect is left to the caller.
     pub(super) fn solve(
         &mut self,
         player: &str,
@@ -80,7 +83,7 @@ impl Hunt {
         at: Position,
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
-    ) {
+    ) -> Option<u32> {
         let player = Arc::make_mut(
             self.players
                 .get_mut(player)
@@ -124,15 +127,15 @@ impl Hunt {
             rules,
             effects,
         );
-        if player.has_finished(rules) {
-            self.finishers = self.finishers.saturating_add(is_seen.into());
-            let rank = match &mut self.ranks {
-                _ if !is_placed => 0,
-                Some(ranks) => next_rank(&mut ranks.finishers),
-                None => self.finishers,
-            };
-            put_effect(effects, &Effect::HuntWon { rank });
+        if !player.has_finished(rules) {
+            return None;
         }
+        self.finishers = self.finishers.saturating_add(is_seen.into());
+        Some(match &mut self.ranks {
+            _ if !is_placed => 0,
+            Some(ranks) => next_rank(&mut ranks.finishers),
+            None => self.finishers,
+        })
     }
 
     pub(super) fn claim(

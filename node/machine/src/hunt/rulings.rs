@@ -7,6 +7,7 @@ use super::player::Deduction;
 use super::rules::{ClueIndex, clear_bit, has_bit, set_bit};
 use super::{EntryIndex, Hunt, LastSolve, Position, Solve, UnlockedNames, registered};
 use crate::codec::event::EventRef;
+use crate::effect::{Effect, put_effect};
 use crate::erasure::ErasedPlayers;
 use crate::{Limits, Progress, RejectReason, Ruling, RulingKind};
 
@@ -64,6 +65,8 @@ impl Hunt {
             .clue(&ruling.clue)
             .ok_or(RejectReason::ClueUnknown);
         let mut deduction = Deduction::default();
+        let reranks_wins = ruling.of_amendment && names.has_correction_effects();
+        let finishers_before = self.finishers;
         match ruling.kind {
             RulingKind::AnswersChanged {
                 ref add,
@@ -125,21 +128,34 @@ impl Hunt {
                     },
                     points: self.rules.definition.clues[clue].points,
                 };
-                match (player.has_solved(clue), attempt_offset) {
+                let won = match (player.has_solved(clue), attempt_offset) {
                     (true, None) => return Err(RejectReason::ClueSolved),
-                    (true, Some(_)) => player.rerank(&mut self.ranking, |player| {
-                        solve.points = player
-                            .remove_solve(clue)
-                            .map_or(solve.points, |it| it.points);
-                        player.add_solve(clue, solve);
-                    }),
+                    (true, Some(_)) => {
+                        let rank_in =
+                            |hunt: &Self| reranks_wins.then(|| hunt.finish_rank(event.player));
+                        let before = rank_in(self);
+                        self.move_solve(event.player, clue, solve)?;
+                        rank_in(self).filter(|rank| Some(*rank) != before)
+                    }
                     (false, _) => {
                         solve.points *= u32::from(!without_points);
-                        self.solve(event.player, clue, solve, at, names, effects);
+                        match self.solve(event.player, clue, solve, at, names, effects) {
+                            Some(_) if reranks_wins => Some(self.finish_rank(event.player)),
+                            next_rank => next_rank,
+                        }
                     }
+                };
+                if let Some(rank) = won {
+                    put_effect(effects, &Effect::HuntWon { rank });
                 }
             }
-            RulingKind::ClueRevoked => deduction = self.revoke(event.player, clue)?,
+            RulingKind::ClueRevoked => {
+                let before = self.players.get(event.player).cloned();
+                deduction = self.revoke(event.player, clue)?;
+                if let Some(before) = before.filter(|_| names.has_correction_effects()) {
+                    self.put_revocation(&before, clue?, at, names, effects);
+                }
+            }
             RulingKind::PointsAdjusted { delta } => {
                 registered(&mut self.players, event.player)?.rerank(&mut self.ranking, |player| {
                     match delta {
@@ -202,11 +218,28 @@ impl Hunt {
             RulingKind::HuntReopened { ends_at } => self.reopen(ends_at, at)?,
             RulingKind::PlayerErased => self.erase(event.player, at, limits)?,
             RulingKind::HuntDeleted => self.is_deleted = true,
+            RulingKind::PlayerReassessed { ref clues, win } => {
+                if names.has_correction_effects() {
+                    self.reassess(event.player, clues, win, at, names, effects)?;
+                }
+            }
+        }
+        if reranks_wins && self.finishers != finishers_before {
+            self.recount_wins();
         }
         // An amendment ends with the right points, whatever its single steps take.
         if !ruling.of_amendment {
             deduction.report(at, effects);
         }
+        Ok(())
+    }
+
+    /// Gives an existing solve another place in the log. It keeps its points.
+    fn move_solve(&mut self, id: &str, clue: ClueIndex, solve: Solve) -> Result<(), RejectReason> {
+        registered(&mut self.players, id)?.rerank(&mut self.ranking, |player| {
+            let points = player.remove_solve(clue).unwrap_or(solve).points;
+            player.add_solve(clue, Solve { points, ..solve });
+        });
         Ok(())
     }
 

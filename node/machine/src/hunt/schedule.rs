@@ -88,6 +88,17 @@ impl Hunt {
         }
     }
 
+    /// Returns whether `player` may see an unsolved `clue` at `time_ms`. No clue is open before the
+    /// player's start. A pause or the finish closes none.
+    pub(crate) fn is_open(&self, player: &Player, clue: ClueIndex, time_ms: u64) -> bool {
+        let (rules, schedule) = (&self.rules, &self.schedule);
+        let has_started = (HuntState::Running..=HuntState::Finished).contains(&self.state)
+            || schedule.elapsed_ms(rules, player, time_ms).is_some();
+        has_started
+            && !player.has_solved(clue)
+            && schedule.is_unlocked(rules, player, clue, time_ms)
+    }
+
     pub(super) fn has_end_passed(&self, time_ms: u64) -> bool {
         (self.rules.definition.ends_at).is_some_and(|it| it.due_ms() <= time_ms)
     }

@@ -18,7 +18,7 @@ use super::rules::{ClueIndex, Rules};
 use crate::codec::runs::copy_outcomes;
 use crate::codec::{DecodeError, Put};
 use crate::effect::{Effect, Effects, EventNames, put_effect};
-use crate::level::LEVEL_RESULT_LIMITS;
+use crate::level::{LEVEL_CORRECTION_EFFECTS, LEVEL_RESULT_LIMITS};
 use crate::limits::{
     CLUES_MAX, RECORD_RESULTS_BYTES_MAX, UNLOCKED_BYTES_PER_EVENT_MAX,
     UNLOCKED_BYTES_PER_EVENT_MIN, UNLOCKED_FRAMING_BYTES,
@@ -147,6 +147,40 @@ impl UnlockedNames {
         if self.level < LEVEL_RESULT_LIMITS && !is_small {
             self.leave_out(rules, effects, start);
         }
+    }
+
+    /// Appends the clues that a correction has locked and unlocked. Both lists share one allowance.
+    pub(super) fn put_changed(
+        &mut self,
+        locked: &[&str],
+        unlocked: &[&str],
+        effects: &mut Vec<u8>,
+    ) {
+        let bytes = locked
+            .iter()
+            .chain(unlocked)
+            .map(|clue| message_bytes(clue))
+            .sum();
+        if bytes <= UNLOCKED_BYTES_PER_EVENT_MIN || self.has_room(bytes) {
+            for clue in locked {
+                put_effect(effects, &Effect::ClueLocked { clue });
+            }
+            for clue in unlocked {
+                put_name(effects, clue);
+            }
+            return;
+        }
+        if let Ok(count @ 1..) = u32::try_from(locked.len()) {
+            put_effect(effects, &Effect::FurtherLocked { count });
+        }
+        if let Ok(count @ 1..) = u32::try_from(unlocked.len()) {
+            let hash = xxh3_64(unlocked.join("\n").as_bytes());
+            put_effect(effects, &Effect::FurtherUnlocked { count, hash });
+        }
+    }
+
+    pub(super) fn has_correction_effects(&self) -> bool {
+        self.level >= LEVEL_CORRECTION_EFFECTS
     }
 
     fn count(&self) -> u32 {

@@ -355,17 +355,12 @@ impl<'a> PlayerRef<'a> {
     }
 
     /// Returns the clues that are unlocked at log time `time_ms` and not solved, in the order of
-    /// the definition.
+    /// the definition. There are none before the player may begin.
     pub fn open_clues(&self, time_ms: u64) -> impl Iterator<Item = &'a str> {
-        let (rules, schedule, player) = (&self.hunt.rules, &self.hunt.schedule, self.player);
-        rules
-            .definition
-            .clues
-            .iter()
-            .enumerate()
-            .filter(move |&(index, _)| {
-                !player.has_solved(index) && schedule.is_unlocked(rules, player, index, time_ms)
-            })
+        let Self { hunt, player } = *self;
+        let clues = hunt.rules.definition.clues.iter().enumerate();
+        clues
+            .filter(move |&(index, _)| hunt.is_open(player, index, time_ms))
             .map(|(_, clue)| clue.id.as_str())
     }
 

@@ -13,12 +13,14 @@ use std::sync::Arc;
 
 use super::Question;
 use super::fold::Folded;
+use super::redefinition::Redefinition;
 use super::refusal::refusals;
 use super::settings::Settings;
 use crate::hunt::{LogOrder, Player, Position, Solve};
 use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{
-    Claim, Event, EventKind, Hunt, HuntDefinition, Limits, Progress, Ruling, RulingKind, Timestamp,
+    Claim, Event, EventKind, Hunt, HuntDefinition, HuntState, Limits, Progress, Ruling, RulingKind,
+    Timestamp,
 };
 
 /// The events that bring a what-if about.
@@ -38,7 +40,7 @@ pub struct Amendment {
     pub refusals: Vec<String>,
 }
 
-/// A part of a what-if that no event brings about.
+/// A part of a what-if that no event brings about, or a side effect of the events.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Caveat {
     /// The definition differs in more than the rulings below feature level 11 can change.
@@ -69,6 +71,14 @@ pub enum Caveat {
         "{0} solves are kept, although attempts that count only now would have used up the clue's limit or caused a lockout"
     )]
     SolvesKept(u64),
+    /// The new `starts_at` has passed.
+    #[error(
+        "this starts the hunt, since its new start has passed; a hunt can be paused, but a start cannot be undone"
+    )]
+    StartsHunt,
+    /// The new `ends_at` has passed.
+    #[error("this finishes the hunt, since its new end has passed; `hunt reopen` undoes that")]
+    FinishesHunt,
 }
 
 /// Returns the events that give the `affected` players of `real` their results in `target`, and
@@ -76,6 +86,7 @@ pub enum Caveat {
 pub(super) fn bring_about(
     [real, own, target]: [&Hunt; 3],
     affected: &BTreeSet<Arc<str>>,
+    last_redefinition: Option<&Redefinition>,
     question: &Question,
     changed: &Settings,
     at: Position,
@@ -88,6 +99,7 @@ pub(super) fn bring_about(
         at,
         level: question.level,
         limits,
+        announced_winner: winner(real),
         amendment: Amendment {
             state_revision: real.state_revision,
             refusals: refusals(real, target, &changed_keys, at),
@@ -100,6 +112,9 @@ pub(super) fn bring_about(
     }
     let is_redefined = at.is_level_11 && trial.needs_whole_definition(real, question, changed);
 
+    if let Some(redefinition) = last_redefinition {
+        trial.reassess(redefinition);
+    }
     let both = |id| Some((&**real.players.get(id)?, &**target.players.get(id)?));
     let players = Vec::from_iter(affected.iter().filter_map(both));
     // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
@@ -118,8 +133,9 @@ pub(super) fn bring_about(
     if has_treasures {
         trial.give_treasures(&players);
     }
+    trial.give_solves(&players);
+    trial.announce_winner();
     for (_, wanted) in &players {
-        trial.give_solves(wanted);
         trial.correct_progress(wanted);
         trial.correct_points(wanted);
     }
@@ -148,7 +164,11 @@ pub(super) fn bring_about(
                 .get(&wanted.id)
                 .is_none_or(|it| is_explained(it))
     });
+    let reaches =
+        |state| is_redefined && real.state < state && own.state < state && target.state >= state;
     let caveats = [
+        reaches(HuntState::Running).then_some(Caveat::StartsHunt),
+        reaches(HuntState::Finished).then_some(Caveat::FinishesHunt),
         (!trial.has_definition(question)).then_some(Caveat::DefinitionStays),
         (other_treasures > 0).then_some(Caveat::WinnersStay(other_treasures)),
         (other_points > 0).then_some(Caveat::PointsComputedAnew(other_points)),
@@ -159,6 +179,21 @@ pub(super) fn bring_about(
         caveats: caveats.into_iter().flatten().collect(),
         ..trial.amendment
     }
+}
+
+/// Returns the player who was the first to solve every clue.
+fn winner(hunt: &Hunt) -> Option<Arc<str>> {
+    let finishes = hunt
+        .players
+        .values()
+        .filter_map(|player| Some((hunt.finish_of(player)?, &player.id)));
+    finishes.min().map(|(_, id)| Arc::clone(id))
+}
+
+/// Agrees with [`winner`], but mostly looks at only a few players.
+fn is_winner(hunt: &Hunt, id: &str) -> bool {
+    let player = &hunt.players[id];
+    hunt.finish_of(player).is_some() && hunt.finished_before(player).next().is_none()
 }
 
 /// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.
@@ -200,6 +235,8 @@ struct Trial<'a> {
     /// The highest feature level of the rulings that may be listed.
     level: u32,
     limits: &'a Limits,
+    /// The player whose win has last had rank 1 in an effect.
+    announced_winner: Option<Arc<str>>,
     amendment: Amendment,
 }
 
@@ -215,6 +252,7 @@ impl Trial<'_> {
         let mut trial = Trial {
             folded: Folded::of(real.clone()),
             amendment: Amendment::default(),
+            announced_winner: None,
             ..*self
         };
         trial.correct_settings(real, &question.definition, changed);
@@ -228,8 +266,53 @@ impl Trial<'_> {
             definition: Box::new(question.definition.clone()),
             started_ms: started_ms.filter(|_| started_ms != self.folded.hunt().started_ms()),
         };
+        let before = self.folded.hunt().clone();
         self.rule("", "", None, amended);
+        self.reassess(&Redefinition {
+            before,
+            after: self.folded.hunt().clone(),
+            time_ms: self.at.time_ms,
+            reassessed: BTreeSet::new(),
+        });
         self.has_definition(question)
+    }
+
+    fn reassess(&mut self, redefinition: &Redefinition) {
+        if planted!(RedefinitionWithoutEffects) {
+            return;
+        }
+        for player in redefinition.remaining_players() {
+            if let Some(kind) = redefinition.reassessment(&player.id, self.folded.hunt()) {
+                if matches!(kind, RulingKind::PlayerReassessed { win: true, .. }) {
+                    self.note_win_effect(&player.id);
+                }
+                self.rule(&player.id, "", None, kind);
+            }
+        }
+    }
+
+    /// Notes that an effect tells whether `player` is the winner.
+    fn note_win_effect(&mut self, player: &Arc<str>) {
+        if is_winner(self.folded.hunt(), player) {
+            self.announced_winner = Some(Arc::clone(player));
+        } else {
+            self.announced_winner
+                .take_if(|announced| announced == player);
+        }
+    }
+
+    /// Announces a player who has become the winner by another player's correction.
+    fn announce_winner(&mut self) {
+        let winner = winner(self.folded.hunt());
+        if let Some(id) = winner.as_ref().filter(|_| winner != self.announced_winner) {
+            let clues = Vec::new();
+            self.rule(
+                id,
+                "",
+                None,
+                RulingKind::PlayerReassessed { clues, win: true },
+            );
+        }
     }
 
     /// Takes the solves and treasures that `wanted` lacks from a `player` of `real`.
@@ -285,9 +368,16 @@ impl Trial<'_> {
         }
     }
 
-    fn give_solves(&mut self, wanted: &Player) {
-        for (clue, solve) in wanted.solves(&self.target.rules) {
-            let (Some(index), Some(solve)) = (self.folded.hunt().rules.clue(clue), solve) else {
+    /// Credits the solves of all `players` in the order of the attempts, which decides their ranks.
+    fn give_solves(&mut self, players: &[(&Player, &Player)]) {
+        let mut solves = Vec::new();
+        for &(_, wanted) in players {
+            let known = wanted.solves(&self.target.rules);
+            solves.extend(known.filter_map(|(clue, solve)| Some((wanted, clue, solve?))));
+        }
+        solves.sort_by_key(|(_, _, solve)| solve.order());
+        for (wanted, clue, solve) in solves {
+            let Some(index) = self.folded.hunt().rules.clue(clue) else {
                 continue;
             };
             // A solve from before feature level 6 may have no position. It needs one only if it
@@ -299,7 +389,11 @@ impl Trial<'_> {
                 None => player.has_solved(index) && !is_last,
             };
             if !is_in_place {
+                let was_winner = is_winner(self.folded.hunt(), &player.id);
                 self.rule(&player.id, clue, solve.at.occurred_at, credit(solve));
+                if was_winner != is_winner(self.folded.hunt(), &player.id) {
+                    self.note_win_effect(&player.id);
+                }
             }
         }
     }

@@ -9,7 +9,8 @@ use crate::limits::{CHECKPOINT_BYTES_PER_CHANGE, CHECKPOINT_CHANGES_MIN};
 use crate::reject::Rejection;
 use crate::ruling::EncodedRuling;
 use crate::{
-    DecodeError, EventRef, Hunt, HuntDefinition, KindRef, LATEST_LEVEL, Limits, Ruling, Timestamp,
+    DecodeError, EventRef, Hunt, HuntDefinition, KindRef, LEVEL_AMENDMENTS, Limits, Ruling,
+    Timestamp,
 };
 
 /// A hunt between two entries. It is derived data: losing it only makes a fold longer.
@@ -76,9 +77,9 @@ impl Folded {
         limits: &Limits,
     ) -> Result<Effects<'a>, Rejection> {
         let hunt = self.hunt.as_mut().ok_or(crate::RejectReason::HuntUnknown)?;
-        // No fold needs long lists of unlocked clues.
+        // No fold needs long lists of unlocked clues, or the costly effects of corrections.
         self.names.clear(0);
-        self.names.level = LATEST_LEVEL;
+        self.names.level = LEVEL_AMENDMENTS;
         self.effects.clear();
         hunt.apply(event, at, limits, &mut self.names, &mut self.effects)?;
         if let KindRef::PlayerRegistered { display_name, .. } = event.kind {

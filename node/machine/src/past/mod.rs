@@ -12,11 +12,13 @@
 //! | `world` | the recorded events under one definition |
 //! | `what_if` | the differences between two definitions |
 //! | `amendment` | the rulings that bring a what-if about |
+//! | `redefinition` | the players whose open clues or wins a new definition changes |
 //! | `refusal` | the changes that no rulings bring about |
 
 mod amendment;
 mod fold;
 mod moment;
+mod redefinition;
 mod refusal;
 mod settings;
 mod what_if;
@@ -39,7 +41,9 @@ use crate::codec::Reader;
 use crate::erasure::blank_entry;
 use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
 use crate::record::changes::{self, Changes};
-use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
+use crate::{
+    DecodeError, DefinitionFault, EffectType, EntryIndex, Hunt, Limits, RecordHeader, View,
+};
 
 /// The stored log of a partition, and the checkpoints of one of its hunts.
 pub trait Archive {
@@ -139,6 +143,8 @@ pub struct Past<A> {
     counted_from: u64,
     level_8_from: u64,
     level_11_from: u64,
+    /// The entries in which any hunt has changed its state.
+    transitions: EntryIndex,
     bounds: Bounds,
     changes: u64,
 }
@@ -159,6 +165,7 @@ impl<A: Archive> Past<A> {
             counted_from: view.counted_from.unwrap_or(u64::MAX),
             level_8_from: view.level_8_from.unwrap_or(u64::MAX),
             level_11_from: view.level_11_from.unwrap_or(u64::MAX),
+            transitions: view.topics.of_effect(EffectType::HuntStateChanged),
             bounds,
             changes: 0,
         }

@@ -1,8 +1,8 @@
 //! The search for the point in the log that an offset, a revision or a time names.
 
 use super::{Archive, Past, PastError, damaged};
-use crate::committed::{self, Filter};
-use crate::{Hunt, RecordHeader, View};
+use crate::committed::{self, CommittedEvent, Filter};
+use crate::{EventType, Hunt, HuntState, RecordHeader, View};
 
 /// A moment of a hunt, as a caller names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,6 +144,27 @@ impl<A: Archive> Past<A> {
         }
     }
 
+    /// Returns the log time at which the hunt was finished or cancelled. It is `None` for a hunt that
+    /// is not over, and if that event is not kept or is from before feature level 5.
+    pub fn end_ms(&mut self) -> Found<Option<u64>, A> {
+        if self.hunt.state < HuntState::Finished {
+            return Ok(None);
+        }
+        let first = self.archive.first_index().max(self.created_index());
+        let has_hunt = |index: &u64| self.hunt.changes.iter_from(*index).next() == Some(*index);
+        let indexes: Vec<u64> = self.transitions.iter_from(first).filter(has_hunt).collect();
+        let is_end = |committed: &CommittedEvent<'_>| {
+            let kind = committed.event.kind.event_type();
+            matches!(kind, EventType::HuntFinished | EventType::HuntCancelled)
+        };
+        for index in indexes.into_iter().rev() {
+            if self.find_event(index, is_end)?.is_some() {
+                return Ok(Some(self.header(index)?.time_ms));
+            }
+        }
+        Ok(None)
+    }
+
     fn header(&mut self, index: u64) -> Found<RecordHeader, A> {
         let record = self
             .archive
@@ -196,7 +217,7 @@ impl<A: Archive> Past<A> {
                 high = middle;
                 continue;
             };
-            match self.find_event(index, |_, found| found >= revision)? {
+            match self.find_event(index, |event| event.revision >= revision)? {
                 Some((offset, found)) if found == revision => {
                     return self.point_in(index, offset + 1).map(Some);
                 }
@@ -218,7 +239,7 @@ impl<A: Archive> Past<A> {
         // The revision is that before the hunt's next event, which is in one of two entries.
         let mut revision = self.present.revision;
         for index in Vec::from_iter(self.hunt.entries.iter_from(next_index).take(2)) {
-            if let Some((_, next)) = self.find_event(index, |offset, _| offset >= end_offset)? {
+            if let Some((_, next)) = self.find_event(index, |event| event.offset >= end_offset)? {
                 revision = next.saturating_sub(1);
                 break;
             }
@@ -236,7 +257,7 @@ impl<A: Archive> Past<A> {
     fn find_event(
         &mut self,
         index: u64,
-        is_wanted: impl Fn(u64, u64) -> bool,
+        is_wanted: impl Fn(&CommittedEvent<'_>) -> bool,
     ) -> Found<Option<(u64, u64)>, A> {
         let record = self
             .archive
@@ -252,7 +273,7 @@ impl<A: Archive> Past<A> {
         };
         for event in committed::events_from(&entry, &record, 0, &filter).map_err(damaged(index))? {
             let event = event.map_err(damaged(index))?;
-            if is_wanted(event.offset, event.revision) {
+            if is_wanted(&event) {
                 return Ok(Some((event.offset, event.revision)));
             }
         }

@@ -249,8 +249,10 @@ pub(super) struct Amended {
     reopenings: BTreeMap<u64, Timestamp>,
     /// The last end.
     ends_at: Option<Timestamp>,
-    /// Whether an amendment has changed the whole definition.
-    pub(super) is_redefined: bool,
+    /// The offset of the last amendment of the whole definition.
+    pub(super) redefined_offset: Option<u64>,
+    /// The players who have been reassessed since.
+    pub(super) reassessed: BTreeSet<String>,
 }
 
 impl Amended {
@@ -303,7 +305,7 @@ impl Survey {
         self.amended.settings = Settings::default();
     }
 
-    fn see_ruling(&mut self, ruling: &Ruling, offset: u64) {
+    fn see_ruling(&mut self, ruling: &Ruling, player: &str, offset: u64) {
         let fixed_bytes = size_of::<(Setting, Fixed)>() as u64;
         match &ruling.kind {
             RulingKind::DefinitionReplaced(definition) => {
@@ -312,7 +314,8 @@ impl Survey {
             }
             RulingKind::DefinitionAmended { definition, .. } => {
                 self.see_definition(definition);
-                self.amended.is_redefined = true;
+                self.amended.redefined_offset = Some(offset);
+                self.amended.reassessed.clear();
                 for clue in &definition.clues {
                     let new = values(clue);
                     let old = self.amended.latest.entry(clue.id.clone()).or_default();
@@ -321,6 +324,9 @@ impl Survey {
                     self.state_bytes += added.count() as u64 * fixed_bytes;
                     *old = new;
                 }
+            }
+            RulingKind::PlayerReassessed { .. } => {
+                self.amended.reassessed.insert(player.to_owned());
             }
             RulingKind::HuntRescheduled { ends_at } => self.amended.ends_at = Some(*ends_at),
             RulingKind::HuntReopened { ends_at } => {
@@ -357,7 +363,9 @@ impl<A: Archive> Visitor<A> for Survey {
         match change.event.kind {
             _ if change.rejected.is_some() => {}
             KindRef::HuntCreated(definition) => self.begin(&definition.decode()?),
-            KindRef::Ruling(ruling) => self.see_ruling(&ruling.decode()?, change.offset),
+            KindRef::Ruling(ruling) => {
+                self.see_ruling(&ruling.decode()?, change.event.player, change.offset)
+            }
             _ => {}
         }
         Ok(ControlFlow::Continue(()))

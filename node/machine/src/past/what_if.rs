@@ -3,9 +3,9 @@
 //! The history is folded twice in step: under the hunt's own definition, and under the changed one.
 //! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
 //! from the start, and the amendment's corrections are left out. So amendments build on each other,
-//! and one can take back another. Registrations and the hunt's life cycle keep their recorded
-//! outcomes, since no correction could change them. Play before a replacement of the definition never
-//! counts, and neither does play between an end and a reopening.
+//! and one can take back another. Of the rejected events, only attempts and claims can come to count:
+//! nobody pays for a hint that was refused. Play before a replacement of the definition never counts,
+//! and neither does play that was rejected between an end and a reopening.
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
@@ -115,6 +115,10 @@ impl<A: Archive> Past<A> {
         let own = real.definition();
         let changed = Settings::changed(real, definition, &question.named);
         let amended = self.survey(point, real, &changed)?;
+        let last_redefinition = amended
+            .redefined_offset
+            .map(|offset| self.redefinition_at(offset, amended.reassessed.clone()))
+            .transpose()?;
         let fixed = amended.with_added(real, definition).then(&changed);
         let is_level_11 = question.level >= LEVEL_AMENDMENTS;
         // Such a change is refused, but its what-if still shows who would have been admitted.
@@ -176,6 +180,7 @@ impl<A: Archive> Past<A> {
         let mut amendment = amendment::bring_about(
             [real, own, other],
             &affected,
+            last_redefinition.as_ref(),
             question,
             &changed,
             end,
@@ -286,16 +291,13 @@ impl<A: Archive> Visitor<A> for Comparison<'_> {
             return Ok(ControlFlow::Continue(()));
         }
         let kind = change.event.kind.event_type();
-        let is_over = self.amended.is_before_reopening(change);
         let is_final = |reason: &RejectReason| match reason {
-            _ if is_replaced || is_over => true,
+            _ if is_replaced => true,
+            RejectReason::HuntOver if self.amended.is_before_reopening(change) => true,
             RejectReason::HuntFull => !self.worlds[0].judges_limit,
-            // No correction could repeat a grant or a release for a clue that was added later.
-            RejectReason::ClueUnknown => matches!(change.event.kind, KindRef::Ruling(_)),
-            _ => kind <= EventType::PlayerWithdrawn || kind == EventType::HuntDeleted,
+            _ => !matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed),
         };
-        let too_late = (is_over && kind.is_play()).then_some(RejectReason::HuntOver);
-        if let Some(reason) = change.rejected.filter(is_final).or(too_late) {
+        if let Some(reason) = change.rejected.filter(is_final) {
             self.compare(change, Verdict::Rejected(reason), Verdict::Rejected(reason));
             return Ok(ControlFlow::Continue(()));
         }
@@ -405,7 +407,7 @@ fn affected_players(
     let is_affected = |id: &&Arc<str>| {
         let wanted = result(other, id);
         result(own, id) != wanted
-            || amended.is_redefined && result(real, id) != wanted
+            || amended.redefined_offset.is_some() && result(real, id) != wanted
             || changed_solves(real, id) != changed_solves(other, id)
     };
     own.players

@@ -112,6 +112,13 @@ fn write_the_fixture() {
         let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, definition);
         put_log(&mut out, &game.play(&entries.current()).replica);
     }
+    for _ in 0..6 {
+        let rounds = crate::past::effects::any_rounds()
+            .new_tree(&mut runner)
+            .expect("one");
+        let game = crate::past::effects::check_rounds(model::limits(), rounds.current());
+        put_log(&mut out, &game.replica);
+    }
     for deletes in [false, true] {
         let entries = erasure::any_entries_with_erasures().new_tree(&mut runner);
         let game = plays::Game::with_limits(model::limits(), LATEST_LEVEL, plays::definition());

@@ -24,6 +24,10 @@ pub(crate) fn effect(effect: &Effect<'_>) -> String {
         Effect::HuntStateChanged { from, to } => format!("{}->{}", from.name(), to.name()),
         Effect::HintRevealed { clue, hint, cost } => format!("{clue}/{hint} revealed -{cost}"),
         Effect::DeductionCut { requested, applied } => format!("only {applied} of {requested}"),
+        Effect::ClueLocked { clue } => format!("{clue} locked"),
+        Effect::FurtherLocked { count } => format!("{count} further locked"),
+        Effect::SolveRevoked { clue } => format!("{clue} revoked"),
+        Effect::WinRevoked => "win revoked".to_owned(),
     }
 }
 

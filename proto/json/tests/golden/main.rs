@@ -77,6 +77,10 @@ fn every_effect_matches_the_golden_file() {
             requested: 6,
             applied: 5,
         }),
+        Effect::ClueLocked(proto::ClueLocked { clue: "c".into() }),
+        Effect::FurtherCluesLocked(proto::FurtherCluesLocked { count: 7 }),
+        Effect::SolveRevoked(proto::SolveRevoked { clue: "c".into() }),
+        Effect::WinRevoked(proto::WinRevoked {}),
     ];
     let effects = effects.map(Some).into_iter().chain([None]);
     let effects = Vec::from_iter(effects.map(|effect| proto::Effect { effect }));

@@ -81,6 +81,13 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         .flatten()
         .find_map(|it| timeline::ranks(it, &hunt, rows, shown));
     let title = hunt.definition.as_ref().map_or("", |it| &it.title);
+    let schedule = hunt.definition.iter().flat_map(|definition| {
+        [
+            ("Start", definition.starts_at),
+            ("Freeze", definition.freeze_at),
+            ("End", definition.ends_at),
+        ]
+    });
     let head = html! {
         .title {
             h1 { (named(title, &hunt.id)) }
@@ -88,6 +95,9 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         }
         p.muted.links {
             span { (counted(number(hunt.players), "player")) ", " (counted(number(hunt.revision), "event")) }
+            @for (label, moment) in schedule {
+                @if moment.is_some() { span { (label) " " (time(moment)) } }
+            }
             (link(&query.carry(Page::Players, &["hunt"]), "Find players"))
             (link(&query.carry(Page::Events, &["hunt"]), "Events"))
             (link(&query.carry(Page::WhatIf, &["hunt"]), "What-if"))

@@ -88,6 +88,22 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Meaning {
+    Right,
+    Wrong,
+    Skip,
+}
+
+/// Parses the value of `--verdict`, and returns its text in lower case.
+pub(super) fn parse_meaning(pair: &str) -> Result<(String, Meaning), String> {
+    let (text, meaning) = pair.rsplit_once('=').unwrap_or_default();
+    match clap::ValueEnum::from_str(meaning.trim(), true) {
+        Ok(meaning) if !text.trim().is_empty() => Ok((text.trim().to_lowercase(), meaning)),
+        _ => Err("give a verdict of the file, then `=`, then right, wrong or skip".to_owned()),
+    }
+}
+
 /// The spellings of verdicts, in lower case.
 #[rustfmt::skip]
 const RIGHT: [&str; 13] = ["y", "yes", "t", "true", "1", "1.0", "correct", "right", "solved", "accepted", "ok", "✓", "✔"];
@@ -103,7 +119,7 @@ pub(super) fn read_verdict(text: &str, has: impl Fn(&str) -> bool) -> Result<boo
         "f" => Err("\"F\" may be false or a free answer; write Y or N".to_owned()),
         word if RIGHT.contains(&word) || WRONG.contains(&word) => Ok(RIGHT.contains(&word)),
         _ => Err(format!(
-            "{text:?} is none of Y, N, true, false, correct, wrong, 1 and 0"
+            "{text:?} is none of Y, N, true, false, correct, wrong, 1 and 0; give its meaning with --verdict"
         )),
     }
 }

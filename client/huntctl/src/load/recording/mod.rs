@@ -48,12 +48,24 @@ pub(crate) struct Layout {
     /// The format of times that are not ISO 8601, as for strptime, such as '%d.%m.%Y %H:%M:%S'.
     #[arg(long, value_name = "FORMAT")]
     time_format: Option<String>,
+    /// The meaning of one of the file's verdicts, such as 'Wrong Answer.=wrong'; may be repeated.
+    #[arg(long = "verdict", value_parser = cells::parse_meaning, value_name = "TEXT=right|wrong|skip")]
+    meanings: Vec<(String, cells::Meaning)>,
     /// Keep names apart that differ only in case, spacing or invisible characters.
     #[arg(long)]
     exact_names: bool,
     /// Skip and report rows with an unusable field, such as an unknown verdict or too long a guess.
     #[arg(long)]
     skip_bad_rows: bool,
+}
+
+impl Layout {
+    /// Returns the meaning that the last `--verdict` gives to `verdict`, in any case.
+    fn meaning_of(&self, verdict: &str) -> Option<cells::Meaning> {
+        let verdict = verdict.to_lowercase();
+        let found = self.meanings.iter().rfind(|(text, _)| *text == verdict);
+        found.map(|(_, meaning)| *meaning)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -207,9 +219,12 @@ fn read_row(
     verdicts: &HashSet<String>,
 ) -> Result<(Row, bool), (&'static str, String)> {
     let only_registers = verdict.is_empty();
-    let right = !only_registers
-        && cells::read_verdict(&verdict, |it| verdicts.contains(it))
-            .map_err(|why| ("verdict", why))?;
+    let right = match layout.meaning_of(&verdict) {
+        _ if only_registers => false,
+        Some(meaning) => meaning == cells::Meaning::Right,
+        None => cells::read_verdict(&verdict, |other| verdicts.contains(other))
+            .map_err(|why| ("verdict", why))?,
+    };
     for (column, field, max, is_needed) in [
         ("team", &team, limits::TEXT_BYTES, true),
         ("puzzle", &puzzle, limits::TEXT_BYTES, !only_registers),
@@ -263,7 +278,7 @@ fn read_rows(
     let verdicts = HashSet::<_>::from_iter(all.iter().map(|(_, it, _)| it[4].to_lowercase()));
 
     let (mut rows, mut unjudged, mut free, mut twice) = (vec![], vec![], vec![], vec![]);
-    let mut faults = HashMap::new();
+    let (mut faults, mut skipped) = (HashMap::new(), Vec::new());
     for fields in all {
         let (line, [_, _, puzzle, _, verdict]) = (fields.0, &fields.1);
         let only_registers = table.is_export() && puzzle.is_empty();
@@ -271,11 +286,17 @@ fn read_rows(
             unjudged.push(line);
             continue;
         }
+        let meaning = layout.meaning_of(verdict);
+        if meaning == Some(cells::Meaning::Skip) {
+            skipped.push(line);
+            continue;
+        }
         let verdict = verdict.to_lowercase();
         match read_row(fields, layout, &verdicts) {
             Ok((row, is_twice)) => {
                 twice.extend(is_twice.then_some(line));
-                free.extend((row.guess.right && verdict == "f").then_some(line));
+                let is_free = row.guess.right && verdict == "f" && meaning.is_none();
+                free.extend(is_free.then_some(line));
                 rows.push(row);
             }
             // Each unknown verdict is reported, since one of them may mean a solve.
@@ -303,6 +324,7 @@ fn read_rows(
             "spaces around a name or another field are left out",
         ),
         (unjudged, "skipped, no verdict"),
+        (skipped, "skipped by --verdict"),
         (
             free,
             "verdict F is taken for a free answer, which solves the puzzle",

@@ -494,3 +494,25 @@ fn bad_quotes_titles_and_separators_lose_no_guess_silently() {
             .contains("may be false")
     );
 }
+
+#[test]
+fn a_files_own_verdicts_get_their_meaning_from_flags() {
+    let rows = ["rope,Nope.", "mast,limited", "knot,Score=1"]
+        .map(|row| format!("2024-07-01T08:00Z,Gulls,Dock,{row}\n"));
+    let text = format!("time,team,puzzle,guess,verdict\n{}", rows.concat());
+    assert!(parse(&text).unwrap_err().contains("--verdict"));
+    let flags = "--verdict NOPE.=wrong --verdict score=1=right --verdict limited=skip";
+    let recording = parse_with(&text, flags).unwrap();
+    assert_eq!(
+        sent(&recording),
+        [
+            "2024-07-01T08:00:00Z Gulls Dock rope false",
+            "2024-07-01T08:00:00Z Gulls Dock knot true"
+        ]
+    );
+    assert!(recording.notes.concat().contains("skipped by --verdict"));
+    for bad in ["Nope.", "=right", "Nope.=maybe"] {
+        let error = parse_with(&text, &format!("--verdict {bad}")).unwrap_err();
+        assert!(error.contains("right, wrong or skip"), "{error}");
+    }
+}

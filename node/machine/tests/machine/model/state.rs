@@ -526,7 +526,13 @@ impl Model {
                 assert_eq!(row.last_solve.map_or(u64::MAX, |solve| solve.offset), *last);
                 let player = hunt.player(&model.id).expect("it is on the board");
                 assert_eq!(player.row().as_ref(), Some(row));
-                assert!(player.open_clues(self.time_ms).eq(model.open()));
+                let has_begun = match hunt.state() {
+                    HuntState::Draft | HuntState::Open => false,
+                    HuntState::Cancelled => hunt.started_ms().is_some(),
+                    _ => true,
+                };
+                let open = if has_begun { model.open() } else { Vec::new() };
+                assert!(player.open_clues(self.time_ms).eq(open));
             }
             assert_eq!(rows.rows.len(), board.len());
         }

@@ -520,3 +520,23 @@ fn a_group_forgets_erased_reasons_and_settles_a_deleted_hunt() {
     assert!(matches!(applied, BatchResult::Applied(_)), "{applied:?}");
     blanked(&game.replica, |_| true);
 }
+
+#[test]
+fn only_a_ruling_with_a_text_needs_another_compaction_after_an_erasure() {
+    let mut game = running();
+    let marks = |game: &Game| game.replica.machine.view().erasure_marks().to_vec();
+    game.append(0, vec![erase("p")]);
+    let first = marks(&game);
+    let adjusted = Ruling::new("", RulingKind::PointsAdjusted { delta: 1 });
+    game.append(0, vec![erase("p"), ruling("p", "", adjusted.kind.clone())]);
+    assert_eq!(marks(&game), first);
+    let explained = Ruling {
+        reason: "private".into(),
+        ..adjusted
+    };
+    game.append(
+        0,
+        vec![event(HUNT, "p", EventKind::Ruling(Box::new(explained)))],
+    );
+    assert_ne!(marks(&game), first);
+}

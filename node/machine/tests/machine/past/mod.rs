@@ -1,5 +1,7 @@
 //! The rulings and the past of hunts, on random plays of one hunt.
 
+mod consumer;
+pub(crate) mod effects;
 pub(crate) mod erasure;
 mod fold;
 mod keys;

@@ -69,6 +69,7 @@ struct Model {
     was_frozen: bool,
     frozen: Option<Box<Model>>,
     is_level_8: bool,
+    is_level_12: bool,
     /// The clue, treasure or finish of each rank that was given.
     ranked: Vec<String>,
 }
@@ -140,6 +141,13 @@ impl Model {
             .into_iter()
             .filter(|(clue, is)| (*is || self.released.contains(*clue)) && !player.has(clue));
         open.map(|(clue, _)| clue.to_owned()).collect()
+    }
+
+    fn shown(&self, player: &Player) -> Vec<String> {
+        if self.time_ms + player.early_by_ms < 5_000 {
+            return Vec::new();
+        }
+        self.open(player)
     }
 
     fn solve(&mut self, who: usize, clue: &str, offset: u64, points: u64) -> Vec<String> {
@@ -316,13 +324,27 @@ impl Model {
                 }
             }
             ClueRevoked => {
-                let player = &mut self.players[who?];
+                let who = who?;
+                let before = self.shown(&self.players[who]);
+                let player = &mut self.players[who];
                 let Some(place) = player.solves.iter().position(|(solved, ..)| solved == clue)
                 else {
                     return refuse("CLUE_NOT_SOLVED");
                 };
                 let points = player.solves.remove(place).2;
-                return Ok(player.deduct(points, self.is_level_8));
+                let cut = player.deduct(points, self.is_level_8);
+                if !self.is_level_12 {
+                    return Ok(cut);
+                }
+                let mut effects = vec![format!("{clue} revoked")];
+                effects.extend((player.solves.len() == 4).then(|| "win revoked".to_owned()));
+                let after = self.shown(&self.players[who]);
+                for (from, to, verb) in [(&before, &after, "locked"), (&after, &before, "unlocked")]
+                {
+                    let changed = from.iter().filter(|clue| !to.contains(clue));
+                    effects.extend(changed.map(|clue| format!("{clue} {verb}")));
+                }
+                return Ok([effects, cut].concat());
             }
             PointsAdjusted { delta } => {
                 let player = &mut self.players[who?];
@@ -411,7 +433,7 @@ impl Model {
             );
             assert_eq!(
                 Vec::from_iter(player.open_clues(self.time_ms)),
-                self.open(model)
+                self.shown(model)
             );
         }
     }
@@ -430,6 +452,7 @@ fn run(level: u32, entries: Entries) -> Vec<String> {
         definition: definition(),
         players: PLAYERS[..4].iter().map(player).collect(),
         is_level_8: level >= 8,
+        is_level_12: level >= 12,
         ..Model::default()
     };
     let mut all = Vec::new();

@@ -271,17 +271,16 @@ fn commands_by_hand_do_not_make_impossible_times_possible() {
 }
 
 #[test]
-fn a_reopening_keeps_what_an_amendment_of_the_end_has_given_or_taken() {
-    for (end, points) in [(45, 0), (70, 15)] {
+fn after_a_reopening_accepted_play_counts_again_and_credited_play_stays() {
+    for (end, points) in [(45, 10), (70, 15)] {
         let mut game = Game::new(LATEST_LEVEL, definition());
         game.append(50_000, vec![attempt(HUNT, "p", "a", "a")]);
         game.append(12_000, vec![claim(HUNT, "p", "gold")]);
         game.append(20_000, Vec::new());
         amend(&mut game, &with(|it| it.ends_at = seconds(end)), &[]);
         assert_eq!(rejection(&mut game, 0, reopened(200)), None);
-        let mut titled = game.hunt().definition();
-        titled.title = "new".to_owned();
-        assert_eq!(amend(&mut game, &titled, &[]).amendment.event_count, 1);
+        let unchanged = game.hunt().definition();
+        amend(&mut game, &unchanged, &[]);
         assert_eq!(points_of(&game, "p"), points);
     }
 }

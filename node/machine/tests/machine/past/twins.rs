@@ -13,6 +13,7 @@ use proptest::sample::select;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
+use super::consumer::Consumer;
 use super::keys::KEYS;
 use super::plays::{
     CLUES, Entries, Game, HUNT, PLAYERS, any_play, any_status, definition, ruling, seconds,
@@ -195,10 +196,18 @@ fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
     outcomes.iter().map(reason).collect()
 }
 
-fn play(game: &mut Game, entries: &Entries) {
-    for (step_ms, events) in entries {
-        append(game, *step_ms, events.clone());
+/// Returns the entries without the rejected events that no amendment judges again.
+fn play(game: &mut Game, entries: &Entries) -> Entries {
+    let mut judged = entries.clone();
+    for (step_ms, events) in &mut judged {
+        let mut rejections = append(game, *step_ms, events.clone()).into_iter();
+        events.retain(|event| {
+            let kind = event.kind.event_type();
+            rejections.next().unwrap().is_empty()
+                || matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed)
+        });
     }
+    judged
 }
 
 /// The kinds of events and the keys that the amendments of some cases have had.
@@ -227,8 +236,9 @@ fn run(case: Case, covered: &mut Covered) {
         game
     };
     let (mut game, mut last, mut applied) = (created(first.clone()), first, Vec::new());
+    let mut judged = Entries::new();
     for (entries, changes, interrupted_after) in &case.rounds {
-        play(&mut game, entries);
+        judged.extend(play(&mut game, entries));
         let (mut changed, solved) = (game.hunt().definition(), solves(game.hunt()));
         let keys = apply(&mut changed, changes, case.level);
         let mut asked = what_if(&game.replica, HUNT, &changed, &[]).amendment;
@@ -240,9 +250,18 @@ fn run(case: Case, covered: &mut Covered) {
         }
         (covered.kinds).extend(asked.events.iter().map(|it| it.kind.event_type()));
         asked.events.truncate(*interrupted_after);
+        let mut consumer = Consumer::of_queries(&game);
         game.append(0, asked.events);
         amend(&mut game, &changed, &[]);
         append(&mut game, 0, Vec::new());
+        consumer.follow(&game);
+        let queried = Consumer::of_queries(&game);
+        assert_eq!(
+            (consumer.open, consumer.solved),
+            (queried.open, queried.solved),
+            "I44"
+        );
+        asked.caveats.retain(|caveat| *caveat != Caveat::StartsHunt);
         assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
         if keys == ["Clue.answers"] {
             let now = solves(game.hunt());
@@ -257,7 +276,7 @@ fn run(case: Case, covered: &mut Covered) {
         applied.extend(keys);
     }
     let mut twin = created(last);
-    case.rounds.iter().for_each(|it| play(&mut twin, &it.0));
+    play(&mut twin, &judged);
     assert_eq!(state(&game), state(&twin));
 
     for (step_ms, events) in case.further {
@@ -288,7 +307,7 @@ fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
             &mut covered,
         );
     }
-    assert_eq!(covered.kinds.len(), 9, "{:?}", covered.kinds);
+    assert_eq!(covered.kinds.len(), 10, "{:?}", covered.kinds);
     let never_applied = KEYS.iter().filter(|it| !covered.applied.contains(it.0));
     assert_eq!(
         Vec::from_iter(never_applied.map(|it| it.0)),

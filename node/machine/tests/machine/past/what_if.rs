@@ -12,8 +12,8 @@ use proptest::prelude::*;
 
 use super::Shelf;
 use super::plays::{
-    CLUES, Game, HUNT, any_entries, any_play, definition, entries_of, plain_definition, ruling,
-    seconds,
+    CLUES, Entries, Game, HUNT, any_entries, any_play, definition, entries_of, plain_definition,
+    ruling, seconds,
 };
 use crate::support::{Replica, attempt, claim};
 
@@ -104,6 +104,20 @@ pub(super) fn is_nothing(what_if: &WhatIf) -> bool {
     ) == (0, 0, 0)
 }
 
+/// Drops the hints that a hunt of `definition` rejects, since they count under no other either.
+fn without_refused_hints(level: u32, definition: &HuntDefinition, mut entries: Entries) -> Entries {
+    let mut game = Game::new(level, definition.clone());
+    for (step_ms, events) in &mut entries {
+        let outcomes = game.append(*step_ms, events.clone());
+        let mut outcomes = outcomes.iter();
+        events.retain(|event| {
+            matches!(outcomes.next(), Some(EventOutcome::Accepted { .. }))
+                || event.kind.event_type() != EventType::HintTaken
+        });
+    }
+    entries
+}
+
 /// Changes one thing. The first four kinds are those that have rulings of their own.
 fn change(definition: &mut HuntDefinition, (kind, clue, number): (u8, usize, u32)) {
     let clue = &mut definition.clues[clue];
@@ -148,7 +162,8 @@ proptest! {
         let first = if level == LATEST_LEVEL { definition() } else { plain_definition() };
         let mut changed = first.clone();
         changes.into_iter().for_each(|it| change(&mut changed, it));
-        let wanted = board(Game::new(level, changed.clone()).play(&entries).hunt());
+        let judged = without_refused_hints(level, &first, entries.clone());
+        let wanted = board(Game::new(level, changed.clone()).play(&judged).hunt());
 
         let mut game = Game::new(level, first).play(&entries);
         game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
@@ -162,7 +177,10 @@ proptest! {
             let kept = || before.iter().zip(1..).find(|(row, _)| row.0 == *player).map(|(row, rank)| (rank, row.1));
             prop_assert_eq!(told.map(|it| (it.rank, it.signed_points)).or_else(kept), Some((rank, *points)));
         }
-        prop_assert_eq!((board(game.hunt()), what_if.amendment.caveats), (wanted, Vec::new()));
+        let state = game.hunt().state();
+        game.append(0, Vec::new());
+        let caveats = Vec::from_iter((game.hunt().state() != state).then_some(Caveat::FinishesHunt));
+        prop_assert_eq!((board(game.hunt()), what_if.amendment.caveats), (wanted, caveats));
     }
 
     #[test]
@@ -172,10 +190,11 @@ proptest! {
     ) {
         let mut game = Game::new(LATEST_LEVEL, definition()).play(&entries);
         let (original, mut changed) = (board(game.hunt()), definition());
+        let judged = without_refused_hints(LATEST_LEVEL, &definition(), entries);
         for one in changes {
             change(&mut changed, one);
             prop_assume!(!keeps_solves(&amend(&mut game, &changed, &[])));
-            prop_assert_eq!(board(game.hunt()), board(Game::new(LATEST_LEVEL, changed.clone()).play(&entries).hunt()));
+            prop_assert_eq!(board(game.hunt()), board(Game::new(LATEST_LEVEL, changed.clone()).play(&judged).hunt()));
             prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[(CLUES[one.1], Setting::Points)])));
         }
         prop_assume!(!keeps_solves(&amend(&mut game, &definition(), &[])));
@@ -346,7 +365,10 @@ fn an_end_that_has_passed_finishes_the_hunt_and_a_later_one_is_then_refused() {
         ends_at: seconds(at),
         ..definition()
     };
-    assert_eq!(amend(&mut game, &ending(45), &[]).amendment.caveats, []);
+    assert_eq!(
+        amend(&mut game, &ending(45), &[]).amendment.caveats,
+        [Caveat::FinishesHunt]
+    );
     game.append(0, Vec::new());
     assert_eq!(
         (points_of(&game, "p"), game.hunt().state()),

@@ -1,0 +1,106 @@
+//! The effects by which corrections keep consumers in agreement with queries (I44).
+
+use super::rules::ClueIndex;
+use super::{Hunt, LogOrder, Player, Position, Solve, UnlockedNames};
+use crate::RejectReason;
+use crate::effect::{Effect, put_effect};
+
+impl Hunt {
+    /// Returns the key that sorts a player among those who have solved every clue. It is `None` for
+    /// other players, and for one who holds no places.
+    pub(crate) fn finish_of(&self, player: &Player) -> Option<(Option<LogOrder>, u64)> {
+        let is_finisher = player.holds_places() && player.has_finished(&self.rules);
+        is_finisher.then(|| {
+            (
+                player.positions.last().map(Solve::order),
+                player.registration,
+            )
+        })
+    }
+
+    /// Returns the players who have finished before `player`. Looks at every player.
+    pub(crate) fn finished_before(&self, player: &Player) -> impl Iterator<Item = &Player> {
+        let own = self.finish_of(player);
+        let players = self.players.values().map(|other| &**other);
+        players.filter(move |other| {
+            self.finish_of(other)
+                .is_some_and(|finish| Some(finish) < own)
+        })
+    }
+
+    /// Returns a player's place by [`Self::finish_of`], from 1; 0 for a player who has none.
+    pub(super) fn finish_rank(&self, id: &str) -> u32 {
+        let player = &self.players[id];
+        if self.finish_of(player).is_none() {
+            return 0;
+        }
+        u32::try_from(self.finished_before(player).count() + 1).unwrap_or(u32::MAX)
+    }
+
+    /// Lets later wins rank directly behind those that an amendment has left.
+    pub(super) fn recount_wins(&mut self) {
+        if let Some(ranks) = &mut self.ranks {
+            ranks.finishers = self.finishers;
+        }
+    }
+
+    /// Appends the effects of taking the solve of `clue` from the player who was `before`.
+    pub(super) fn put_revocation(
+        &self,
+        before: &Player,
+        clue: ClueIndex,
+        at: Position,
+        names: &mut UnlockedNames,
+        effects: &mut Vec<u8>,
+    ) {
+        let (clues, after) = (&self.rules.definition.clues, &self.players[&before.id]);
+        put_effect(
+            effects,
+            &Effect::SolveRevoked {
+                clue: &clues[clue].id,
+            },
+        );
+        if before.has_finished(&self.rules) {
+            put_effect(effects, &Effect::WinRevoked);
+        }
+        let is_open = |player, clue| self.is_open(player, clue, at.time_ms);
+        let affected = self.rules.affected_by(clue).into_iter();
+        let locked: Vec<&str> = affected
+            .filter(|&other| is_open(before, other) && !is_open(after, other))
+            .map(|other| clues[other].id.as_str())
+            .collect();
+        let unlocked = is_open(after, clue).then_some(clues[clue].id.as_str());
+        names.put_changed(&locked, unlocked.as_slice(), effects);
+    }
+
+    /// Appends effects with the present state of a player's `clues` and, with `win`, of the win.
+    pub(super) fn reassess(
+        &self,
+        id: &str,
+        clues: &[String],
+        win: bool,
+        at: Position,
+        names: &mut UnlockedNames,
+        effects: &mut Vec<u8>,
+    ) -> Result<(), RejectReason> {
+        let player = self.players.get(id).ok_or(RejectReason::PlayerUnknown)?;
+        if win && player.has_finished(&self.rules) {
+            let rank = self.finish_rank(id);
+            put_effect(effects, &Effect::HuntWon { rank });
+        } else if win {
+            put_effect(effects, &Effect::WinRevoked);
+        }
+        let (mut locked, mut unlocked) = (Vec::new(), Vec::new());
+        for clue in clues {
+            match self.rules.clue(clue) {
+                Some(index) if player.has_solved(index) => {}
+                Some(index) if self.is_open(player, index, at.time_ms) => {
+                    unlocked.push(clue.as_str())
+                }
+                _ => locked.push(clue.as_str()),
+            }
+        }
+        names.put_changed(&locked, &unlocked, effects);
+        Ok(())
+    }
+}

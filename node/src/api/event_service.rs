@@ -163,7 +163,7 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
-        let call = Call::of(&request);
+        let call = Call::of_read(&request);
         let consumer = self.note_consumer(&call, "a reader", request.get_ref().filter.as_ref());
         let started = start_read(&self.context, request.into_inner(), &call).await;
         let mut stream = started.map_err(|error| error.into_status(Operation::Read))?;
@@ -177,7 +177,7 @@ impl EventService for EventApi {
         &self,
         request: Request<v1::SubscribeRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let call = Call::of(&request);
+        let call = Call::of_read(&request);
         let subscribed =
             ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())
                 .map_err(|error| error.into_status(Operation::Read))?;

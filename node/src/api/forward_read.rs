@@ -136,7 +136,7 @@ async fn open<Q>(
     let pages = hop.send(call, message, async |channel, mut request| {
         // Otherwise the holder would send a page for each frozen event that the filter matches,
         // and the time of that page would give the event away.
-        if visibility_here(hop, call).is_some_and(|it| it.is_public()) {
+        if Visibility::of(&call.caller.identity).is_public() {
             add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
         }
         send(channel, request).await

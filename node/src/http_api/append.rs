@@ -29,6 +29,13 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
         let problem = Problem::invalid("Content-Type", "it must be application/json");
         return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
+    if exchange
+        .header("Content-Encoding")?
+        .is_some_and(|name| is_compression(&name))
+    {
+        let problem = Problem::invalid("Content-Encoding", "send the body uncompressed");
+        return Err(problem.with_status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
+    }
     let key = exchange.header(KEY_HEADER)?.ok_or_else(|| {
         let advice =
             "this header is needed: a unique text, such as a UUID, that every retry repeats";
@@ -44,7 +51,7 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
     };
     let (body, room) = read(body, &exchange.api.waiting_bytes).await?;
     let batch = v1::Batch {
-        idempotency_key: key.to_owned(),
+        idempotency_key: key,
         idempotency_window: window.into(),
         events: exchange.convert(body.len(), move || parse(&body)).await??,
         ..Default::default()
@@ -76,6 +83,15 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
         "application/json",
         exchange.count(text.await?, true)?,
     ))
+}
+
+/// Some clients name a charset as the encoding, and their bodies can be read.
+fn is_compression(encodings: &str) -> bool {
+    let known = ["gzip", "x-gzip", "deflate", "br", "zstd", "compress"];
+    encodings
+        .to_ascii_lowercase()
+        .split(',')
+        .any(|name| known.contains(&name.trim()))
 }
 
 fn too_large(message: String) -> Problem {

@@ -56,17 +56,19 @@ impl Exchange {
         tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, message)
     }
 
-    /// Returns the value of a header that may be given only once.
-    pub(super) fn header(&self, name: &str) -> Result<Option<&str>, Problem> {
+    /// Returns the value of a header that may be given only once. Python and JavaScript send Latin-1,
+    /// and most other clients UTF-8.
+    pub(super) fn header(&self, name: &str) -> Result<Option<String>, Problem> {
         let mut values = self.headers.get_all(name).iter();
-        match (
-            values.next().map(|it| str::from_utf8(it.as_bytes())),
-            values.next(),
-        ) {
-            (None | Some(Ok("")), None) => Ok(None),
-            (Some(Ok(value)), None) => Ok(Some(value)),
-            _ => Err(Problem::invalid(name, "give this header once, in UTF-8")),
+        let bytes = values.next().map_or(&[][..], HeaderValue::as_bytes);
+        if values.next().is_some() {
+            return Err(Problem::invalid(name, "give this header once"));
         }
+        Ok(match str::from_utf8(bytes) {
+            Ok("") => None,
+            Ok(text) => Some(text.to_owned()),
+            Err(_) => Some(bytes.iter().copied().map(char::from).collect()),
+        })
     }
 
     /// Runs a conversion of `bytes` to or from JSON. A large one would delay Raft's heartbeats on

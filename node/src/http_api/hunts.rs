@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::Responded;
 use super::exchange::{Exchange, with_flags};
+use super::selection::Cursor;
 
 pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
     let query = &exchange.query;
@@ -24,6 +25,22 @@ pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
     exchange.json(page, to_json).await
 }
 
+/// Responds with `message`, and with the cursor from which the hunt's events continue it.
+async fn with_cursor<A: prost::Message + 'static>(
+    exchange: &Exchange,
+    as_of: Option<v1::AsOf>,
+    message: A,
+    to_json: impl FnOnce(A) -> Value + Send + 'static,
+) -> Responded {
+    let cursor = Cursor::after(exchange, as_of).text();
+    let to_json = |message| {
+        let mut document = to_json(message);
+        document["cursor"] = cursor.into();
+        document
+    };
+    exchange.json(message, to_json).await
+}
+
 pub(super) async fn get_hunt(exchange: Exchange) -> Responded {
     let query = &exchange.query;
     let request = exchange.request(v1::GetHuntRequest {
@@ -31,7 +48,7 @@ pub(super) async fn get_hunt(exchange: Exchange) -> Responded {
         hunt: exchange.ids[0].clone(),
         consistency: query.consistency()?,
         at: query.moment()?,
-        public_view: query.get("public_view")?,
+        public_view: query.flag("public_view")?,
     });
     let found = exchange.hunts().get_hunt(request).await?.into_inner();
     let to_json = |found: v1::GetHuntResponse| {
@@ -39,7 +56,7 @@ pub(super) async fn get_hunt(exchange: Exchange) -> Responded {
         let document = huntlog_json::hunt(&hunt, found.as_of.as_ref());
         with_flags(document, &[("titles_cut", hunt.titles_cut)])
     };
-    exchange.json(found, to_json).await
+    with_cursor(&exchange, found.as_of, found, to_json).await
 }
 
 fn player(player: &v1::Player) -> Value {
@@ -59,13 +76,13 @@ pub(super) async fn list_players(exchange: Exchange) -> Responded {
     let page = exchange.hunts().list_players(request).await?.into_inner();
     let to_json = |page: v1::ListPlayersResponse| {
         json!({
-            "players": Vec::from_iter(page.players.iter().map(player)),
-            "total": page.total,
-            "next_page_token": page.next_page_token,
-            "as_of": as_of(page.as_of.as_ref()),
+                    "players": Vec::from_iter(page.players.iter().map(player)),
+                    "total": page.total,
+                    "next_page_token": page.next_page_token,
+                    "as_of": as_of(page.as_of.as_ref()),
         })
     };
-    exchange.json(page, to_json).await
+    with_cursor(&exchange, page.as_of, page, to_json).await
 }
 
 pub(super) async fn get_player(exchange: Exchange) -> Responded {
@@ -82,7 +99,7 @@ pub(super) async fn get_player(exchange: Exchange) -> Responded {
         document["as_of"] = as_of(found.as_of.as_ref());
         document
     };
-    exchange.json(found, to_json).await
+    with_cursor(&exchange, found.as_of, found, to_json).await
 }
 
 pub(super) async fn get_scoreboard(exchange: Exchange) -> Responded {
@@ -94,9 +111,9 @@ pub(super) async fn get_scoreboard(exchange: Exchange) -> Responded {
         skip: query.get("skip")?,
         consistency: query.consistency()?,
         at: query.moment()?,
-        public_view: query.get("public_view")?,
+        public_view: query.flag("public_view")?,
     });
     let board = exchange.hunts().get_scoreboard(request).await?.into_inner();
     let to_json = move |board| huntlog_json::scoreboard(&hunt, &board);
-    exchange.json(board, to_json).await
+    with_cursor(&exchange, board.as_of, board, to_json).await
 }

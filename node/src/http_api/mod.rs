@@ -13,13 +13,16 @@ mod problem;
 mod query;
 mod route;
 mod routes;
+mod selection;
+mod stream;
 
 use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http::header::{
-    ALLOW, AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_TYPE, EXPECT, X_CONTENT_TYPE_OPTIONS,
+    ALLOW, AUTHORIZATION, CACHE_CONTROL, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
@@ -81,7 +84,16 @@ impl HttpApi {
             _ => Operation::Read,
         };
         let cluster_id = self.access.context.peers().identity().cluster_id;
-        let (head, mut body) = request.into_parts();
+        let (mut head, mut body) = request.into_parts();
+        let is_head = head.method == Method::HEAD;
+        if is_head {
+            head.method = Method::GET;
+        }
+        let last_id = head
+            .headers
+            .get(stream::LAST_ID_HEADER)
+            .filter(|id| !id.is_empty() && head.uri.path() == stream::PATH)
+            .and_then(|id| id.to_str().ok().map(str::to_owned));
         let (is_http1, awaits_consent) = (
             head.version < Version::HTTP_2,
             head.headers.contains_key(EXPECT),
@@ -89,7 +101,13 @@ impl HttpApi {
         let responded = self
             .dispatch(Request::from_parts(head, ()), &mut body)
             .await;
-        let mut response = responded.unwrap_or_else(|problem| problem.into_response(operation));
+        let mut response = responded.unwrap_or_else(|problem| match &last_id {
+            Some(last_id) => stream::refuse_reconnection(problem, last_id),
+            None => problem.into_response(operation),
+        });
+        if is_head && let Some(length) = std::mem::take(response.body_mut()).size_hint().exact() {
+            response.headers_mut().insert(CONTENT_LENGTH, length.into());
+        }
         let headers = response.headers_mut();
         let is_read = body.is_end_stream() || !awaits_consent && discard(body).await;
         if is_http1 && !is_read {
@@ -118,7 +136,7 @@ impl HttpApi {
             if allowed.is_empty() {
                 return Err(ApiError::NoRoute.into());
             }
-            let allowed = allowed.join(", ");
+            let allowed = allowed.join(", ").replace("GET", "GET, HEAD");
             let problem = Problem::invalid("method", format!("this path takes {allowed}"));
             let mut response = problem
                 .with_status(StatusCode::METHOD_NOT_ALLOWED)

@@ -5,9 +5,9 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::append::{KEY_HEADER, WINDOW_HEADER};
-use super::events::LAST_ID_HEADER;
 use super::query::{Parameter, Type};
 use super::route::Route;
+use super::stream::LAST_ID_HEADER;
 
 pub(super) fn document(routes: &[Route]) -> Value {
     let mut document: Value =

@@ -94,15 +94,19 @@ impl Problem {
 
     pub(super) fn into_response(self, operation: Operation) -> Response<Body> {
         let (status, document) = self.into_json(operation);
-        let mut response = response("application/problem+json", line(&document));
-        *response.status_mut() = status;
-        let headers = response.headers_mut();
-        if let Some(delay_ms) = document["retry_after_ms"].as_u64() {
-            headers.insert(RETRY_AFTER, delay_ms.div_ceil(1_000).into());
-        }
-        if status == StatusCode::UNAUTHORIZED {
-            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        response
+        response_of(status, &document)
     }
+}
+
+pub(super) fn response_of(status: StatusCode, document: &Value) -> Response<Body> {
+    let mut response = response("application/problem+json", line(document));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    if let Some(delay_ms) = document["retry_after_ms"].as_u64() {
+        headers.insert(RETRY_AFTER, delay_ms.div_ceil(1_000).into());
+    }
+    if status == StatusCode::UNAUTHORIZED {
+        headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    response
 }

@@ -56,6 +56,15 @@ impl Query {
         Ok(value.unwrap_or_default())
     }
 
+    /// Returns a flag, in any spelling that a language gives its booleans.
+    pub(super) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.text(name).map(str::to_ascii_lowercase).as_deref() {
+            Some("true" | "1") => Ok(true),
+            Some("false" | "0") | None => Ok(false),
+            Some(_) => Err(Problem::invalid(name, "give true or false")),
+        }
+    }
+
     pub(super) fn moment(&self) -> Result<Option<v1::Moment>, Problem> {
         let parse =
             |text| huntlog_json::parse_moment(text, "offset:N and rev:N; a + in a URL is %2B");
@@ -65,8 +74,6 @@ impl Query {
 
     pub(super) fn consistency(&self) -> Result<Option<v1::Consistency>, Problem> {
         let level = Some(v1::consistency::Level::Stale(v1::Stale::default()));
-        Ok(self
-            .get::<bool>("stale")?
-            .then_some(v1::Consistency { level }))
+        Ok(self.flag("stale")?.then_some(v1::Consistency { level }))
     }
 }

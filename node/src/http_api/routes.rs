@@ -10,7 +10,7 @@ use super::json::line;
 use super::query::Parameter;
 use super::query::Type::{Flag, List, Number, Text};
 use super::route::Route;
-use super::{Responded, append, events, hunts, openapi, response};
+use super::{Responded, append, events, hunts, openapi, response, stream};
 
 /// Returns the routes that have `path`, each with the ids in it.
 pub(super) fn matching(path: &str) -> impl Iterator<Item = (&'static Route, Vec<String>)> {
@@ -55,7 +55,12 @@ const TOKEN: Parameter = Parameter(
     "The `next_page_token` of the page before.",
 );
 const SKIP: Parameter = Parameter("skip", Number, "The number of rows to skip at the top.");
-const FROM: Parameter = Parameter("from", Text, "A cursor, or `earliest`.");
+const FROM: Parameter = Parameter("from", Text, "A cursor, `earliest` or `latest`.");
+const POSITIONS: Parameter = Parameter(
+    "positions",
+    Flag,
+    "Send the first cursor and the heartbeats as messages of the type `position`.",
+);
 const HUNT: Parameter = Parameter("hunt", List, "Only events of these hunts.");
 const PLAYER: Parameter = Parameter("player", List, "Only events of these players.");
 const TYPE: Parameter = Parameter(
@@ -85,17 +90,17 @@ pub(super) static ROUTES: [Route; 9] = [
         name: "readEvents",
         summary: "A page of events, by default from the earliest",
         rpc: "huntlog.v1.EventService/Read",
-        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, SIZE, STALE],
+        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, PUBLIC, SIZE, STALE],
         handler: |exchange, _| events::read_events(exchange).boxed(),
     },
     Route {
         method: Method::GET,
-        path: "/v1/events/stream",
+        path: stream::PATH,
         name: "streamEvents",
         summary: "Events as they are committed, by default from now on",
         rpc: "huntlog.v1.EventService/Subscribe",
-        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT],
-        handler: |exchange, _| events::stream_events(exchange).boxed(),
+        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, PUBLIC, POSITIONS],
+        handler: |exchange, _| stream::stream_events(exchange).boxed(),
     },
     Route {
         method: Method::GET,

@@ -1,7 +1,9 @@
 //! The caller, the deadline and the forwarding headers of a request.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_access::Role;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
@@ -15,7 +17,7 @@ pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
 pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The name for which a node reads a group's events from another node.
 pub(crate) const GROUPS_READER: &str = "groups";
-/// The header that asks for only the public view in the response to a forwarded read.
+/// The header that asks for only the public view in the response to a forwarded read, or one by HTTP.
 pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
 /// The header by which a node without the replica asks another to apply the caller's rights. Its
 /// value says whether the caller is in the sender's access file.
@@ -48,6 +50,16 @@ pub(crate) struct Call {
 impl Call {
     pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
         Self::new(request.metadata(), Caller::of(request))
+    }
+
+    /// Describes a read of events, which may have asked for only the public view.
+    pub(crate) fn of_read<Q>(request: &tonic::Request<Q>) -> Self {
+        let mut call = Self::of(request);
+        if request.metadata().contains_key(FORWARDED_PUBLIC) {
+            let identity = Arc::make_mut(&mut call.caller.identity);
+            (identity.roles, identity.answers) = ([Role::Public].into(), false);
+        }
+        call
     }
 
     /// Reads the deadline and the forwarding mark from the headers.

@@ -3,7 +3,7 @@
 use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
-use super::{Curl, append, items, read_pages, running_hunt, text};
+use super::{Curl, append, items, note, read_pages, running_hunt, text};
 use crate::support::{
     LONG_TIMERS, hunt_of_each, no_node_logged_an_error, prepare, run, start_nodes,
 };
@@ -37,14 +37,19 @@ async fn reads_match_huntctl_and_refuse_bad_parameters_by_name() {
     pages_have_each_item_once(&cluster, &curl).await;
     bad_parameters_are_named(&curl).await;
     odd_ids_are_found(&cluster, &curl).await;
+    events_have_a_public_view(&curl).await;
+    cursors_continue_a_read(&cluster, &curl).await;
+    heads_and_compression_follow_the_standard(&curl).await;
     no_node_logged_an_error(&cluster);
 }
 
-/// Removes what differs between two reads: the clock, and where a fold of the past began.
+/// Removes what differs between two reads: the clock, where a fold of the past began, and the
+/// cursor, which only HTTP has.
 fn comparable(mut document: Value) -> Value {
     if let Some(as_of) = document.get_mut("as_of") {
         as_of["time"].take();
         as_of["fold"].take();
+        document["cursor"].take();
     }
     document
 }
@@ -75,6 +80,8 @@ async fn scoreboards_show_the_view_that_is_asked_for(curl: &Curl) {
         ("", "ann=1 bob=1 cy=0"),
         ("at=rev:5", "ann=0 bob=0 cy=0"),
         ("public_view=true", "ann=1 bob=0 cy=0"),
+        ("public_view=True", "ann=1 bob=0 cy=0"),
+        ("public_view=1", "ann=1 bob=0 cy=0"),
         ("skip=1&page_size=1", "bob=1"),
     ] {
         let path = format!("/v1/hunts/pier/scoreboard?{query}");
@@ -124,6 +131,9 @@ async fn pages_have_each_item_once(cluster: &Cluster, curl: &Curl) {
 async fn bad_parameters_are_named(curl: &Curl) {
     for (path, field) in [
         ("events?hunts=pier", "hunts"),
+        ("events?hunt=pier,cove", "hunt"),
+        ("events?hunt=pier&player=ann,bob", "player"),
+        ("events?public_view=yes", "public_view"),
         ("events?type=guess", "type"),
         ("events?from=yesterday", "from"),
         ("events?from=0:1", "from"),
@@ -155,7 +165,15 @@ fn encoded(id: &str) -> String {
 }
 
 async fn odd_ids_are_found(cluster: &Cluster, curl: &Curl) {
-    for id in ["pier/players", "a b", "100%", "%2F", "a+b&c=d?#", "Zoë 🧭"] {
+    for id in [
+        "pier/players",
+        "pier,x",
+        "a b",
+        "100%",
+        "%2F",
+        "a+b&c=d?#",
+        "Zoë 🧭",
+    ] {
         append(cluster, 1, id, &running_hunt(id, &[id])).await;
         let code = encoded(id);
         let player = curl.get(&format!("/v1/hunts/{code}/players/{code}")).await;
@@ -164,4 +182,61 @@ async fn odd_ids_are_found(cluster: &Cluster, curl: &Curl) {
         let hunts = pages.iter().flatten().map(|it| text(&it["event"]["hunt"]));
         assert_eq!(Vec::from_iter(hunts), [id]);
     }
+}
+
+async fn events_have_a_public_view(curl: &Curl) {
+    let page = curl
+        .get("/v1/events?hunt=pier&type=clue_attempted&public_view=true")
+        .await
+        .ok();
+    let events: Vec<_> = items(&page["events"])
+        .iter()
+        .map(|event| &event["event"])
+        .collect();
+    let attempt = json!({"clue": "c", "answer": ""});
+    assert_eq!(
+        events,
+        [&json!({"hunt": "pier", "player": "ann", "clue_attempted": attempt})]
+    );
+}
+
+async fn cursors_continue_a_read(cluster: &Cluster, curl: &Curl) {
+    for hunt in hunt_of_each(3) {
+        let board = curl.get(&format!("/v1/hunts/{hunt}/scoreboard")).await.ok();
+        let end = curl.get("/v1/events?from=latest").await.ok();
+        assert_eq!(end["events"], json!([]));
+        let later = note(&hunt, "later");
+        append(cluster, 1, "later", &later).await;
+        for from in [
+            format!("{}&hunt={hunt}", text(&board["cursor"])),
+            text(&end["next"]).to_owned(),
+        ] {
+            let page = curl.get(&format!("/v1/events?from={from}")).await.ok();
+            let events: Vec<_> = items(&page["events"])
+                .iter()
+                .map(|event| &event["event"])
+                .collect();
+            assert_eq!(events, [&later], "{from}");
+        }
+    }
+}
+
+async fn heads_and_compression_follow_the_standard(curl: &Curl) {
+    for version in ["--http1.1", "--http2-prior-knowledge"] {
+        let head = curl.with(&["--head", version]);
+        let (whole, bare) = (curl.get("/v1/hunts").await, head.get("/v1/hunts").await);
+        assert_eq!(
+            (bare.status, bare.header("content-length")),
+            (200, whole.header("content-length"))
+        );
+        let stream = head.get("/v1/events/stream").await;
+        assert_eq!(
+            stream.header("content-type"),
+            Some("text/event-stream; charset=utf-8")
+        );
+    }
+    let gzip = curl.with_header("Content-Encoding: gzip");
+    gzip.post("gzip", &note("pier", ""))
+        .await
+        .problem(415, "INVALID");
 }

@@ -12,8 +12,8 @@ use super::{Curl, append, items, note, read_pages, running_hunt, text};
 use crate::partitions::start_three;
 use crate::recovery::{add_pool, back_up, restore};
 use crate::support::{
-    self, HUNT, LONG_TIMERS, hunt_of_each, long_timeout_client, positions, prepare, start_cluster,
-    start_nodes, until,
+    self, HUNT, LONG_TIMERS, assert_contains, hunt_of_each, long_timeout_client, positions,
+    prepare, start_cluster, start_nodes, until,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -202,4 +202,41 @@ async fn after_retention_an_old_cursor_is_refused_and_earliest_works() {
     assert_eq!(events[0]["event"], announced);
     let mut stream = Stream::open(&cluster, &curl, "type=announced&from=earliest").await;
     assert_eq!(stream.take(1).await, events);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn positions_the_public_view_and_a_failed_reconnection_change_only_streams_that_ask() {
+    let cluster = start_cluster(1, LONG_TIMERS).await;
+    append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
+    let curl = Curl::of(&cluster, 1);
+    let mut plain = Stream::open(&cluster, &curl, "").await;
+    let mut marked = Stream::open(&cluster, &curl, "positions=true").await;
+    assert_eq!(plain.message().await, Some(Value::Null));
+    assert_eq!(marked.message().await, Some(json!({})));
+
+    let mut public = Stream::open(&cluster, &curl, "public_view=true").await;
+    let events = json!([note("h", "private"), {"hunt": "h", "hunt_paused": {}}]);
+    append(&cluster, 1, "events", &events).await;
+    assert_eq!(public.take(1).await[0]["event"], events[1]);
+
+    // The node takes a further partition for a pool that it has not heard of yet.
+    let ahead = plain.last_id.replace('@', ",1:0@");
+    let path = format!("/v1/events/stream?from={ahead}");
+    assert_eq!(curl.get(&path).await.status, 503);
+    let mut again = curl
+        .with_header(&format!("Last-Event-ID: {ahead}"))
+        .command(&path);
+    let printed = again
+        .arg("--include")
+        .output()
+        .await
+        .expect("curl starts")
+        .stdout;
+    assert_contains!(
+        String::from_utf8_lossy(&printed),
+        "200 OK",
+        "retry: ",
+        &format!("id: {ahead}\n\nevent: problem\n")
+    );
+    assert_refused(&curl, "nonsense", 400, "INVALID").await;
 }

@@ -1,0 +1,176 @@
+//! `GET /v1/events/stream`: server-sent events.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream, StreamExt as _};
+use http::{HeaderValue, Response};
+use huntlog_proto::v1::{self, subscribe_request::Start};
+use prost::Message as _;
+use serde_json::Value;
+use tonic::Status;
+use tonic::body::Body;
+
+use super::events::to_json;
+use super::exchange::Exchange;
+use super::problem::{self, Problem};
+use super::selection::{Cursor, EARLIEST, LATEST, Selection, open, read_request};
+use super::{Responded, response};
+use crate::errors::{ApiError, Operation};
+use crate::limits;
+
+pub(super) const PATH: &str = "/v1/events/stream";
+pub(super) const LAST_ID_HEADER: &str = "Last-Event-ID";
+
+type Pages = BoxStream<'static, Result<v1::SubscribeResponse, Status>>;
+
+/// Responds with a stream of server-sent events. The id of each is the cursor after it.
+pub(super) async fn stream_events(exchange: Exchange) -> Responded {
+    // Some libraries drop a message without data, and its id with it.
+    let position_fields = if exchange.query.flag("positions")? {
+        "event: position\ndata: {}\n"
+    } else {
+        ""
+    };
+    let last_id = exchange.header(LAST_ID_HEADER)?;
+    let (field, from) = match last_id.as_deref() {
+        Some(id) => (LAST_ID_HEADER, Some(id)),
+        None => (
+            "from",
+            exchange.query.text("from").filter(|from| *from != LATEST),
+        ),
+    };
+    let Selection {
+        mut cursor,
+        filters,
+        is_public,
+    } = Selection::of(&exchange, field, from).await?;
+    let mut subscriptions = Vec::<Pages>::new();
+    for (partition, filter) in &filters {
+        let subscribe = |offset| {
+            let request = read_request(
+                &exchange,
+                is_public,
+                v1::SubscribeRequest {
+                    partition: *partition,
+                    start: Some(from.map_or(Start::FromEnd(()), |_| Start::FromOffset(offset))),
+                    filter: Some(filter.clone()),
+                },
+            );
+            let mut events = exchange.events();
+            async move { events.subscribe(request).await }
+        };
+        let offset = &mut cursor.offsets[*partition as usize];
+        let mut pages = open(offset, from == Some(EARLIEST), subscribe).await?;
+        let mut first = None;
+        if from.is_none() {
+            // Only the first page tells where the end was.
+            let page = pages.message().await?.ok_or(ApiError::Dropped)?;
+            *offset = page.events.first().map_or(page.next_offset, |it| it.offset);
+            first = Some(Ok(page));
+        }
+        // Going on without one partition would hide its events.
+        let ended = Err(ApiError::Dropped.into_status(Operation::Read));
+        subscriptions.push(
+            stream::iter(first)
+                .chain(pages)
+                .chain(stream::iter([ended]))
+                .boxed(),
+        );
+    }
+
+    // The client reconnects when a pool is added, and so covers its partitions.
+    let (mut layouts, total) = (
+        exchange.context().partitions().watch_layout(),
+        cursor.offsets.len(),
+    );
+    let grown = async move { drop(layouts.wait_for(|it| it.total() as usize > total).await) };
+    let retry_ms = limits::RETRY_DELAY_UNAVAILABLE.as_millis();
+    let head = Bytes::from(format!(
+        "retry: {retry_ms}\nid: {}\n{position_fields}\n",
+        cursor.text()
+    ));
+    let live = Live {
+        pages: stream::select_all(subscriptions).take_until(grown).boxed(),
+        reporter: filters[0].0,
+        position_fields,
+        exchange,
+        cursor,
+    };
+    let chunks = stream::unfold(Some(live), async |live| {
+        let mut live = live?;
+        match live.next_chunk().await.transpose()? {
+            Ok(chunk) => Some((chunk, Some(live))),
+            Err(problem) => {
+                let (_, problem) = problem.into_json(Operation::Read);
+                Some((problem_message(&problem).into(), None))
+            }
+        }
+    });
+    let chunks = stream::iter([head]).chain(chunks).map(Ok::<_, Infallible>);
+    Ok(stream_response(axum::body::Body::from_stream(chunks)))
+}
+
+/// Responds to a reconnection that has failed. An `EventSource` gives up for good on any status but
+/// 200, so a failure that a retry can overcome is sent as a stream that ends at once.
+pub(super) fn refuse_reconnection(problem: Problem, last_id: &str) -> Response<Body> {
+    let (status, document) = problem.into_json(Operation::Read);
+    let Some(retry_ms) = document["retry_after_ms"].as_u64() else {
+        return problem::response_of(status, &document);
+    };
+    // By the standard, a message in a stream without any id would make the client forget its own.
+    let message = problem_message(&document);
+    stream_response(format!("retry: {retry_ms}\nid: {last_id}\n\n{message}"))
+}
+
+fn problem_message(document: &Value) -> String {
+    format!("event: problem\ndata: {document}\n\n")
+}
+
+fn stream_response(body: impl Into<axum::body::Body>) -> Response<Body> {
+    // Without the charset, some clients assume Latin-1.
+    let mut response = response("text/event-stream; charset=utf-8", body);
+    // nginx would otherwise hold events back until its buffer is full.
+    response
+        .headers_mut()
+        .insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
+/// An open stream of server-sent events.
+struct Live {
+    exchange: Exchange,
+    pages: Pages,
+    cursor: Cursor,
+    /// The partition whose empty pages are reported, so that an idle stream has one id a second.
+    reporter: u32,
+    /// The lines after the id in a message that has no event.
+    position_fields: &'static str,
+}
+
+impl Live {
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
+        while let Some(page) = self.pages.next().await.transpose()? {
+            let (partition, mut cursor) = (page.partition as usize, self.cursor.clone());
+            self.cursor.offsets[partition] = page.next_offset.max(cursor.offsets[partition]);
+            if page.events.is_empty() && page.partition != self.reporter {
+                continue;
+            }
+            let (last, position_fields) = (self.cursor.text(), self.position_fields);
+            let chunk = self.exchange.convert(page.encoded_len(), move || {
+                let mut chunk = String::new();
+                for event in &page.events {
+                    cursor.offsets[partition] = event.offset + 1;
+                    chunk += &format!("id: {}\ndata: {}\n\n", cursor.text(), to_json(event));
+                }
+                match chunk.is_empty() {
+                    true => format!("id: {last}\n{position_fields}\n"),
+                    false => chunk,
+                }
+            });
+            let chunk = chunk.await?.into_bytes();
+            return self.exchange.count(chunk, false).map(Some);
+        }
+        Ok(None)
+    }
+}

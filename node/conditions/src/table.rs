@@ -660,7 +660,8 @@ conditions! {
         meaning: "A node has not been compacted since a player was erased or a hunt deleted",
         impact: "No request returns the erased texts, but the node's files may still have them.",
         next_step: "Stop the node, run `huntlog-node compact --drop-dormant` with its \
-            configuration, and start it again. Do so for one node at a time.",
+            configuration, and start it again. Do so for one node at a time. With placement, run \
+            `huntctl placement set --heal-after off` first, and set it back afterwards.",
         command: "df -h {data_dir}",
     }
     MemoryNearLimit = "memory_near_limit", Warning {

@@ -172,7 +172,7 @@ impl GroupApi {
             let fault = "the group's keys are hunts: leave it empty";
             return Err(InvalidRequest::of_field("player", fault).into());
         }
-        if group.key(&Key::new(hunt, player)).is_some() {
+        if group.key(&Key::new(hunt, player)).is_some() || view.is_deleted(hunt) {
             return Ok(());
         }
         let known = view.hunt(hunt);

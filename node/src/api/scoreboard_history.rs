@@ -173,6 +173,13 @@ impl FrameBuilder {
             }
         }
 
+        // A rename or an erasure long after the end would squeeze the whole race into one frame.
+        if asked.to.is_none()
+            && asked.frames != Frames::Changes
+            && let Some(end_ms) = past.end_ms()?.filter(|end_ms| *end_ms > first.1)
+        {
+            last.1 = last.1.min(end_ms);
+        }
         let span_ms = last.1.saturating_sub(first.1);
         let after_ms: Vec<u64> = match asked.frames {
             Frames::Count(1) => {
@@ -305,6 +312,7 @@ impl SentRows {
                         | EventType::PlayerVisibilityChanged
                         | EventType::ProgressCorrected
                         | EventType::PlayerRenamed
+                        | EventType::PlayerReassessed
                 ) =>
             {
                 return;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use huntlog_json::text::printable;
@@ -21,6 +21,7 @@ use crate::compact::{CompactError, Compaction, Verdict, ask_to_drop, check_level
 use crate::config::Config;
 use crate::limits;
 use crate::platform::{OsPlatform, Platform as _};
+use crate::restore::last_members;
 use crate::server::NodeError;
 use crate::telemetry::{Health, Metrics};
 use crate::transport::secure_dialer;
@@ -118,6 +119,13 @@ impl CompactArgs {
         };
         storage.check_replaceable()?;
         check_level(&storage, &rules(PartitionId(0)))?;
+        if let Some(delay) = healing_delay(&storage) {
+            let seconds = delay.as_secs();
+            writeln!(
+                report,
+                "Warning: once this node has been down for {seconds}s, the cluster rebuilds its replicas elsewhere, which can copy erased texts to compacted nodes. Run `huntctl placement set --heal-after off` now, and set it back to {seconds}s after the last node."
+            )?;
+        }
         let mut dropped = BTreeMap::new();
         if self.drop_dormant {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -188,6 +196,14 @@ impl CompactArgs {
             "Compacted from {before} to {after}. Start the node."
         )?)
     }
+}
+
+/// Returns the time after which other nodes take over this node's replicas, if any can. Damage is
+/// left for the rewrite to report.
+fn healing_delay(storage: &Storage) -> Option<Duration> {
+    let nodes = last_members(storage, PartitionId(0)).ok()?.nodes;
+    let row = nodes.values().find_map(|node| node.assignment.as_ref())?;
+    (nodes.len() > row.replicas as usize && !row.heal_after.is_zero()).then_some(row.heal_after)
 }
 
 /// Returns the replicas that the cluster allows this node to drop.

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_backup::Head;
 use huntlog_machine::{Digest, LogId, View};
+use huntlog_raft::entry_data;
 
+use super::erasures::Traces;
 use super::source::{Claim, SourceLog, apply, decode};
 use super::{PartitionPlan, Replay, RestoreError, Source};
 use crate::limits;
@@ -16,6 +18,8 @@ pub(super) struct Search<'a> {
     /// An entry that is known to be committed.
     pub proven: Option<LogId>,
     pub to_time_ms: Option<u64>,
+    /// The last entry to keep, if a written plan has fixed the cut.
+    pub to_index: Option<u64>,
     /// The log indexes whose digests are wanted.
     pub probes: &'a BTreeSet<u64>,
 }
@@ -37,8 +41,7 @@ pub(super) struct Candidate {
     /// partition has missed no entry.
     pub is_open_ended: bool,
     pub digests: BTreeMap<u64, Digest>,
-    /// The state after the last intact entry, if anything is erased in it.
-    pub end: Option<View>,
+    pub traces: Traces,
     /// The fault that has ended the replay.
     pub fault: Option<RestoreError>,
 }
@@ -64,16 +67,17 @@ impl Candidate {
             complete_until_ms: 0,
             is_open_ended: false,
             digests: search.probes.iter().filter_map(known).collect(),
-            end: None,
+            traces: Traces::default(),
             fault: None,
         };
+        found.traces.note_state(view);
         let mut early_cut = None;
         found.fault = fault.or(found
             .apply_all(&mut log, search, &mut early_cut, replay)
             .err());
         let view = log.machine.view();
-        found.end = (view.erasure_end_offset() > 0).then(|| view.clone());
-        let end = describe(view, found.cut.log_bytes);
+        found.traces.note_state(view);
+        let end = found.cut_at(view);
         found.last = end.cut_log_index;
         found.complete_until_ms = found.complete_until_ms.max(found.last_entry_ms);
         if let Some(cut) = &early_cut {
@@ -106,10 +110,16 @@ impl Candidate {
                 let stamp_ms = decode(entry).map(|it| it.stamp_ms());
                 let stamp_ms = stamp_ms.filter(|_| !planted!(CutOneEntryLate));
                 let time_ms = machine.view().time_ms().max(stamp_ms.unwrap_or(0));
-                if early_cut.is_none() && search.to_time_ms.is_some_and(|to_ms| time_ms > to_ms) {
-                    *early_cut = Some(describe(machine.view(), self.cut.log_bytes));
+                let is_after_cut = search.to_time_ms.is_some_and(|to_ms| time_ms > to_ms)
+                    || search.to_index.is_some_and(|index| entry.id.index > index);
+                if early_cut.is_none() && is_after_cut {
+                    *early_cut = Some(self.cut_at(machine.view()));
                 }
-                self.last_entry_ms = apply(machine, entry)?.time_ms;
+                let applied = apply(machine, entry)?;
+                if let Some(data) = entry_data(&entry.payload)? {
+                    self.traces.note_entry(data, &applied);
+                }
+                self.last_entry_ms = applied.time_ms;
                 if self.last_entry_ms > 0 {
                     self.first_entry_ms.get_or_insert(self.last_entry_ms);
                 }
@@ -139,6 +149,27 @@ impl Candidate {
             true => Ok(()),
             false => Err(RestoreError::Incomplete(log.left_out.join("; "))),
         }
+    }
+
+    fn cut_at(&self, view: &View) -> PartitionPlan {
+        let players = view.hunts(None, usize::MAX).flat_map(|hunt| hunt.players());
+        PartitionPlan {
+            blanked_events: self.traces.blanked_events(view),
+            nameless_players: players
+                .filter(|player| player.display_name().is_empty())
+                .count(),
+            ..describe(view, self.cut.log_bytes)
+        }
+    }
+
+    /// Returns the key that sorts copies with the same cut, the most complete first. Their digests are
+    /// equal, since blanking changes none. Events can be counted alike only from the same base.
+    pub(super) fn incompleteness(&self) -> impl Ord + use<> {
+        (
+            self.cut.nameless_players,
+            self.base,
+            self.cut.blanked_events,
+        )
     }
 
     /// Returns whether the replay has led to another state than the cluster had.

@@ -1,8 +1,8 @@
 //! The erasures and deletions after a cut, which a restore undoes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use huntlog_machine::View;
+use huntlog_machine::{Applied, EventType, View, committed};
 use serde::{Deserialize, Serialize};
 
 use super::candidate::{Candidate, Search};
@@ -18,20 +18,87 @@ pub struct Erasure {
     pub player: String,
 }
 
-impl PartitionPlan {
-    /// Lists the erasures that `end` has after the cut, unless another state has shown later ones.
-    pub(super) fn note_erasures(&mut self, end: &View) {
-        if end.erasure_end_offset() <= self.erasure_end_offset {
-            return;
+/// All that a replay has seen of erasures. The maps' keys are a hunt and a player.
+#[derive(Default)]
+pub(super) struct Traces {
+    /// The first and the last state, if anything is erased in them.
+    states: Vec<View>,
+    /// The offset of each erasure. A state forgets those of a deleted hunt.
+    erased: BTreeMap<(String, String), u64>,
+    /// The number of events whose texts the source lacks.
+    blanked: BTreeMap<(String, String), u64>,
+}
+
+impl Traces {
+    pub(super) fn note_state(&mut self, view: &View) {
+        if view.erasure_end_offset() > 0 {
+            self.states.push(view.clone());
         }
-        let listed = end.erasures_from(self.cut_offset).take(LISTED_MAX);
-        let listed = listed.map(|(hunt, player)| Erasure {
-            hunt: hunt.to_owned(),
-            player: player.to_owned(),
-        });
+    }
+
+    pub(super) fn note_entry(&mut self, entry: &[u8], applied: &Applied) {
+        const APPLIED: &str = "the entry has just been applied";
+        for committed in committed::events(entry, &applied.record).expect(APPLIED) {
+            let committed = committed.expect(APPLIED);
+            let event = &committed.event;
+            let ids = || (event.hunt.to_owned(), event.player.to_owned());
+            if event.is_erased {
+                *self.blanked.entry(ids()).or_default() += 1;
+            }
+            if event.kind.event_type() == EventType::PlayerErased {
+                self.erased.entry(ids()).or_insert(committed.offset);
+            }
+        }
+    }
+
+    /// Returns the number of events so far whose texts are gone, although `view` has not erased them.
+    pub(super) fn blanked_events(&self, view: &View) -> u64 {
+        let blanked = self.blanked.iter();
+        blanked
+            .filter(|((hunt, player), _)| {
+                view.hunt(hunt).is_some_and(|hunt| !hunt.is_erased(player))
+            })
+            .map(|(_, count)| count)
+            .sum()
+    }
+}
+
+impl PartitionPlan {
+    /// Adds the erasures that a source has after the cut to those of the other sources.
+    pub(super) fn note_erasures(&mut self, traces: &Traces) {
+        let known = std::mem::take(&mut self.undone_erasures);
+        let mut all: Vec<_> = known
+            .iter()
+            .map(|known| (&*known.hunt, &*known.player))
+            .collect();
+        for view in &traces.states {
+            all.extend(view.erasures_from(self.cut_offset));
+            self.erasure_end_offset = self.erasure_end_offset.max(view.erasure_end_offset());
+        }
+        let later = traces
+            .erased
+            .iter()
+            .filter(|(_, offset)| **offset >= self.cut_offset);
+        all.extend(later.map(|((hunt, player), _)| (&**hunt, &**player)));
+        all.sort_unstable_by_key(|&(hunt, player)| (!player.is_empty(), hunt, player));
+        all.dedup();
+
+        self.undone_erasure_count = self.undone_erasure_count.max(all.len());
+        let listed = all
+            .into_iter()
+            .take(LISTED_MAX)
+            .map(|(hunt, player)| Erasure {
+                hunt: hunt.to_owned(),
+                player: player.to_owned(),
+            });
         self.undone_erasures = listed.collect();
-        self.undone_erasure_count = end.erasures_from(self.cut_offset).count();
-        self.erasure_end_offset = end.erasure_end_offset();
+    }
+
+    /// Returns whether the source may have been written after an erasure that the cut undoes. A
+    /// snapshot does not tell an erased name from an empty one.
+    pub(crate) fn may_lack_texts(&self) -> bool {
+        self.blanked_events > 0
+            || self.undone_erasure_count > 0 && self.first_offset > 0 && self.nameless_players > 0
     }
 }
 
@@ -56,12 +123,11 @@ impl Plan {
                 partition: planned.partition,
                 proven: None,
                 to_time_ms: None,
+                to_index: None,
                 probes: &BTreeSet::new(),
             };
             let copy = Candidate::replay(source, &search, replay);
-            if let Some(end) = &copy.end {
-                planned.note_erasures(end);
-            }
+            planned.note_erasures(&copy.traces);
             fault = fault.or(copy.fault);
         }
         fault.map_or(Ok(()), Err)

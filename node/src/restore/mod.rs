@@ -23,6 +23,7 @@ use huntlog_storage::{FatalError, IdentityError, ReadError, SnapshotError};
 pub use erasures::Erasure;
 pub use placed::{Placement, PlannedMember};
 pub use plan::{Goal, PartitionPlan, Plan, plan};
+pub(crate) use source::last_members;
 pub use source::{BackupSource, DirectorySource, Source};
 pub use write::write;
 

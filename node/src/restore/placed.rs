@@ -251,6 +251,7 @@ impl Plan {
                 partition: planned.partition,
                 proven: planned.cut_log_id,
                 to_time_ms: None,
+                to_index: Some(cut),
                 probes: &[cut].into(),
             };
             let copies = sources
@@ -260,16 +261,18 @@ impl Plan {
             let fault = copies
                 .iter()
                 .find_map(|it| Some(format!("; {}", it.fault.as_ref()?)));
-            // A shorter history than the plan's would lose events without a word.
+            // A shorter history than the plan's would lose events without a word, and a blanked one texts.
             copies.retain(|it| {
                 let digest = it.digests.get(&cut).map(ToString::to_string);
                 digest.as_ref() == Some(&planned.digest)
                     && it.base.is_none_or(|(index, _)| index <= cut)
                     && it.cut.first_offset <= planned.first_offset
+                    && it.cut.blanked_events <= planned.blanked_events
+                    && it.cut.nameless_players <= planned.nameless_players
             });
             let best = copies.into_iter().min_by_key(|it| it.base).ok_or_else(|| {
                 RestoreError::Incomplete(format!(
-                    "no source has partition {} intact from offset {} through the plan's cut at log index {cut}; add {}, or a copy of it, with --from{}",
+                    "no source has partition {} intact from offset {} through the plan's cut at log index {cut}, with all of the plan's texts; add {}, or a copy of it, with --from{}",
                     planned.partition,
                     planned.first_offset,
                     planned.source.as_deref().unwrap_or("its source"),

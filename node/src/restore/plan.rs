@@ -62,6 +62,12 @@ pub struct PartitionPlan {
     pub undone_erasure_count: usize,
     /// The first of those.
     pub undone_erasures: Vec<Erasure>,
+    /// The number of kept events whose texts are gone, because the source is newer than such an erasure.
+    #[serde(default)]
+    pub blanked_events: u64,
+    /// The number of players without a name at the cut, whether it was erased or never given.
+    #[serde(default)]
+    pub nameless_players: usize,
     /// The offset after the last erasure in any source.
     #[serde(skip)]
     pub erasure_end_offset: u64,
@@ -240,6 +246,7 @@ impl Copies {
                 partition,
                 proven,
                 to_time_ms,
+                to_index: None,
                 probes: &probes,
             };
             let copies = sources
@@ -262,15 +269,14 @@ impl Copies {
                 too_new_ms,
                 Reverse(it.cut.cut_log_index),
                 it.is_wrong(),
-                it.base,
+                it.incompleteness(),
                 is_outdated,
             )
         });
         // The states are dropped here, or those of all partitions would be in memory at once.
         for position in 0..copies.len() {
-            if let Some(end) = copies[position].end.take() {
-                copies[0].cut.note_erasures(&end);
-            }
+            let traces = std::mem::take(&mut copies[position].traces);
+            copies[0].cut.note_erasures(&traces);
         }
         Ok(Self(copies))
     }
@@ -317,6 +323,29 @@ impl Copies {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
+    /// Describes the erased texts that the best copy cannot bring back, and a copy that may.
+    fn missing_texts(&self) -> Option<String> {
+        let best = &self.best().cut;
+        let what = match best.blanked_events {
+            _ if !best.may_lack_texts() => return None,
+            0 => "the names of players who were erased before the source was written".to_owned(),
+            count => format!(
+                "the names, answers and payloads of {count} events, which were ERASED before the source was written"
+            ),
+        };
+        let earlier = self.0.iter().find(|copy| {
+            copy.cut.blanked_events == 0 && copy.last.is_some() && copy.last < best.cut_log_index
+        });
+        Some(match earlier {
+            Some(copy) => format!(
+                "{what}; {} is older, and reaches to --to-time {}",
+                copy.cut.source.as_deref().unwrap_or(""),
+                time_in_words(copy.complete_until_ms)
+            ),
+            None => format!("{what}; only an older backup or an uncompacted node can have them"),
+        })
+    }
+
     fn into_plan(mut self, loss: Option<String>, to_time_ms: Option<u64>) -> PartitionPlan {
         let until_ms = self.complete_until_ms().min(to_time_ms.unwrap_or(u64::MAX));
         let faults = self.0.iter().filter_map(|it| it.fault.as_ref());
@@ -341,9 +370,10 @@ impl Copies {
                         it.first_offset,
                         it.cut_offset,
                     );
-                    format!("the longer history of {name}, {first}..{end}, which ends earlier")
+                    format!("the longer history of {name}, {first}..{end}, which ends earlier or lacks erased names")
                 }),
         );
+        notes.extend(self.missing_texts());
         let mut planned = self.0.swap_remove(0).cut;
         planned.left_out.extend(notes);
         planned.complete_until_ms = Some(until_ms).filter(|ms| *ms > 0);

@@ -362,3 +362,19 @@ async fn a_key_waits_until_its_cancelled_handler_has_ended() {
     assert_eq!(next().await, Some("ended"), "I18");
     assert_eq!(next().await, Some("started"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_hunts_parked_events_are_discarded_by_hunt() {
+    let stage = Stage::start(1, 1, "").await;
+    let mut worker = stage.worker("w");
+    stage.append(&["h0"], "bad").await;
+    worker.next().await.end(Err(NotDone::Park("no".to_owned())));
+    stage.lags(0).await;
+    transcript(&stage.cluster, "hunt cancel h0\nhunt delete h0 --yes").await;
+    assert_eq!(
+        stage
+            .order("parked discard g --hunt h0 --reason gone")
+            .await["changed"],
+        1
+    );
+}

@@ -157,7 +157,13 @@ async fn a_dormant_replica_keeps_an_erasure_pending_until_it_is_dropped_over_tls
     }
     doctor_names(&cluster, PENDING, &[1, 2, 3, 4]).await;
     for id in 1..=4 {
-        restart_compacted(&mut cluster, id, &[]).await;
+        let delay = if id == 1 { "1h" } else { "off" };
+        run(&cluster, &format!("placement set --heal-after {delay}"))
+            .await
+            .done();
+        settled(&cluster).await;
+        let output = restart_compacted(&mut cluster, id, &[]).await;
+        assert_eq!(output.contains("--heal-after off"), id == 1, "{output}");
         assert_eq!(stores_name(&cluster, id).await, id == former, "node {id}");
     }
     doctor_names(&cluster, PENDING, &[former]).await;

@@ -90,8 +90,8 @@ async fn a_restore_lists_the_erasures_that_any_source_has_after_the_cut() {
     let table = node_command(&[&["restore", "--dry-run"], &flags[..]].concat()).await;
     assert_contains!(
         table.text(),
-        "\n  huntctl hunt delete -- 'trial'\n",
-        r"huntctl player erase -- 'pier' 'o'\''hara'",
+        "\n  huntctl hunt delete 'trial'\n",
+        r"huntctl player erase 'pier' 'o'\''hara'",
         "after the intact end of the sources is undone",
     );
 
@@ -136,4 +136,59 @@ async fn a_restore_from_an_older_generation_searches_the_newer_or_names_it() {
     flip(&Path::new(second).join("p0-000001.snapshot"), 10);
     let plan = dry_run(&[&dir], &["--to-time", &time]).await.done();
     assert_contains!(plan["unsearched_generations"].to_string(), second);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undone_deletion_takes_the_generation_with_its_texts_and_lists_its_erased_players() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let dir = cluster.dir().join("backups");
+    let time = register(&cluster).await;
+    let whole = back_up(&cluster, &dir, KEEP).await.done()["directory"].take();
+    let events = vec![
+        event::of_kind("pier", "o'hara", Kind::PlayerErased(proto::PlayerErased {})),
+        event::hunt_cancelled("pier", ""),
+        event::hunt_deleted("pier"),
+    ];
+    offsets_of(&append(&long_timeout_client(&cluster), events).await);
+    let second = back_up(&cluster, &dir, &["--keep=2", "--generation-age=1ms"])
+        .await
+        .done();
+    let blanked = Path::new(second["directory"].as_str().expect("a path"));
+
+    let plan = dry_run(&[&dir], &["--to-time", &time]).await.done();
+    assert_eq!(plan["partitions"][0]["source"], whole);
+    let both = json!([{"hunt": "pier", "player": ""}, {"hunt": "pier", "player": "o'hara"}]);
+    assert_eq!(plan["partitions"][0]["undone_erasures"], both);
+    let plan = dry_run(&[blanked], &["--to-time", &time]).await.done();
+    assert_eq!(plan["partitions"][0]["blanked_events"], 1);
+    assert_contains!(plan["partitions"][0]["left_out"].to_string(), "ERASED");
+    assert_eq!(
+        verify(blanked).await.done()["partitions"][0]["blanked_events"],
+        0
+    );
+
+    let target = prepare(1, 1, "");
+    let (config, file) = (
+        target.nodes()[0].spec().config_file(),
+        dir.with_extension("json"),
+    );
+    let flags = [
+        "--to-time",
+        &time,
+        "--write-plan",
+        text(&file),
+        "--replicas=1",
+        "--members",
+        text(&config),
+    ];
+    restore_from(&[&dir], &flags).await.done();
+    let flags = ["--plan", text(&file), "--config", text(&config)];
+    assert_eq!(
+        dry_run(&[&dir], &flags).await.done()["partitions"][0]["source"],
+        whole
+    );
+    assert_contains!(
+        dry_run(&[blanked], &flags).await.error,
+        "all of the plan's texts"
+    );
 }

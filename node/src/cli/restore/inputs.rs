@@ -9,7 +9,7 @@ use huntlog_storage::{InspectError, ReadOnlyError, ReadOnlyStorage};
 
 use super::RestoreFailure;
 use crate::restore::{
-    self, BackupSource, DirectorySource, Goal, Plan, Replay, RestoreError, Source,
+    self, BackupSource, DirectorySource, Goal, PartitionPlan, Plan, Replay, RestoreError, Source,
 };
 
 /// The opened directories.
@@ -184,8 +184,30 @@ impl Inputs {
         }
     }
 
-    /// Plans with the newest generation that covers the goal's time.
+    /// Plans with one generation, or with all if that one lacks the texts of an undone erasure.
     pub(super) fn plan(
+        &self,
+        goal: Goal,
+        replay: Replay<'_>,
+    ) -> Result<(Vec<Source<'_>>, Plan), RestoreError> {
+        let (sources, mut plan) = self.plan_with_newest(goal, replay)?;
+        if !plan.partitions.iter().any(PartitionPlan::may_lack_texts) {
+            return Ok((sources, plan));
+        }
+        let all = self.sources_of(&plan.parent_cluster_id)?;
+        if all.len() > sources.len() {
+            match restore::plan(&all, goal, replay) {
+                Ok(better) => return Ok((all, better)),
+                Err(fault) => plan
+                    .unsearched_generations
+                    .push(format!("the other generations: {fault}")),
+            }
+        }
+        Ok((sources, plan))
+    }
+
+    /// Plans with the newest generation that covers the goal's time.
+    fn plan_with_newest(
         &self,
         goal: Goal,
         replay: Replay<'_>,

@@ -184,9 +184,12 @@ fn erasure_notes(plan: &Plan) -> Vec<String> {
         ));
         for erasure in &it.undone_erasures {
             let hunt = quoted(&erasure.hunt);
+            // Without the dashes, `--yes` can be appended.
+            let is_like_flag = erasure.hunt.starts_with('-') || erasure.player.starts_with('-');
+            let dashes = if is_like_flag { "-- " } else { "" };
             notes.push(match erasure.player.as_str() {
-                "" => format!("  huntctl hunt delete -- {hunt}"),
-                player => format!("  huntctl player erase -- {hunt} {}", quoted(player)),
+                "" => format!("  huntctl hunt delete {dashes}{hunt}"),
+                player => format!("  huntctl player erase {dashes}{hunt} {}", quoted(player)),
             });
         }
     }

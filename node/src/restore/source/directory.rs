@@ -216,7 +216,10 @@ fn log_end(log: &PartitionLog) -> u64 {
 }
 
 /// Returns the newest membership that the node has stored.
-fn last_members(storage: &Storage, partition: PartitionId) -> Result<Members, RestoreError> {
+pub(crate) fn last_members(
+    storage: &Storage,
+    partition: PartitionId,
+) -> Result<Members, RestoreError> {
     let log = storage.partition(partition);
     let snapshots = storage.snapshots();
     let described = snapshots.list(partition).iter().rev().find_map(|it| {

@@ -10,6 +10,7 @@ use huntlog_storage::LogEntry;
 
 pub use backup::BackupSource;
 pub use directory::DirectorySource;
+pub(crate) use directory::last_members;
 pub(super) use directory::{Tail, committed_by_majority};
 
 use super::RestoreError;

@@ -8,6 +8,7 @@ accounts.
 
 import hashlib
 import os
+import re
 import secrets
 import time
 import tomllib
@@ -27,6 +28,8 @@ from huntlog.v1.hunt_service_pb2 import PLAYER_STATUS_ACTIVE, Player
 HUNT = os.environ.get("SITE_HUNT", "orchard")
 TEXTS = Path(os.environ.get("SITE_TEXTS", Path(__file__).with_name("texts.toml")))
 NAME_LENGTH_MAX = 30
+# Emoji and some scripts need these invisible characters, which an id cannot have.
+JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
 REJECTIONS = {
     "attempts_exhausted": "You have no attempts left at this clue.",
     "clue_solved": "You have solved this clue already.",
@@ -78,7 +81,8 @@ def home() -> str:
         definition=hunt.definition,
         state=HuntState.Name(hunt.state).removeprefix("HUNT_STATE_").lower(),
         team=team,
-        is_active=team and team.status == PLAYER_STATUS_ACTIVE,
+        # An erased team keeps its status, but has no name.
+        is_active=team and team.status == PLAYER_STATUS_ACTIVE and team.display_name,
         # Read for each page, so that a new clue needs no restart.
         texts=tomllib.loads(TEXTS.read_text(encoding="utf-8")),
         nonce=secrets.token_urlsafe(),
@@ -100,7 +104,7 @@ def register() -> Response:
     if not 0 < len(name) <= NAME_LENGTH_MAX:
         return redirect_home(f"A name has 1 to {NAME_LENGTH_MAX} characters.")
     # The id follows from the name, so huntlog rejects a second team of that name.
-    team = unicodedata.normalize("NFKC", name).casefold()
+    team = " ".join(unicodedata.normalize("NFKC", JOINERS.sub("", name)).casefold().split())
     # This nonce outlives the page: a browser that lost the response can still get its team.
     outcome = append_once(events.player_registered(HUNT, team, name), session.get("nonce", ""))
     if outcome.accepted:

@@ -197,11 +197,18 @@ def test_names_are_text_and_unique(site):
     assert "Correct!" in browser.guess("gate", "5")
 
 
+def test_names_can_have_joiners_but_not_differ_only_in_them(site, owls):
+    for name in ("\u2764\ufe0f", "\U0001f3f4\u200d\u2620\ufe0f", "\u06cc\u200c\u0631", "\xb4Tis"):
+        assert f"<bdi>{name}</bdi>" in Browser(site.app).register(name)
+    for name in ("Ow\u200dls", "Owls \ufe0f"):
+        assert "name is taken" in Browser(site.app).register(name)
+
+
 def test_bad_input_changes_nothing(site, owls):
     revision, visitor = site.client.hunt(site.HUNT).revision, Browser(site.app)
     for name in (" ", "x" * 31):
         assert "1 to 30 characters" in visitor.register(name)
-    for name in (None, "a\0b", "Owls\u200b"):
+    for name in (None, "a\0b", "Owls\u200b", "\u200d"):
         visitor.post("/register", visitor.form(name=name), 400)
     assert "Type an answer" in owls.guess("gate", " ")
     assert "cannot do that" in owls.guess("nowhere", "5")
@@ -250,7 +257,8 @@ def test_freeze_holds_the_scoreboard_but_not_the_clues(site, owls):
 def test_erased_team_cannot_play_and_is_not_named(site, owls):
     form = owls.form(answer="5")
     organise(site, "player_erased", "owls")
-    assert "have erased" in owls.post("/guess", form)
+    page = owls.post("/guess", form)
+    assert "have erased" in page and "out of the hunt" in page and not revealed(page)
     assert "owls" not in owls.get("/scoreboard").lower()
 
 

@@ -21,13 +21,13 @@ require_ci_tools() {
 
 lint() {
     cargo fmt --all --check
-    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
+    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,http-clients,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
         scripts/check-packages cluster-configs/one-machine/copy-to-bucket
     shellcheck --external-sources --check-sourced scripts/test scripts/test.d/cap-lints .ci/{install,run}
     # The skipped rule compares selectors that never match the same element.
     jepsen-tests/browser/node_modules/.bin/biome lint --error-on-warnings \
         --skip style/noDescendingSpecificity client/huntctl/src/console/assets \
-        client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js
+        client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js jepsen-tests/http-clients/*.{js,mts}
     cargo deny --locked check licenses bans sources
     if timeout 60 cargo deny fetch db 2>/dev/null; then
         cargo deny --locked check --disable-fetch advisories

@@ -70,6 +70,7 @@ require_tools_of() {
     [[ ! $1 =~ ^(console|http|notifier)$ || -d jepsen-tests/browser/node_modules ]] ||
         lacks "npm packages for the part $1; run .ci/install"
     [[ ! $1 =~ ^(console|notifier)$ ]] || has chromium || lacks "chromium for the part $1"
+    [[ $1 != http ]] || has nginx || has apt-get || lacks "nginx for the part $1"
     [[ $1 != recovery ]] || has rclone || lacks "rclone for the part $1"
 }
 
@@ -126,11 +127,13 @@ long() {
             build_tests
             scripts/python install
             scripts/python slow
+            scripts/python site
             scripts/python faults
             ;;
         http)
             test_clusters --ignored --test-threads 1 http::
             scripts/fuzz-http "$target/debug"
+            scripts/http-clients "$target/debug"
             ;;
         console)
             test_clusters --ignored --nocapture console::

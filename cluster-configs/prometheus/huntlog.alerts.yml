@@ -779,7 +779,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node has not been compacted since a player was erased or a hunt deleted"
-          description: "No request returns the erased texts, but the node's files may still have them. Stop the node, run `huntlog-node compact --drop-dormant` with its configuration, and start it again. Do so for one node at a time."
+          description: "No request returns the erased texts, but the node's files may still have them. Stop the node, run `huntlog-node compact --drop-dormant` with its configuration, and start it again. Do so for one node at a time. With placement, run `huntctl placement set --heal-after off` first, and set it back afterwards."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#erasure_pending
       - alert: HuntlogMemoryNearLimit

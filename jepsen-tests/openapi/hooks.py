@@ -33,3 +33,14 @@ def before_call(_: schemathesis.HookContext, case: schemathesis.Case[Any], kwarg
             case.body = aimed(body)
         elif isinstance(body, list):
             case.body = [aimed(event) for event in body]
+
+
+@schemathesis.hook
+def before_load_schema(_: schemathesis.HookContext, raw_schema: dict[str, Any]) -> None:
+    """Allows null for an event's optional fields, where the parser takes it for absent."""
+    for schema in raw_schema["components"]["schemas"].values():
+        # Only the schemas of events refuse unknown fields.
+        if schema.get("additionalProperties") is False:
+            fields = schema.get("properties", {})
+            for name in fields.keys() - {"delta", *schema.get("required", [])}:
+                fields[name] = {"anyOf": [fields[name], {"type": "null"}]}

@@ -26,7 +26,7 @@ lint() {
     shellcheck --external-sources --check-sourced scripts/test scripts/test.d/cap-lints .ci/{install,run}
     # The skipped rule compares selectors that never match the same element.
     jepsen-tests/browser/node_modules/.bin/biome lint --error-on-warnings \
-        --skip style/noDescendingSpecificity client/huntctl/src/console/assets \
+        --skip style/noDescendingSpecificity client/huntctl/src/console/assets client/python/examples/static \
         client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js jepsen-tests/http-clients/*.{js,mts}
     cargo deny --locked check licenses bans sources
     if timeout 60 cargo deny fetch db 2>/dev/null; then

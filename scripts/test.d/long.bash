@@ -67,9 +67,9 @@ upgrade_from() {
 # Names a missing tool at the start, and not hours later.
 require_tools_of() {
     [[ ! $1 =~ ^(conditions|notifier|upgrade)$ ]] || has promtool || lacks "Prometheus for the part $1; run .ci/install"
-    [[ ! $1 =~ ^(console|http|notifier)$ || -d jepsen-tests/browser/node_modules ]] ||
+    [[ ! $1 =~ ^(console|http|notifier|python)$ || -d jepsen-tests/browser/node_modules ]] ||
         lacks "npm packages for the part $1; run .ci/install"
-    [[ ! $1 =~ ^(console|notifier)$ ]] || has chromium || lacks "chromium for the part $1"
+    [[ ! $1 =~ ^(console|notifier|python)$ ]] || has chromium || lacks "chromium for the part $1"
     [[ $1 != http ]] || has nginx || has apt-get || lacks "nginx for the part $1"
     [[ $1 != recovery ]] || has rclone || lacks "rclone for the part $1"
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_backup::Head;
-use huntlog_machine::{Digest, LogId, View};
+use huntlog_machine::{CommandResult, Digest, LogId, View};
 use huntlog_raft::entry_data;
 
 use super::erasures::Traces;
@@ -33,6 +33,8 @@ pub(super) struct Candidate {
     pub base: Option<(u64, u64)>,
     /// The last intact entry.
     pub last: Option<u64>,
+    /// The last entry through the cut that does more than pass time or note a backup.
+    pub last_change: Option<u64>,
     pub first_entry_ms: Option<u64>,
     pub last_entry_ms: u64,
     /// The time up to which it is known to have every acknowledged batch.
@@ -62,6 +64,7 @@ impl Candidate {
             claim: source.claim(search.partition, search.proven),
             base: view.last_applied().map(|id| (id.index, view.time_ms())),
             last: None,
+            last_change: view.last_applied().map(|id| id.index),
             first_entry_ms: None,
             last_entry_ms: view.time_ms(),
             complete_until_ms: 0,
@@ -118,6 +121,14 @@ impl Candidate {
                 let applied = apply(machine, entry)?;
                 if let Some(data) = entry_data(&entry.payload)? {
                     self.traces.note_entry(data, &applied);
+                }
+                let is_idle = applied.accepted == 0
+                    && applied
+                        .results
+                        .iter()
+                        .all(|result| matches!(result, CommandResult::Recorded));
+                if !is_idle && early_cut.is_none() {
+                    self.last_change = Some(entry.id.index);
                 }
                 self.last_entry_ms = applied.time_ms;
                 if self.last_entry_ms > 0 {

@@ -273,6 +273,7 @@ impl Copies {
                 is_outdated,
             )
         });
+        prefer_texts(&mut copies, to_time_ms);
         // The states are dropped here, or those of all partitions would be in memory at once.
         for position in 0..copies.len() {
             let traces = std::mem::take(&mut copies[position].traces);
@@ -383,6 +384,24 @@ impl Copies {
             planned.left_out.push(text.to_owned());
         }
         planned
+    }
+}
+
+/// Puts a copy first that has texts which the best one lacks, if it ends only idle entries earlier. Every
+/// backup is followed by such an entry, so an older generation never quite reaches a later cut.
+fn prefer_texts(copies: &mut [Candidate], to_time_ms: Option<u64>) {
+    let best = &copies[0];
+    let lacks = |copy: &Candidate| (copy.cut.nameless_players, copy.cut.blanked_events);
+    let better = copies.iter().position(|copy| {
+        (best.last_change..=best.cut.cut_log_index).contains(&copy.cut.cut_log_index)
+            && !copy.is_wrong()
+            && lacks(copy) < lacks(best)
+            && copy.incompleteness() < best.incompleteness()
+    });
+    if let Some(position) = better.filter(|_| !best.is_wrong()) {
+        copies[position].complete_until_ms =
+            best.complete_until_ms.min(to_time_ms.unwrap_or(u64::MAX));
+        copies.swap(0, position);
     }
 }
 

@@ -46,6 +46,7 @@ pub(crate) async fn amend(
         may_be_impossible: file.is_some() || change.starts_at.or(change.ends_at).is_some(),
         request: request_of(client, change, file.as_ref()).await?,
         new_clue: file.as_ref().and_then(|file| new_clue(&hunt, file)),
+        is_quiet: false,
         client,
         session,
         format,
@@ -97,6 +98,7 @@ pub(super) async fn judge_again(
         yes: true,
         may_be_impossible: false,
         new_clue: None,
+        is_quiet: true,
     };
     let mut appended = 0;
     amendment.append_all(&mut appended).await?;
@@ -114,6 +116,8 @@ struct Amendment<'a> {
     may_be_impossible: bool,
     /// A clue of the file that the hunt lacks. A node before 0.11.0 would drop it.
     new_clue: Option<String>,
+    /// Whether the caveats are left out, since no key changes.
+    is_quiet: bool,
 }
 
 impl Amendment<'_> {
@@ -172,7 +176,7 @@ impl Amendment<'_> {
                 if self.format == Format::Table {
                     print(&response)?;
                     note_cuts(&response, self.format, request.outcomes_skip);
-                } else {
+                } else if !self.is_quiet {
                     output::warn(&response.caveats);
                 }
                 if response.events.is_empty() {

@@ -283,7 +283,7 @@ fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     });
     if let Some(end) = new_end {
         let so = match ns_of(end) <= wall_ns().into() {
-            true => ", which has passed, so the hunt is finished",
+            true => ", which has passed, so nobody can play",
             false => "",
         };
         output::warn(&[format!(

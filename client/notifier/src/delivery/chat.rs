@@ -77,14 +77,23 @@ impl Context {
         let effects = || committed.effects.iter().filter_map(|it| it.effect.as_ref());
 
         let has_solved = effects().any(|effect| matches!(effect, Effect::ClueSolved(_)));
-        let has_won = effects().any(|effect| matches!(effect, Effect::HuntWon(_)));
+        let win_rank = effects().find_map(|effect| match effect {
+            Effect::HuntWon(won) => Some(u64::from(won.rank)),
+            _ => None,
+        });
 
         let what = match &event.kind {
-            _ if has_solved && has_won => {
+            _ if has_solved && win_rank.is_some() => {
                 format!("{who} solved {clue} and finished the hunt{now}")
             }
             _ if has_solved => format!("{who} solved {clue}{now}"),
-            _ if has_won => format!("{who} finished the hunt by an amendment{now}"),
+            _ if win_rank.is_some() => match win_rank {
+                Some(rank @ 1..) => format!("after an amendment, {who} finished {}", ordinal(rank)),
+                _ => format!("after an amendment, {who} finished"),
+            },
+            Some(Kind::PlayerReassessed(reassessed)) if reassessed.win => {
+                format!("after an amendment, {who} has clues to solve again")
+            }
             Some(Kind::PlayerReassessed(_)) => {
                 format!("an amendment changed the open clues of {who}")
             }

@@ -112,7 +112,7 @@ async fn a_new_name_shows_at_every_moment_and_only_the_clock_s_finish_is_reopene
     let warned = run_text(&played.cluster, "hunt whatif h --ends-at 2021-01-01T00:00Z")
         .await
         .1;
-    assert_contains!(warned, "which has passed, so the hunt is finished");
+    assert_contains!(warned, "which has passed", "this finishes the hunt");
     let reopen = "hunt reopen h --ends-at 2126-01-01T00:00Z";
     let steps = format!(
         "{reopen} => 3 only a hunt that\nhunt amend h --yes --ends-at 2021-01-01T00:00Z => 0 this finishes the hunt"

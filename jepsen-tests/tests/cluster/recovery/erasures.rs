@@ -142,8 +142,10 @@ async fn a_restore_from_an_older_generation_searches_the_newer_or_names_it() {
 async fn an_undone_deletion_takes_the_generation_with_its_texts_and_lists_its_erased_players() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let dir = cluster.dir().join("backups");
-    let time = register(&cluster).await;
+    register(&cluster).await;
     let whole = back_up(&cluster, &dir, KEEP).await.done()["directory"].take();
+    let time = now();
+    tokio::time::sleep(Duration::from_millis(2)).await;
     let events = vec![
         event::of_kind("pier", "o'hara", Kind::PlayerErased(proto::PlayerErased {})),
         event::hunt_cancelled("pier", ""),

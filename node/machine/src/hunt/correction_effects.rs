@@ -37,10 +37,27 @@ impl Hunt {
         u32::try_from(self.finished_before(player).count() + 1).unwrap_or(u32::MAX)
     }
 
+    /// Returns the rank of a player's win, if `clue` is the last solve of it. An amendment credits solves
+    /// in the order of the log, so at any earlier solve a rival may still come to finish first.
+    pub(super) fn win_by(&self, id: &str, clue: ClueIndex) -> Option<u32> {
+        let player = &self.players[id];
+        let is_last = player.has_finished(&self.rules) && player.solved.last() == Some(&clue);
+        is_last.then(|| self.finish_rank(id))
+    }
+
     /// Lets later wins rank directly behind those that an amendment has left.
     pub(super) fn recount_wins(&mut self) {
+        let mut count = self.finishers;
+        // The statistics include disqualified players.
+        if self.placeless_players > self.hidden_players {
+            let finishes = self
+                .players
+                .values()
+                .filter_map(|player| self.finish_of(player));
+            count = u32::try_from(finishes.count()).unwrap_or(u32::MAX);
+        }
         if let Some(ranks) = &mut self.ranks {
-            ranks.finishers = self.finishers;
+            ranks.finishers = count;
         }
     }
 

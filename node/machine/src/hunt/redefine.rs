@@ -96,7 +96,7 @@ impl Hunt {
         Ok(())
     }
 
-    fn mark_amended(&mut self) {
+    pub(super) fn mark_amended(&mut self) {
         self.amended.resize(self.amended.len().max(1), 0);
     }
 

@@ -128,23 +128,30 @@ impl Hunt {
                     },
                     points: self.rules.definition.clues[clue].points,
                 };
-                let won = match (player.has_solved(clue), attempt_offset) {
+                let is_postponed = player
+                    .position(clue)
+                    .is_some_and(|old| old.order() < solve.order());
+                let mut known_rank = None;
+                let mut won = match (player.has_solved(clue), attempt_offset) {
                     (true, None) => return Err(RejectReason::ClueSolved),
                     (true, Some(_)) => {
-                        let rank_in =
-                            |hunt: &Self| reranks_wins.then(|| hunt.finish_rank(event.player));
-                        let before = rank_in(self);
+                        known_rank =
+                            (reranks_wins && is_postponed).then(|| self.finish_rank(event.player));
                         self.move_solve(event.player, clue, solve)?;
-                        rank_in(self).filter(|rank| Some(*rank) != before)
+                        None
                     }
                     (false, _) => {
                         solve.points *= u32::from(!without_points);
-                        match self.solve(event.player, clue, solve, at, names, effects) {
-                            Some(_) if reranks_wins => Some(self.finish_rank(event.player)),
-                            next_rank => next_rank,
-                        }
+                        self.solve(event.player, clue, solve, at, names, effects)
                     }
                 };
+                if reranks_wins {
+                    // The next what-if has to look for wins that are still to be reported.
+                    self.mark_amended();
+                    won = self
+                        .win_by(event.player, clue)
+                        .filter(|rank| Some(*rank) != known_rank);
+                }
                 if let Some(rank) = won {
                     put_effect(effects, &Effect::HuntWon { rank });
                 }

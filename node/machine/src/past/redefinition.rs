@@ -5,9 +5,9 @@
 //! batches, so each what-if first looks for the ones that the last amendment still lacks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::{Archive, Moment, Past, PastError};
-use crate::hunt::Player;
 use crate::{Hunt, RulingKind};
 
 /// A hunt just before and just after its definition changed.
@@ -20,14 +20,12 @@ pub(super) struct Redefinition {
 }
 
 impl Redefinition {
-    /// Returns the players who have not been reassessed. Finishers come last, in their order.
-    pub(super) fn remaining_players(&self) -> Vec<&Player> {
-        let players = self.after.players.values().map(|player| &**player);
-        let mut players: Vec<_> = players
-            .filter(|player| !self.reassessed.contains(&*player.id))
-            .collect();
-        players.sort_by_key(|player| self.after.finish_of(player));
-        players
+    /// Returns the players who have not been reassessed.
+    pub(super) fn remaining_players(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.after
+            .players
+            .keys()
+            .filter(|id| !self.reassessed.contains(&***id))
     }
 
     /// Returns the ruling that reports what has changed for a player, if anything has. Clues that the

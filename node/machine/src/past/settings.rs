@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::{
@@ -253,9 +254,21 @@ pub(super) struct Amended {
     pub(super) redefined_offset: Option<u64>,
     /// The players who have been reassessed since.
     pub(super) reassessed: BTreeSet<String>,
+    /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
+    credited: BTreeMap<String, (String, u64)>,
 }
 
 impl Amended {
+    /// Returns the players whose last credit was not of their last solve, and so had no effect of a win.
+    pub(super) fn credited_early(&self, real: &Hunt) -> BTreeSet<Arc<str>> {
+        let players = self.credited.iter().filter_map(|(id, (credited, offset))| {
+            let player = real.players.get(id.as_str())?;
+            let (clue, solve) = player.solves(&real.rules).last()?;
+            (clue != credited && solve?.at.offset <= *offset).then(|| Arc::clone(&player.id))
+        });
+        players.collect()
+    }
+
     /// Returns whether `change` came after the hunt's end, and before that was reopened.
     pub(super) fn is_before_reopening(&self, change: &Change<'_>) -> bool {
         let next = self.reopenings.range(change.offset..).next();
@@ -325,8 +338,16 @@ impl Survey {
                     *old = new;
                 }
             }
-            RulingKind::PlayerReassessed { .. } => {
+            RulingKind::PlayerReassessed { win, .. } => {
                 self.amended.reassessed.insert(player.to_owned());
+                if *win {
+                    self.amended.credited.remove(player);
+                }
+            }
+            RulingKind::ClueCredited { .. } if ruling.of_amendment => {
+                self.amended
+                    .credited
+                    .insert(player.to_owned(), (ruling.clue.clone(), offset));
             }
             RulingKind::HuntRescheduled { ends_at } => self.amended.ends_at = Some(*ends_at),
             RulingKind::HuntReopened { ends_at } => {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use super::amendment::{self, Amendment, Caveat};
+use super::amendment::{self, Amendment, Caveat, Unreported};
 use super::fold::Folded;
 use super::settings::{Amended, Question, Setting, Settings};
 use super::world::World;
@@ -180,7 +180,10 @@ impl<A: Archive> Past<A> {
         let mut amendment = amendment::bring_about(
             [real, own, other],
             &affected,
-            last_redefinition.as_ref(),
+            Unreported {
+                redefinition: last_redefinition,
+                wins: amended.credited_early(real),
+            },
             question,
             &changed,
             end,

@@ -236,10 +236,10 @@ fn logs_of_every_level_replay_with_their_original_results() {
             assert_eq!(restored.view().level(), level);
             logs += 1;
         }
-        // Level 6 adds four logs with rulings, and level 11 two with erasures.
+        // Level 6 adds four logs with rulings, level 11 two with erasures, and 12 six with amendments.
         assert_eq!(
             logs,
-            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11)
+            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11) + 6 * u32::from(level >= 12)
         );
     }
 }

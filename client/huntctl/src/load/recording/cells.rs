@@ -95,11 +95,17 @@ pub(super) enum Meaning {
     Skip,
 }
 
-/// Parses the value of `--verdict`, and returns its text in lower case.
+/// Returns a verdict without differences of case, spacing and Unicode form.
+pub(super) fn comparable(verdict: &str) -> String {
+    let words: Vec<_> = verdict.split_whitespace().collect();
+    huntlog_ids::composed(&words.join(" ")).to_lowercase()
+}
+
+/// Parses the value of `--verdict`.
 pub(super) fn parse_meaning(pair: &str) -> Result<(String, Meaning), String> {
     let (text, meaning) = pair.rsplit_once('=').unwrap_or_default();
     match clap::ValueEnum::from_str(meaning.trim(), true) {
-        Ok(meaning) if !text.trim().is_empty() => Ok((text.trim().to_lowercase(), meaning)),
+        Ok(meaning) if !text.trim().is_empty() => Ok((comparable(text), meaning)),
         _ => Err("give a verdict of the file, then `=`, then right, wrong or skip".to_owned()),
     }
 }

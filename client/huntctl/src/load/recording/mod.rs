@@ -62,7 +62,7 @@ pub(crate) struct Layout {
 impl Layout {
     /// Returns the meaning that the last `--verdict` gives to `verdict`, in any case.
     fn meaning_of(&self, verdict: &str) -> Option<cells::Meaning> {
-        let verdict = verdict.to_lowercase();
+        let verdict = cells::comparable(verdict);
         let found = self.meanings.iter().rfind(|(text, _)| *text == verdict);
         found.map(|(_, meaning)| *meaning)
     }

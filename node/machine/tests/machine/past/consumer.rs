@@ -36,9 +36,9 @@ impl Consumer {
         consumer
     }
 
-    /// Applies the new effects in the log. Returns the last player whose win among them has rank 1.
-    pub(super) fn follow(&mut self, game: &Game) -> Option<String> {
-        let mut announced = None;
+    /// Applies the new effects in the log. Returns the players whose wins among them have rank 1.
+    pub(super) fn follow(&mut self, game: &Game) -> BTreeSet<String> {
+        let mut announced = BTreeSet::new();
         for logged in &game.replica.log[self.next_index..] {
             let entry = logged.entry.clone().unwrap_or_default();
             let events = committed::events(&entry, &logged.record)
@@ -48,7 +48,7 @@ impl Consumer {
                 for effect in committed.effects {
                     self.apply(committed.event.player, effect);
                     if effect == (Effect::HuntWon { rank: 1 }) {
-                        announced = Some(committed.event.player.to_owned());
+                        announced.insert(committed.event.player.to_owned());
                     }
                 }
             }

@@ -11,7 +11,7 @@ use proptest::sample::{select, subsequence};
 
 use super::consumer::Consumer;
 use super::plays::{Game, HUNT, definition, ruling, seconds};
-use super::what_if::{amend, is_nothing, points_of, what_if};
+use super::what_if::{is_nothing, points_of, what_if, what_if_at_level};
 use crate::support::{attempt, clue, event, register};
 use crate::text;
 
@@ -136,15 +136,26 @@ pub(crate) fn check_rounds(limits: Limits, (first, rounds): (HuntDefinition, Vec
         {
             changed = game.hunt().definition();
         }
-        let events = amend(&mut game, &changed, &[]).amendment.events;
+        let events = what_if(&game.replica, HUNT, &changed, &[]).amendment.events;
+        let outcomes = game.append(0, events.clone());
+        let new_solves = events
+            .iter()
+            .zip(&outcomes)
+            .filter(|(_, outcome)| text::outcome(outcome).contains(" solved #"));
         assert!(
-            events.iter().filter_map(credited_attempt).is_sorted(),
+            new_solves
+                .map(|(event, _)| credited_attempt(event).unwrap())
+                .is_sorted(),
             "{events:?}"
         );
         let announced = consumer.follow(&game);
         assert_eq!(consumer, Consumer::of_queries(&game), "{events:?}");
         if let (None, Some(first)) = (interrupted_after, consumer.finishers.first()) {
-            assert_eq!(announced.or(winner).as_ref(), Some(first));
+            let stays = announced.is_empty() && winner.as_ref() == Some(first);
+            assert!(
+                stays || announced.iter().eq([first]),
+                "{announced:?} {events:?}"
+            );
         }
         assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
     }
@@ -288,6 +299,30 @@ fn only_a_start_that_has_passed_has_a_caveat() {
                 .amendment
                 .caveats,
             expected
+        );
+    }
+}
+
+#[test]
+fn the_first_to_be_credited_is_not_the_winner_if_another_has_finished_sooner() {
+    let attempts = [
+        ("p", "a", "x"),
+        ("q", "b", "b"),
+        ("q", "a", "x"),
+        ("p", "b", "b"),
+    ];
+    let changed = hunt_of([accepting("x", clue("a", &[])), clue("b", &[])]);
+    for level_of_client in [11, LATEST_LEVEL] {
+        let mut game = played(hunt_of([clue("a", &[]), clue("b", &[])]), &attempts);
+        let asked = what_if_at_level(&game.replica, HUNT, &changed, &[], level_of_client);
+        assert_eq!(
+            effects_of(&mut game, asked.amendment.events),
+            [
+                "p: a solved #1 +10",
+                "q: a solved #2 +10",
+                "q: hunt won #1",
+                "p: hunt won #2"
+            ]
         );
     }
 }

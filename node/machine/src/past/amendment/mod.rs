@@ -8,6 +8,8 @@
 //! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
 //! the worth of each solve. So later play goes on as in the target, and nothing is paid twice.
 
+mod solves;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -81,12 +83,18 @@ pub enum Caveat {
     FinishesHunt,
 }
 
+/// The effects that an interrupted amendment, or its earlier batches, may still owe.
+pub(super) struct Unreported {
+    pub(super) redefinition: Option<Redefinition>,
+    pub(super) wins: BTreeSet<Arc<str>>,
+}
+
 /// Returns the events that give the `affected` players of `real` their results in `target`, and
 /// the `changed` settings their values. `own` is the hunt by its own definition.
 pub(super) fn bring_about(
     [real, own, target]: [&Hunt; 3],
     affected: &BTreeSet<Arc<str>>,
-    last_redefinition: Option<&Redefinition>,
+    unreported: Unreported,
     question: &Question,
     changed: &Settings,
     at: Position,
@@ -99,7 +107,7 @@ pub(super) fn bring_about(
         at,
         level: question.level,
         limits,
-        announced_winner: winner(real),
+        wins: solves::Wins::new(real, unreported.wins),
         amendment: Amendment {
             state_revision: real.state_revision,
             refusals: refusals(real, target, &changed_keys, at),
@@ -112,7 +120,7 @@ pub(super) fn bring_about(
     }
     let is_redefined = at.is_level_11 && trial.needs_whole_definition(real, question, changed);
 
-    if let Some(redefinition) = last_redefinition {
+    if let Some(redefinition) = &unreported.redefinition {
         trial.reassess(redefinition);
     }
     let both = |id| Some((&**real.players.get(id)?, &**target.players.get(id)?));
@@ -123,6 +131,7 @@ pub(super) fn bring_about(
     for (player, wanted) in &players {
         trial.take_away(real, player, wanted, has_treasures);
     }
+    trial.postpone_solves(&players);
     if is_redefined && !trial.redefine(question) {
         let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
         let mut refused = trial.amendment;
@@ -134,7 +143,6 @@ pub(super) fn bring_about(
         trial.give_treasures(&players);
     }
     trial.give_solves(&players);
-    trial.announce_winner();
     for (_, wanted) in &players {
         trial.correct_progress(wanted);
         trial.correct_points(wanted);
@@ -181,21 +189,6 @@ pub(super) fn bring_about(
     }
 }
 
-/// Returns the player who was the first to solve every clue.
-fn winner(hunt: &Hunt) -> Option<Arc<str>> {
-    let finishes = hunt
-        .players
-        .values()
-        .filter_map(|player| Some((hunt.finish_of(player)?, &player.id)));
-    finishes.min().map(|(_, id)| Arc::clone(id))
-}
-
-/// Agrees with [`winner`], but mostly looks at only a few players.
-fn is_winner(hunt: &Hunt, id: &str) -> bool {
-    let player = &hunt.players[id];
-    hunt.finish_of(player).is_some() && hunt.finished_before(player).next().is_none()
-}
-
 /// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.
 pub(super) fn progress_of(
     hunt: &Hunt,
@@ -235,8 +228,7 @@ struct Trial<'a> {
     /// The highest feature level of the rulings that may be listed.
     level: u32,
     limits: &'a Limits,
-    /// The player whose win has last had rank 1 in an effect.
-    announced_winner: Option<Arc<str>>,
+    wins: solves::Wins,
     amendment: Amendment,
 }
 
@@ -252,7 +244,7 @@ impl Trial<'_> {
         let mut trial = Trial {
             folded: Folded::of(real.clone()),
             amendment: Amendment::default(),
-            announced_winner: None,
+            wins: solves::Wins::default(),
             ..*self
         };
         trial.correct_settings(real, &question.definition, changed);
@@ -261,6 +253,7 @@ impl Trial<'_> {
     }
 
     fn redefine(&mut self, question: &Question) -> bool {
+        self.announce_all_wins();
         let started_ms = self.target.started_ms();
         let amended = RulingKind::DefinitionAmended {
             definition: Box::new(question.definition.clone()),
@@ -275,44 +268,6 @@ impl Trial<'_> {
             reassessed: BTreeSet::new(),
         });
         self.has_definition(question)
-    }
-
-    fn reassess(&mut self, redefinition: &Redefinition) {
-        if planted!(RedefinitionWithoutEffects) {
-            return;
-        }
-        for player in redefinition.remaining_players() {
-            if let Some(kind) = redefinition.reassessment(&player.id, self.folded.hunt()) {
-                if matches!(kind, RulingKind::PlayerReassessed { win: true, .. }) {
-                    self.note_win_effect(&player.id);
-                }
-                self.rule(&player.id, "", None, kind);
-            }
-        }
-    }
-
-    /// Notes that an effect tells whether `player` is the winner.
-    fn note_win_effect(&mut self, player: &Arc<str>) {
-        if is_winner(self.folded.hunt(), player) {
-            self.announced_winner = Some(Arc::clone(player));
-        } else {
-            self.announced_winner
-                .take_if(|announced| announced == player);
-        }
-    }
-
-    /// Announces a player who has become the winner by another player's correction.
-    fn announce_winner(&mut self) {
-        let winner = winner(self.folded.hunt());
-        if let Some(id) = winner.as_ref().filter(|_| winner != self.announced_winner) {
-            let clues = Vec::new();
-            self.rule(
-                id,
-                "",
-                None,
-                RulingKind::PlayerReassessed { clues, win: true },
-            );
-        }
     }
 
     /// Takes the solves and treasures that `wanted` lacks from a `player` of `real`.
@@ -363,36 +318,6 @@ impl Trial<'_> {
                         rejected_position: claim.rejected_position(),
                     }));
                     self.rule(&wanted.id, &treasures[index].id, None, given);
-                }
-            }
-        }
-    }
-
-    /// Credits the solves of all `players` in the order of the attempts, which decides their ranks.
-    fn give_solves(&mut self, players: &[(&Player, &Player)]) {
-        let mut solves = Vec::new();
-        for &(_, wanted) in players {
-            let known = wanted.solves(&self.target.rules);
-            solves.extend(known.filter_map(|(clue, solve)| Some((wanted, clue, solve?))));
-        }
-        solves.sort_by_key(|(_, _, solve)| solve.order());
-        for (wanted, clue, solve) in solves {
-            let Some(index) = self.folded.hunt().rules.clue(clue) else {
-                continue;
-            };
-            // A solve from before feature level 6 may have no position. It needs one only if it
-            // breaks the tie, or if a revocation has lent it another's.
-            let player = Arc::clone(&self.folded.hunt().players[&wanted.id]);
-            let is_last = Some(solve.at) == wanted.last_solve();
-            let is_in_place = match player.position(index) {
-                Some(known) => known.order() == solve.order(),
-                None => player.has_solved(index) && !is_last,
-            };
-            if !is_in_place {
-                let was_winner = is_winner(self.folded.hunt(), &player.id);
-                self.rule(&player.id, clue, solve.at.occurred_at, credit(solve));
-                if was_winner != is_winner(self.folded.hunt(), &player.id) {
-                    self.note_win_effect(&player.id);
                 }
             }
         }

@@ -1,0 +1,198 @@
+//! The order of an amendment's credits and wins.
+//!
+//! Solves and wins are reported in the order in which they would have happened. So credits rank by
+//! their attempts, and no player is announced as the winner only to be overtaken by the next event.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{Trial, credit};
+use crate::hunt::{Player, Solve};
+use crate::past::redefinition::Redefinition;
+use crate::{Hunt, LEVEL_CORRECTION_EFFECTS, RulingKind};
+
+/// The difference between the wins in a trial's hunt and those that effects have reported.
+#[derive(Default)]
+pub(super) struct Wins {
+    /// The player whose win has last had rank 1.
+    announced_winner: Option<Arc<str>>,
+    /// The players whose wins, if they have any, are still to be reported.
+    due: BTreeSet<Arc<str>>,
+    /// The reassessments of those who have won by a new definition.
+    reassessments: BTreeMap<Arc<str>, RulingKind>,
+}
+
+impl Wins {
+    pub(super) fn new(real: &Hunt, due: BTreeSet<Arc<str>>) -> Self {
+        Self {
+            announced_winner: winner(real),
+            due,
+            reassessments: BTreeMap::new(),
+        }
+    }
+}
+
+/// Returns the solves whose place is known, each with its player and its clue.
+fn solves_of<'a>(
+    hunt: &'a Hunt,
+    player: &'a Player,
+) -> impl Iterator<Item = (&'a Player, &'a str, &'a Solve)> {
+    player
+        .solves(&hunt.rules)
+        .filter_map(move |(clue, solve)| Some((player, clue, solve?)))
+}
+
+impl Trial<'_> {
+    /// Reports what a new definition has changed. New wins wait for their turn among the credits.
+    pub(super) fn reassess(&mut self, redefinition: &Redefinition) {
+        if self.level < LEVEL_CORRECTION_EFFECTS || planted!(RedefinitionWithoutEffects) {
+            return;
+        }
+        for id in redefinition.remaining_players() {
+            let hunt = self.folded.hunt();
+            let Some(kind) = redefinition.reassessment(id, hunt) else {
+                continue;
+            };
+            let is_of_win = matches!(kind, RulingKind::PlayerReassessed { win: true, .. });
+            if is_of_win && hunt.players[id].has_finished(&hunt.rules) {
+                self.wins.due.insert(Arc::clone(id));
+                self.wins.reassessments.insert(Arc::clone(id), kind);
+            } else {
+                self.rule(id, "", None, kind);
+            }
+        }
+    }
+
+    /// Moves solves to later attempts, the latest first, so that no rank counts a win that will move.
+    pub(super) fn postpone_solves(&mut self, players: &[(&Player, &Player)]) {
+        let (hunt, target) = (self.folded.hunt(), self.target);
+        let mut solves: Vec<_> = players
+            .iter()
+            .flat_map(|(_, wanted)| solves_of(target, wanted))
+            .collect();
+        solves.retain(|(wanted, clue, solve)| {
+            let known = hunt
+                .rules
+                .clue(clue)
+                .and_then(|index| hunt.players[&wanted.id].position(index));
+            known.is_some_and(|known| known.order() < solve.order())
+        });
+        if !solves.is_empty() {
+            self.announce_all_wins();
+        }
+        solves.sort_by_key(|(_, _, solve)| solve.order());
+        for (wanted, clue, solve) in solves.into_iter().rev() {
+            self.credit(&wanted.id, clue, solve);
+        }
+    }
+
+    /// Credits the solves that the `players` lack or have too late, and reports all wins that are due.
+    pub(super) fn give_solves(&mut self, players: &[(&Player, &Player)]) {
+        let (present, target) = (self.folded.hunt().clone(), self.target);
+        let mut solves: Vec<_> = players
+            .iter()
+            .flat_map(|(_, wanted)| solves_of(target, wanted))
+            .collect();
+        let affected: BTreeSet<_> = players.iter().map(|(_, wanted)| &wanted.id).collect();
+        for id in self.wins.due.iter().filter(|id| !affected.contains(id)) {
+            solves.extend(solves_of(&present, &present.players[id]).last());
+        }
+        solves.sort_by_key(|(_, _, solve)| solve.order());
+
+        for (wanted, clue, solve) in solves {
+            let hunt = self.folded.hunt();
+            let Some(index) = hunt.rules.clue(clue) else {
+                continue;
+            };
+            // A solve from before feature level 6 may have no position. It needs one only if it
+            // breaks the tie, or if a revocation has lent it another's.
+            let (player, is_last) = (
+                &hunt.players[&wanted.id],
+                wanted.positions.last() == Some(solve),
+            );
+            let is_in_place = match player.position(index) {
+                Some(known) => known.order() == solve.order(),
+                None => player.has_solved(index) && !is_last,
+            };
+            if !is_in_place && self.credit(&wanted.id, clue, solve) {
+                self.note_win(&wanted.id);
+            }
+            if is_last {
+                self.announce_win(&wanted.id);
+            }
+        }
+        // A player can also become the winner by another player's correction.
+        let winner = winner(self.folded.hunt());
+        if winner != self.wins.announced_winner && self.level >= LEVEL_CORRECTION_EFFECTS {
+            self.wins.due.extend(winner);
+        }
+        self.announce_all_wins();
+    }
+
+    /// Credits a solve, and returns whether it is the player's last. Only that credit reports a win.
+    fn credit(&mut self, id: &Arc<str>, clue: &str, solve: &Solve) -> bool {
+        self.rule(id, clue, solve.at.occurred_at, credit(solve));
+        let hunt = self.folded.hunt();
+        let is_last = hunt.players[id].solved.last().copied() == hunt.rules.clue(clue);
+        if is_last && !self.wins.reassessments.contains_key(id) {
+            self.wins.due.remove(id);
+        } else {
+            self.wins.due.insert(Arc::clone(id));
+        }
+        is_last
+    }
+
+    pub(super) fn announce_all_wins(&mut self) {
+        let hunt = self.folded.hunt();
+        let mut due: Vec<_> = self.wins.due.iter().cloned().collect();
+        due.sort_by_key(|id| hunt.finish_of(&hunt.players[id]));
+        for id in due {
+            self.announce_win(&id);
+        }
+    }
+
+    /// Reports a player's win, if that is due.
+    fn announce_win(&mut self, id: &Arc<str>) {
+        let hunt = self.folded.hunt();
+        let (player, rules) = (Arc::clone(&hunt.players[id]), Arc::clone(&hunt.rules));
+        let is_due = player.has_finished(&rules) && self.wins.due.remove(id);
+        if let Some(kind) = self.wins.reassessments.remove(id) {
+            self.rule(id, "", None, kind);
+        } else if !is_due {
+            return;
+        } else if self.level >= LEVEL_CORRECTION_EFFECTS {
+            let clues = Vec::new();
+            self.rule(
+                id,
+                "",
+                None,
+                RulingKind::PlayerReassessed { clues, win: true },
+            );
+        } else if let Some((clue, Some(solve))) = player.solves(&rules).last() {
+            // An older client cannot append a reassessment. This credit changes nothing either.
+            self.credit(id, clue, solve);
+        }
+        self.note_win(id);
+    }
+
+    fn note_win(&mut self, id: &Arc<str>) {
+        if is_winner(self.folded.hunt(), id) {
+            self.wins.announced_winner = Some(Arc::clone(id));
+        }
+    }
+}
+
+/// Returns the player who was the first to solve every clue.
+fn winner(hunt: &Hunt) -> Option<Arc<str>> {
+    let finishes = hunt
+        .players
+        .values()
+        .filter_map(|player| Some((hunt.finish_of(player)?, &player.id)));
+    finishes.min().map(|(_, id)| Arc::clone(id))
+}
+
+/// Agrees with [`winner`], but mostly looks at only a few players.
+fn is_winner(hunt: &Hunt, id: &str) -> bool {
+    let player = &hunt.players[id];
+    hunt.finish_of(player).is_some() && hunt.finished_before(player).next().is_none()
+}

@@ -18,6 +18,8 @@ pub(super) struct Wins {
     announced_winner: Option<Arc<str>>,
     /// The players whose wins, if they have any, are still to be reported.
     due: BTreeSet<Arc<str>>,
+    /// The players whose wins become due only after a new definition, since their places are unchanged.
+    unmoved: BTreeSet<Arc<str>>,
     /// The reassessments of those who have won by a new definition.
     reassessments: BTreeMap<Arc<str>, RulingKind>,
 }
@@ -27,7 +29,7 @@ impl Wins {
         Self {
             announced_winner: winner(real),
             due,
-            reassessments: BTreeMap::new(),
+            ..Self::default()
         }
     }
 }
@@ -82,12 +84,22 @@ impl Trial<'_> {
         }
         solves.sort_by_key(|(_, _, solve)| solve.order());
         for (wanted, clue, solve) in solves.into_iter().rev() {
-            self.credit(&wanted.id, clue, solve);
+            let hunt = self.folded.hunt();
+            let finish = hunt.finish_of(&hunt.players[&wanted.id]);
+            let delays_win = finish.is_some_and(|(last, _)| last < Some(solve.order()));
+            if delays_win && self.level >= LEVEL_CORRECTION_EFFECTS {
+                // A credit would report the win now, before the credits of rivals who were earlier.
+                self.rule(&wanted.id, clue, None, RulingKind::ClueRevoked);
+            } else {
+                self.credit(&wanted.id, clue, solve);
+                self.wins.unmoved.extend(self.wins.due.take(&wanted.id));
+            }
         }
     }
 
     /// Credits the solves that the `players` lack or have too late, and reports all wins that are due.
     pub(super) fn give_solves(&mut self, players: &[(&Player, &Player)]) {
+        self.wins.due.append(&mut self.wins.unmoved);
         let (present, target) = (self.folded.hunt().clone(), self.target);
         let mut solves: Vec<_> = players
             .iter()

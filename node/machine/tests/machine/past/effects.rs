@@ -27,6 +27,11 @@ fn accepting(answer: &str, mut clue: Clue) -> Clue {
     clue
 }
 
+fn accepting_only(answer: &str, mut clue: Clue) -> Clue {
+    clue.answer_hashes.clear();
+    accepting(answer, clue)
+}
+
 fn started(limits: Limits, definition: HuntDefinition) -> Game {
     let mut game = Game::with_limits(limits, LATEST_LEVEL, definition);
     game.append(
@@ -63,29 +68,27 @@ fn effects_of_amending(game: &mut Game, clues: impl Into<Vec<Clue>>) -> Vec<Stri
 
 /// Generates hunts of up to three clues, which are won often. Nobody solves `broken`.
 fn any_definition() -> impl Strategy<Value = HuntDefinition> {
-    let choices = prop::collection::vec((any::<bool>(), any::<bool>(), 0..8_u64), 3);
+    let choices = prop::collection::vec((any::<bool>(), 0..3, 0..8_u64), 3);
     (subsequence(vec!["b", "broken"], 0..=2), choices).prop_map(|(others, choices)| {
         let ids = ["a"].into_iter().chain(others);
-        let clues = ids
-            .zip(choices)
-            .map(|(id, (needs_first, is_lenient, steps))| {
-                let plain = clue(
-                    id,
-                    if needs_first && id != "a" {
-                        &["a"]
-                    } else {
-                        &[]
-                    },
-                );
-                Clue {
-                    unlock_after_ms: (steps < 2).then_some(30_000 * (steps + 1)),
-                    ..if is_lenient {
-                        accepting("x", plain)
-                    } else {
-                        plain
-                    }
+        let clues = ids.zip(choices).map(|(id, (needs_first, answers, steps))| {
+            let plain = clue(
+                id,
+                if needs_first && id != "a" {
+                    &["a"]
+                } else {
+                    &[]
+                },
+            );
+            Clue {
+                unlock_after_ms: (steps < 2).then_some(30_000 * (steps + 1)),
+                ..match answers {
+                    0 => plain,
+                    1 => accepting("x", plain),
+                    _ => accepting_only("x", plain),
                 }
-            });
+            }
+        });
         hunt_of(clues.collect::<Vec<_>>())
     })
 }
@@ -230,6 +233,20 @@ fn a_corrected_answer_ranks_its_solvers_by_their_attempts() {
             "s: hunt won #1"
         ]
     );
+}
+
+#[test]
+fn a_win_that_moves_behind_a_rival_is_never_announced_as_the_first() {
+    let attempts = [
+        ("t", "a", "a"),
+        ("p", "a", "a"),
+        ("q", "a", "x"),
+        ("p", "a", "x"),
+    ];
+    let mut game = played(hunt_of([clue("a", &[])]), &attempts);
+    let mut effects = effects_of_amending(&mut game, [accepting_only("x", clue("a", &[]))]);
+    effects.retain(|effect| effect.contains("hunt won"));
+    assert_eq!(effects, ["q: hunt won #1", "p: hunt won #2"]);
 }
 
 #[test]

@@ -10,8 +10,8 @@ use crate::index::{IndexOperation, IndexUpdates, Location};
 use crate::mark::{HighWater, Mark};
 use crate::options::{BatchStats, Metrics};
 use crate::segment::{
-    BatchBuilder, BatchHeader, DIR, FRAME_HEADER_BYTES, Footer, Frame, FrameKind, HEADER_BYTES,
-    LastHeader, Position, Seed, file_name,
+    BatchBuilder, BatchBytes, BatchHeader, DIR, FRAME_HEADER_BYTES, Footer, Frame, FrameKind,
+    HEADER_BYTES, LastHeader, Position, Seed, file_name,
 };
 use crate::state::PartitionState;
 use bytes::BytesMut;
@@ -145,7 +145,10 @@ impl Engine {
         }
 
         let (header, bytes, operations) = self.encode(frames);
-        let written = self.segment.file.write_at(&bytes, header.position.offset);
+        let written = self
+            .segment
+            .file
+            .write_parts_at(&bytes.parts(), header.position.offset);
         let written = written.and_then(|()| self.segment.initialise_after(header.end().offset));
         let name = || self.files.path(&self.segment.name).display().to_string();
         written.map_err(|error| FatalError::io("write", name(), error))?;
@@ -183,8 +186,8 @@ impl Engine {
             sync: synced - written,
             queued: 0,
         };
-        if bytes.capacity() <= BUFFER_KEPT_BYTES {
-            self.buffer = bytes;
+        if bytes.buffer.capacity() <= BUFFER_KEPT_BYTES {
+            self.buffer = bytes.buffer;
         }
         let segment_entries =
             BTreeMap::from([(self.segment.number, self.segment.counts.entries())]);
@@ -200,7 +203,7 @@ impl Engine {
 
     /// Encodes the next batch, applies its frames to the partitions' states, and returns
     /// the resulting index changes.
-    fn encode(&mut self, frames: &[&Frame]) -> (BatchHeader, BytesMut, Vec<IndexOperation>) {
+    fn encode(&mut self, frames: &[&Frame]) -> (BatchHeader, BatchBytes, Vec<IndexOperation>) {
         let position = self.position();
         let mut builder = BatchBuilder::new(
             std::mem::take(&mut self.buffer),
@@ -423,7 +426,7 @@ pub(crate) fn write_footer(
         },
     });
     let (header, bytes) = builder.finish(link.number + 1, end, link.crc);
-    file.write_at(&bytes, end.offset)?;
+    file.write_parts_at(&bytes.parts(), end.offset)?;
     file.set_size(header.end().offset)?;
     file.sync()
 }

@@ -23,7 +23,11 @@ pub fn encode(entries: &[LogEntry], buffer: BytesMut) -> BytesMut {
             },
         });
     }
-    builder.finish(1, Position::default(), 0).1
+    let (_, bytes) = builder.finish(1, Position::default(), 0);
+    if bytes.len() == bytes.buffer.len() {
+        return bytes.buffer;
+    }
+    Bytes::from(bytes.parts().concat()).into()
 }
 
 /// Decodes the first `frames` frames of a batch, and returns the size of their payloads in

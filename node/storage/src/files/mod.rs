@@ -101,6 +101,10 @@ pub(crate) trait File: Send + Sync {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
     /// Writes all bytes at a position, extending the file if needed.
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()>;
+    /// Writes the concatenation of `parts`, as [`Self::write_at`] does.
+    fn write_parts_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        self.write_at(&parts.concat(), position)
+    }
     /// Writes zeros over a range that already reads as zeros. That only makes later syncs of the
     /// range cheaper, so files that are not on a disk do nothing.
     fn initialise(&self, _: Range<u64>) -> io::Result<()> {

@@ -140,6 +140,23 @@ impl File for fs::File {
         FileExt::write_all_at(self, bytes, position)
     }
 
+    fn write_parts_at(&self, parts: &[&[u8]], mut position: u64) -> io::Result<()> {
+        if let [bytes] = parts {
+            return FileExt::write_all_at(self, bytes, position);
+        }
+        let mut slices: Vec<_> = parts.iter().map(|part| io::IoSlice::new(part)).collect();
+        let mut rest = slices.as_mut_slice();
+        while !rest.is_empty() {
+            let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(self, rest, position))?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            position += written as u64;
+            io::IoSlice::advance_slices(&mut rest, written);
+        }
+        Ok(())
+    }
+
     fn initialise(&self, range: Range<u64>) -> io::Result<()> {
         // On a copy-on-write file system, the zeros would use up the reserved space instead.
         const EXT4_AND_XFS: [rustix::fs::FsWord; 2] = [0xEF53, 0x5846_5342];

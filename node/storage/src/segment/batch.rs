@@ -83,10 +83,37 @@ impl BatchHeader {
     }
 }
 
-/// An encoder that builds a batch in one buffer, for a single write. It fills in the header
-/// last.
+/// The bytes of a batch, for a single write.
+#[derive(Default)]
+pub(crate) struct BatchBytes {
+    /// All bytes but the large payloads.
+    pub buffer: BytesMut,
+    /// The large payloads, each with the offset in `buffer` at which it belongs.
+    payloads: Vec<(usize, Bytes)>,
+    payload_bytes: usize,
+}
+
+impl BatchBytes {
+    pub(crate) fn len(&self) -> usize {
+        self.buffer.len() + self.payload_bytes
+    }
+
+    /// Returns the bytes in their order on disk.
+    pub(crate) fn parts(&self) -> Vec<&[u8]> {
+        let mut parts = Vec::with_capacity(2 * self.payloads.len() + 1);
+        let mut start = 0;
+        for (offset, payload) in &self.payloads {
+            parts.extend([&self.buffer[start..*offset], payload]);
+            start = *offset;
+        }
+        parts.push(&self.buffer[start..]);
+        parts
+    }
+}
+
+/// The encoder of a batch. It fills in the header last.
 pub(crate) struct BatchBuilder {
-    buffer: BytesMut,
+    bytes: BatchBytes,
     seed: Seed,
     position: Position,
     frames: u32,
@@ -98,7 +125,10 @@ impl BatchBuilder {
         buffer.clear();
         buffer.resize(HEADER_BYTES, 0);
         Self {
-            buffer,
+            bytes: BatchBytes {
+                buffer,
+                ..BatchBytes::default()
+            },
             seed,
             position,
             frames: 0,
@@ -107,8 +137,13 @@ impl BatchBuilder {
 
     /// Adds a frame and returns its position in the log.
     pub(crate) fn push(&mut self, frame: &Frame) -> Position {
-        let offset = self.position.offset + self.buffer.len() as u64;
-        frame.encode(self.seed, &mut self.buffer);
+        let offset = self.position.offset + self.bytes.len() as u64;
+        if let Some(payload) = frame.encode(self.seed, &mut self.bytes.buffer) {
+            self.bytes
+                .payloads
+                .push((self.bytes.buffer.len(), payload.clone()));
+            self.bytes.payload_bytes += payload.len();
+        }
         self.frames += 1;
         Position::new(self.position.segment, offset)
     }
@@ -119,8 +154,8 @@ impl BatchBuilder {
         number: u64,
         synced_to: Position,
         previous_crc: u32,
-    ) -> (BatchHeader, BytesMut) {
-        let body_bytes = u32::try_from(self.buffer.len() - HEADER_BYTES)
+    ) -> (BatchHeader, BatchBytes) {
+        let body_bytes = u32::try_from(self.bytes.len() - HEADER_BYTES)
             .expect("batches are limited to BATCH_BYTES_MAX");
         let mut header = BatchHeader {
             number,
@@ -133,11 +168,13 @@ impl BatchBuilder {
         };
         let (bytes, crc) = header.encode(self.seed);
         header.crc = crc;
-        self.buffer[..HEADER_BYTES].copy_from_slice(&bytes);
+        self.bytes.buffer[..HEADER_BYTES].copy_from_slice(&bytes);
         let padded =
-            usize::try_from(align(self.buffer.len() as u64)).expect("a batch fits in memory");
-        self.buffer.resize(padded, 0);
-        (header, self.buffer)
+            usize::try_from(align(self.bytes.len() as u64)).expect("a batch fits in memory");
+        self.bytes
+            .buffer
+            .resize(padded - self.bytes.payload_bytes, 0);
+        (header, self.bytes)
     }
 }
 

@@ -18,6 +18,8 @@ use bytes::{Bytes, BytesMut};
 use huntlog_ids::{LogId, NodeId, PartitionId};
 
 pub(crate) const FRAME_HEADER_BYTES: usize = 40;
+/// The size from which a payload is written from its own buffer, without a copy.
+const SHARED_PAYLOAD_BYTES_MIN: usize = 32 * 1024;
 
 /// The contents of a frame. Each kind has a number on disk, which must never be reused.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,7 +89,8 @@ impl Frame {
         )
     }
 
-    pub(crate) fn encode(&self, seed: Seed, out: &mut BytesMut) {
+    /// Appends the frame to `out`. A large entry's payload is returned instead, and has to follow.
+    pub(crate) fn encode(&self, seed: Seed, out: &mut BytesMut) -> Option<&Bytes> {
         let numbers = |term, node_id, index| LogId {
             term,
             node_id: NodeId(node_id),
@@ -129,7 +132,13 @@ impl Frame {
         let checksum = seed.checksum(&[&header[4..], payload]);
         header[..4].copy_from_slice(&checksum.to_le_bytes());
         out.extend_from_slice(&header);
+        if let FrameKind::Entry { payload, .. } = &self.kind
+            && payload.len() >= SHARED_PAYLOAD_BYTES_MIN
+        {
+            return Some(payload);
+        }
         out.extend_from_slice(payload);
+        None
     }
 }
 

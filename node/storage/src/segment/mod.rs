@@ -17,7 +17,7 @@ mod frame;
 mod fuzz;
 mod reader;
 
-pub(crate) use batch::{BatchBuilder, BatchHeader, HEADER_BYTES};
+pub(crate) use batch::{BatchBuilder, BatchBytes, BatchHeader, HEADER_BYTES};
 pub(crate) use footer::Footer;
 pub(crate) use frame::{FRAME_HEADER_BYTES, Frame, FrameKind, decode_frame};
 pub(crate) use reader::{LastHeader, Next, SegmentReader, find_headers};

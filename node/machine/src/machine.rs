@@ -5,6 +5,7 @@ use thiserror::Error;
 
 use crate::apply::{ApplyContext, Scratch};
 use crate::codec::entry::Needs;
+use crate::codec::event::KindRef;
 use crate::level::LEVELS;
 use crate::names::Names;
 use crate::record::{Finished, RecordHeader};
@@ -123,7 +124,12 @@ impl Machine {
         self.check_next(log_id)?;
         let unreadable = |source| ApplyError::Decode { log_id, source };
         let decoded = EntryRef::decode(entry).map_err(unreadable)?;
-        let needs = decoded.validate().map_err(unreadable)?;
+        let mut has_only_custom_events = true;
+        let needs = decoded
+            .validate_and_inspect(|event| {
+                has_only_custom_events &= matches!(event.kind, KindRef::Custom { .. })
+            })
+            .map_err(unreadable)?;
         self.check_level(log_id, &needs)?;
         self.check_digest(log_id, &decoded)?;
         // Nothing below can fail, so an entry is applied whole or not at all.
@@ -137,6 +143,7 @@ impl Machine {
             log_id,
             bytes: entry,
             entry: &decoded,
+            has_only_custom_events,
             hunts: Vec::new(),
             erased: Vec::new(),
         };

@@ -279,7 +279,8 @@ impl<'e> ApplyContext<'_, 'e> {
         self.scratch.names.level = self.view.level;
         self.scratch.runs.clear();
         let mut events = body.events;
-        while let Some(event) = events.next_with_bytes() {
+        let are_accepted = self.accept_without_decoding(hunts, events.remaining());
+        while !are_accepted && let Some(event) = events.next_with_bytes() {
             let (event, bytes) = event.expect(VALIDATED);
             let index = hunts[event.hunt_index];
             let decided = if matches!(event.kind, KindRef::Custom { .. }) {
@@ -340,6 +341,23 @@ impl<'e> ApplyContext<'_, 'e> {
             .as_ref()
             .map_or(positions.as_slice(), std::slice::from_ref);
         StoredOutcome::Outcomes(scratch.runs.positioned(first_offset, bases).into())
+    }
+
+    /// Accepts all `count` events of a batch, and returns true, if their content cannot affect the outcome.
+    /// That holds for `Custom` events of one hunt that takes them from every player.
+    fn accept_without_decoding(&mut self, hunts: &[usize], count: u32) -> bool {
+        let &[index] = hunts else { return false };
+        let touched = &mut self.hunts[index];
+        if !self.has_only_custom_events || touched.has_erased || touched.custom.is_err() {
+            return false;
+        }
+        self.view.end_offset += u64::from(count);
+        touched.revision += u64::from(count);
+        touched.changed |= count > 0;
+        for _ in 0..count {
+            self.scratch.runs.plain();
+        }
+        true
     }
 
     /// Accepts or rejects an event of any kind but `Custom`, and leaves its effects in the

@@ -25,6 +25,8 @@ use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
 
 const VALIDATED: &str = "the entry is validated before it is applied";
+/// Fewer sessions than this stay in the CPU's cache anyway.
+const PREFETCH_SESSIONS_MIN: usize = 256;
 
 /// Buffers that are reused for every entry.
 #[derive(Debug, Default)]
@@ -73,6 +75,7 @@ pub(crate) struct ApplyContext<'m, 'e> {
     /// copies.
     pub(crate) bytes: &'e Bytes,
     pub(crate) entry: &'e EntryRef<'e>,
+    pub(crate) has_only_custom_events: bool,
     pub(crate) hunts: Vec<TouchedHunt>,
     /// The offset, the hunt and the player of each erasure so far. A deletion has no player.
     pub(crate) erased: Vec<(u64, &'e str, &'e str)>,
@@ -126,6 +129,7 @@ impl<'e> ApplyContext<'_, 'e> {
         self.advance_time();
         self.fire_due();
         self.look_up_hunts();
+        self.prefetch_sessions();
         let commands = self.entry.commands();
         let results = commands.map(|command| self.command(&command)).collect();
         self.write_back();
@@ -238,6 +242,20 @@ impl<'e> ApplyContext<'_, 'e> {
             self.scratch.record.base_revision(touched.revision);
             self.hunts.push(touched);
         }
+    }
+
+    fn prefetch_sessions(&mut self) {
+        if self.view.sessions.len() < PREFETCH_SESSIONS_MIN {
+            return;
+        }
+        let names = self
+            .entry
+            .commands()
+            .filter_map(|command| match command.decode() {
+                Ok(CommandRef::Batch(batch)) if batch.key_owner.is_none() => Some(batch.session),
+                _ => None,
+            });
+        self.sessions().prefetch(names);
     }
 
     fn write_back(&mut self) {

@@ -644,14 +644,19 @@ impl<'a> Body<'a> {
         if let HuntTable::Many(names) = &self.hunts {
             check_distinct(names)?;
         }
-        self.validate_events()
+        self.validate_events(|_| {})
     }
 
-    /// Validates a batch whose hunts are known to be distinct.
-    pub(crate) fn validate_events(&self) -> Result<u32, DecodeError> {
+    /// Validates a batch whose hunts are known to be distinct, and shows each event to `inspect`.
+    pub(crate) fn validate_events(
+        &self,
+        mut inspect: impl FnMut(&EventRef<'a>),
+    ) -> Result<u32, DecodeError> {
         let mut level = level_of(&self.expected);
         for event in self.events.clone() {
-            level = level.max(event?.kind.validate()?);
+            let event = event?;
+            level = level.max(event.kind.validate()?);
+            inspect(&event);
         }
         Ok(level)
     }

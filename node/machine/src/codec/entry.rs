@@ -15,6 +15,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch::{Body, CommandRef, EncodedCommand};
+use super::event::EventRef;
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
@@ -247,10 +248,19 @@ impl<'a> EntryRef<'a> {
     /// # Errors
     /// When anything is damaged, or the directory contradicts the commands.
     pub fn validate(&self) -> Result<Needs<'a>, DecodeError> {
+        self.validate_and_inspect(|_| {})
+    }
+
+    /// Like [`Self::validate`], and shows each event to `inspect`.
+    pub(crate) fn validate_and_inspect(
+        &self,
+        mut inspect: impl FnMut(&EventRef<'a>),
+    ) -> Result<Needs<'a>, DecodeError> {
         let mut needs = Needs {
             level: FIRST_LEVEL,
             raises: None,
         };
+        prefetch(self.commands.bodies.rest());
         if self.hunts.len() > 1 {
             check_distinct(&self.hunts)?;
         }
@@ -291,7 +301,7 @@ impl<'a> EntryRef<'a> {
                         return Err(DecodeError::Contradiction { what: "hunts" });
                     }
                 }
-                let level = batch.level().max(body.validate_events()?);
+                let level = batch.level().max(body.validate_events(&mut inspect)?);
                 needs.level = needs.level.max(level);
             }
             if listed.next()?.is_some() {
@@ -300,6 +310,18 @@ impl<'a> EntryRef<'a> {
         }
         Ok(needs)
     }
+}
+
+/// Loads `bytes` into the CPU's cache. An entry has left the cache while it waited for its commit.
+/// Decoding would wait for memory once for each event, since each length leads to the next event.
+fn prefetch(bytes: &[u8]) {
+    const CACHE_LINE_BYTES: usize = 64;
+    std::hint::black_box(
+        bytes
+            .iter()
+            .step_by(CACHE_LINE_BYTES)
+            .fold(0, |sum, byte| sum ^ byte),
+    );
 }
 
 /// The feature levels that an entry needs.

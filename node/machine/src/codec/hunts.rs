@@ -17,6 +17,13 @@ impl<'a> HuntNames<'a> {
         if self.names.last() == Some(&name) {
             return self.names.len() - 1;
         }
+        // Most batches have one hunt, so the first is not in the map.
+        if self.names.is_empty() {
+            self.names.push(name);
+        }
+        if self.names[0] == name {
+            return 0;
+        }
         *self.indexes.entry(name).or_insert_with(|| {
             self.names.push(name);
             self.names.len() - 1

@@ -1,12 +1,20 @@
 //! The results that a retry can reach: the last few of each session that is still known. From
 //! feature level 12 on, all others are dropped.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use super::SessionTable;
 
 /// For each session's slot, the numbers of its stored results before the newest, oldest first.
-pub(super) type EarlierResults = BTreeMap<u32, VecDeque<u64>>;
+pub(super) type EarlierResults = Vec<VecDeque<u64>>;
+
+fn numbers_of(earlier: &mut EarlierResults, slot: u32) -> &mut VecDeque<u64> {
+    let slot = slot as usize;
+    if slot >= earlier.len() {
+        earlier.resize_with(slot + 1, VecDeque::new);
+    }
+    &mut earlier[slot]
+}
 
 impl SessionTable<'_> {
     /// Drops the unreachable results, now and from now on.
@@ -23,7 +31,7 @@ impl SessionTable<'_> {
                 queued.slot = slot;
                 reachable.push(number);
                 if back > 0 {
-                    earlier.entry(slot).or_default().push_front(number);
+                    numbers_of(earlier, slot).push_front(number);
                 }
                 number = queued.previous;
             }
@@ -44,7 +52,7 @@ impl SessionTable<'_> {
         if let Some(earlier) = &mut self.index.earlier_results
             && previous >= results.first()
         {
-            let numbers = earlier.entry(slot).or_default();
+            let numbers = numbers_of(earlier, slot);
             numbers.push_back(previous);
             if numbers.len() >= self.limits.results_per_session as usize
                 && let Some(oldest) = numbers.pop_front()
@@ -57,9 +65,10 @@ impl SessionTable<'_> {
     /// Notes that the budget has dropped the session's oldest result.
     pub(super) fn note_evicted(&mut self, slot: u32) {
         if let Some(earlier) = &mut self.index.earlier_results {
-            match earlier.get_mut(&slot) {
+            match earlier.get_mut(slot as usize) {
                 Some(numbers) if numbers.len() > 1 => drop(numbers.pop_front()),
-                _ => drop(earlier.remove(&slot)),
+                Some(numbers) => *numbers = VecDeque::new(),
+                None => {}
             }
         }
     }
@@ -67,7 +76,8 @@ impl SessionTable<'_> {
     /// Drops the results of a session that is forgotten.
     pub(super) fn note_forgotten(&mut self, slot: u32, newest: u64) {
         if let Some(earlier) = &mut self.index.earlier_results {
-            for number in earlier.remove(&slot).into_iter().flatten().chain([newest]) {
+            let numbers = earlier.get_mut(slot as usize).map(std::mem::take);
+            for number in numbers.into_iter().flatten().chain([newest]) {
                 self.sessions.results.remove(number);
             }
         }

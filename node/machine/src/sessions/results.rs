@@ -116,7 +116,10 @@ impl ResultQueue {
         let number = self.next;
         self.next += 1;
         self.bytes += queued.bytes();
-        let chunk = Arc::make_mut(self.chunks.entry(number / 64).or_default());
+        let chunk = Arc::make_mut(match self.chunks.get_mut(&(number / 64)) {
+            Some(chunk) => chunk,
+            None => self.chunks.entry(number / 64).or_default(),
+        });
         chunk.present |= 1 << (number % 64);
         chunk.results.push_back(queued);
         number

@@ -100,6 +100,8 @@ struct Connection {
 
 /// The maximum number of times that the task yields to collect more commands before it sends.
 pub(super) const GATHERINGS_MAX: usize = 4;
+/// The number of sessions that are loaded into the CPU's cache together.
+const PREFETCH_SESSIONS: usize = 64;
 
 impl Connection {
     /// Runs until all producers and the client are gone, and everything they submitted is
@@ -141,8 +143,16 @@ impl Connection {
         for _ in 0..GATHERINGS_MAX {
             tokio::task::yield_now().await;
             let waiting = commands.len();
-            for _ in 0..waiting {
-                if let Ok(command) = commands.try_recv() {
+            for start in (0..waiting).step_by(PREFETCH_SESSIONS) {
+                let count = PREFETCH_SESSIONS.min(waiting - start);
+                let group: Vec<_> = (0..count)
+                    .filter_map(|_| commands.try_recv().ok())
+                    .collect();
+                self.prefetch(group.iter().filter_map(|command| match command {
+                    Command::Work(id, _) => Some(*id),
+                    _ => None,
+                }));
+                for command in group {
                     self.on_command(command);
                 }
             }
@@ -150,6 +160,16 @@ impl Connection {
             if waiting == 0 || self.streams.queued_sessions() == self.sessions.len() {
                 break;
             }
+        }
+    }
+
+    /// Loads sessions into the CPU's cache. With thousands of sessions, each has left the cache before its
+    /// next use. Doing each step for a whole group lets the CPU wait for many loads at once.
+    fn prefetch(&self, ids: impl Iterator<Item = SessionId>) {
+        if self.sessions.len() > PREFETCH_SESSIONS {
+            let ids: Vec<_> = ids.collect();
+            let sessions: Vec<_> = ids.iter().filter_map(|id| self.sessions.get(id)).collect();
+            sessions.into_iter().for_each(OpenSession::prefetch);
         }
     }
 
@@ -233,6 +253,8 @@ impl Connection {
     fn on_pool_event(&mut self, event: PoolEvent) {
         match event {
             PoolEvent::Responses(link, responses) => {
+                let named = responses.iter().flatten();
+                self.prefetch(named.filter_map(|response| self.session_of(response)));
                 for response in responses {
                     match response {
                         Ok(response) if self.streams.is_routed_over(response.partition, link) => {
@@ -273,24 +295,28 @@ impl Connection {
         self.on_pool_event(event);
     }
 
+    fn session_of(&self, response: &v1::AppendStreamResponse) -> Option<SessionId> {
+        let claims = self.by_name.get(response.session.as_str())?;
+        let claim = claims
+            .iter()
+            .find(|claim| claim.covers(response.partition))?;
+        Some(claim.session(response.partition))
+    }
+
     fn on_response(&mut self, mut response: v1::AppendStreamResponse) {
-        let mut claims = self
-            .by_name
-            .get(response.session.as_str())
-            .into_iter()
-            .flatten();
         if planted!(AnswerCreditedByName) {
-            let mut named = claims
-                .clone()
-                .flat_map(|claim| self.sessions.range(claim.sessions()));
+            let claims = self
+                .by_name
+                .get(response.session.as_str())
+                .into_iter()
+                .flatten();
+            let mut named = claims.flat_map(|claim| self.sessions.range(claim.sessions()));
             if let Some(first) = named.find_map(|(id, it)| Some((id.partition, it.awaited()?))) {
                 (response.partition, (response.epoch, response.sequence)) = first;
             }
         }
         let partition = response.partition;
-        let id = claims
-            .find(|claim| claim.covers(partition))
-            .map(|claim| claim.session(partition));
+        let id = self.session_of(&response);
         let Some((id, session)) = id.and_then(|id| Some((id, self.sessions.get_mut(&id)?))) else {
             return;
         };
@@ -318,7 +344,12 @@ impl Connection {
 
     /// Sends as many batches as allowed, round-robin over a partition's sessions.
     fn send_batches(&mut self, partition: u32) {
+        let mut dequeued = 0;
         while let Some(id) = self.streams.dequeue(partition) {
+            if dequeued % PREFETCH_SESSIONS == 0 {
+                self.prefetch(self.streams.queued(partition).take(PREFETCH_SESSIONS));
+            }
+            dequeued += 1;
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };

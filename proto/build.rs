@@ -21,6 +21,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out_dir.join("huntlog.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        .codec_path("crate::sized_codec::SizedCodec")
         // prost derives these only for messages without repeated messages, which these two have
         // gained since they were released.
         .message_attribute(".huntlog.v1.Player", "#[derive(Eq, Hash)]")

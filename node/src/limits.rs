@@ -200,6 +200,9 @@ pub const RESETS_OF_ERRORS_MAX: usize = 16_384;
 /// Minimum number of bytes that a cancelled request takes on a connection: its headers, a
 /// message, and the reset.
 const GIVEN_UP_REQUEST_BYTES_MIN: usize = 64;
+/// The largest HTTP/2 frame that either port accepts. A sender makes one system call for each frame.
+pub const FRAME_BYTES_MAX: u32 = 128 * 1024;
+const _: () = assert!(FRAME_BYTES_MAX as usize <= huntlog_proto::keepalive::ARRIVAL_BYTES_MAX);
 pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// Flow-control window of one client connection: the bytes that a client can send before it has
 /// to wait for this node to read them. h2 also limits the number of unread frames, and closes a

@@ -5,7 +5,7 @@
 //! decoded. A message of 5 MiB could therefore take most of a gigabyte before any limit
 //! is checked.
 
-use std::any::TypeId;
+use std::any::{Any, TypeId};
 use std::mem::size_of;
 
 use prost::bytes::Buf as _;
@@ -20,6 +20,8 @@ use crate::v1;
 /// The most memory that the messages within an append may take once decoded, in bytes. No
 /// valid append reaches this limit.
 pub const DECODED_BYTES_MAX: usize = 96 << 20;
+/// The number of events in the largest valid batch.
+const RESERVED_EVENTS_MAX: usize = 4096;
 
 /// Prost's codec, except that it refuses an append whose decoded size is above
 /// [`DECODED_BYTES_MAX`].
@@ -72,11 +74,40 @@ impl<U: Message + Default + 'static> Decoder for EventDecoder<U> {
                 return Err(Status::out_of_range("too many items"));
             }
         }
-        self.0.decode(message)
+        // Advancing through `Bytes` is cheaper than through the stream's buffer, and copies nothing.
+        let message = message.copy_to_bytes(message.remaining());
+        let mut decoded = U::default();
+        if let Some(append) = (&mut decoded as &mut dyn Any).downcast_mut() {
+            reserve_events(append, &message);
+        }
+        decoded
+            .merge(message)
+            .map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Some(decoded))
     }
 
     fn buffer_settings(&self) -> BufferSettings {
         self.0.buffer_settings()
+    }
+}
+
+/// Makes room for the events in `message`. A list that grows by doubling would copy them all again.
+fn reserve_events(append: &mut v1::AppendRequest, message: &[u8]) {
+    const ONE_PER_EVENT: &[Field] = &[Field {
+        tag: 2,
+        item_bytes: 0,
+        fields: &[Field {
+            tag: 4,
+            item_bytes: 1,
+            fields: &[],
+        }],
+    }];
+    if let Ok(count @ 1..) = items_bytes(message, ONE_PER_EVENT) {
+        append
+            .batch
+            .get_or_insert_default()
+            .events
+            .reserve_exact(count.min(RESERVED_EVENTS_MAX));
     }
 }
 
@@ -167,7 +198,7 @@ fn decoded_bytes(append: &[u8], fields: &[Field]) -> Result<usize, DecodeError> 
 
 fn items_bytes(mut message: &[u8], fields: &[Field]) -> Result<usize, DecodeError> {
     let mut bytes = 0;
-    while !message.is_empty() {
+    while !message.is_empty() && !fields.is_empty() {
         let (tag, wire_type) = encoding::decode_key(&mut message)?;
         let field = fields.iter().find(|field| field.tag == tag);
         match field.filter(|_| wire_type == WireType::LengthDelimited) {

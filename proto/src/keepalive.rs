@@ -6,9 +6,10 @@
 //! hear nothing, so its receiver sends receipts: empty frames of a type that HTTP/2 ignores.
 
 use std::io;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use tokio::time::{Instant, Sleep, sleep};
 /// The ping timeout to give hyper, which needs one. It is too long to matter.
 pub const PING_TIMEOUT: Duration = Duration::from_hours(24);
 
-/// The bytes that count as one step of a transfer: a full HTTP/2 frame, or TLS record.
+/// The bytes that count as one step of a transfer: a full TLS record, or a full HTTP/2 frame of the
+/// default size.
 pub const PROGRESS_BYTES: usize = 16 << 10;
 
 /// A frame without payload, of an unassigned type (RFC 9113, section 4.1).
@@ -28,6 +30,10 @@ const RECEIPT_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of checks in a row that must find silence. A pause of this process, however long,
 /// counts as only one.
 const SILENT_CHECKS_MAX: u32 = 3;
+/// The most bytes of an [`Activity::arrival`]. More mean that whole frames wait for their reader.
+pub const ARRIVAL_BYTES_MAX: usize = 128 << 10;
+/// The time without progress after which further bytes count as a new arrival.
+const ARRIVAL_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The most bytes that are read ahead of HTTP/2.
 const READ_AHEAD_BYTES_MAX: usize = 16 * PROGRESS_BYTES;
 
@@ -35,7 +41,23 @@ const READ_AHEAD_BYTES_MAX: usize = 16 * PROGRESS_BYTES;
 #[derive(Debug, Default)]
 pub struct Activity {
     sends_receipts: AtomicBool,
-    last_progress: Mutex<Option<Instant>>,
+    progress: Mutex<Progress>,
+}
+
+/// The times at which another [`PROGRESS_BYTES`] had arrived.
+#[derive(Debug, Default)]
+struct Progress {
+    /// The first time since [`Activity::take_arrival`], or since a pause.
+    first: Option<Instant>,
+    last: Option<Instant>,
+    /// The bytes that have arrived after `first`.
+    bytes: usize,
+}
+
+impl Progress {
+    fn arrival(&self) -> Option<Range<Instant>> {
+        (self.bytes <= ARRIVAL_BYTES_MAX).then_some(self.first?..self.last?)
+    }
 }
 
 impl Activity {
@@ -48,9 +70,37 @@ impl Activity {
     /// Returns the last time after `start` at which another [`PROGRESS_BYTES`] had arrived, or else
     /// `start`.
     pub fn progress_since(&self, start: Instant) -> Instant {
-        let last = self.last_progress.lock();
-        let last = *last.unwrap_or_else(PoisonError::into_inner);
-        last.map_or(start, |last| last.max(start))
+        self.progress().last.map_or(start, |last| last.max(start))
+    }
+
+    /// Returns the period in which bytes have been arriving since the last [`Self::take_arrival`].
+    pub fn arrival(&self) -> Option<Range<Instant>> {
+        self.progress().arrival()
+    }
+
+    /// Returns [`Self::arrival`], and begins a new period.
+    pub fn take_arrival(&self) -> Option<Range<Instant>> {
+        let mut progress = self.progress();
+        let arrival = progress.arrival();
+        progress.first = None;
+        arrival
+    }
+
+    fn note_progress(&self, now: Instant) {
+        let mut progress = self.progress();
+        let has_paused = progress
+            .last
+            .replace(now)
+            .is_some_and(|last| now - last > ARRIVAL_PAUSE_MAX);
+        if has_paused || progress.first.is_none() {
+            (progress.first, progress.bytes) = (Some(now), 0);
+        } else {
+            progress.bytes = progress.bytes.saturating_add(PROGRESS_BYTES);
+        }
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Awaits `future`, but gives up after `timeout` without progress. A response can be large, or
@@ -127,8 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Keepalive<S> {
         self.arrived_bytes += bytes;
         if self.arrived_bytes >= PROGRESS_BYTES {
             self.arrived_bytes = 0;
-            let last = self.activity.last_progress.lock();
-            *last.unwrap_or_else(PoisonError::into_inner) = Some(now);
+            self.activity.note_progress(now);
         }
     }
 

@@ -21,6 +21,7 @@ pub mod codec;
 pub mod encoded;
 pub mod keepalive;
 pub mod resolver;
+mod sized_codec;
 
 const REASON_PREFIX: &str = "ERROR_REASON_";
 

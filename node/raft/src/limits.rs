@@ -64,6 +64,8 @@ pub const PEER_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The time without progress after which replication counts as stalled, unless Raft's timers are
 /// slow.
 pub const STALL_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+/// The total size from which a message's entries stay in its buffer, instead of being copied.
+pub(crate) const SHARED_PAYLOAD_BYTES_MIN: usize = 256 * 1024;
 /// The time for which a message has to be arriving to count as a slow transfer.
 pub const SLOW_TRANSFER_MIN: Duration = Duration::from_millis(250);
 /// The pauses before a failed peer is retried, in openraft's notation.

@@ -99,11 +99,15 @@ fn entry_to_proto(entry: &Entry) -> peer::Entry {
     }
 }
 
-fn entry_from_proto(entry: peer::Entry) -> Result<Entry, PeerWireError> {
+fn entry_from_proto(entry: peer::Entry, is_message_large: bool) -> Result<Entry, PeerWireError> {
     let log_id = log_id_from_proto(entry.log_id.ok_or(PeerWireError::Missing("log_id"))?)?;
-    // Copy the payload, which is a slice of the stream's decode buffer. Otherwise the cache of
-    // recent entries would pin whole buffers, each up to twice as large as its messages.
-    let payload = Bytes::copy_from_slice(&entry.payload);
+    // The payload is a slice of the stream's decode buffer, which the cache of recent entries then
+    // keeps alive. That wastes little only if the message is large.
+    let payload = if is_message_large {
+        entry.payload
+    } else {
+        Bytes::copy_from_slice(&entry.payload)
+    };
     let payload = decode_payload(payload).map_err(|source| PeerWireError::Entry {
         index: log_id.index,
         source: Box::new(source),
@@ -131,13 +135,18 @@ pub(super) fn append_from_proto(
     request: peer::AppendEntriesRequest,
 ) -> Result<AppendEntriesRequest<TypeConfig>, PeerWireError> {
     let vote = vote_from_proto(request.vote)?;
+    let bytes: usize = request
+        .entries
+        .iter()
+        .map(|entry| entry.payload.len())
+        .sum();
     let request = AppendEntriesRequest {
         vote,
         prev_log_id: optional_log_id(request.prev_log_id)?,
         entries: request
             .entries
             .into_iter()
-            .map(entry_from_proto)
+            .map(|entry| entry_from_proto(entry, bytes >= limits::SHARED_PAYLOAD_BYTES_MIN))
             .collect::<Result<_, _>>()?,
         leader_commit: own_commit(optional_log_id(request.leader_commit)?, &vote),
     };

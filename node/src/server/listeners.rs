@@ -38,7 +38,9 @@ use crate::peer::PeerServer;
 use crate::platform::{Listen, Port};
 use crate::routing::{ForwardGuard, NodeContext};
 use crate::telemetry::RpcPort;
-use crate::transport::{Acceptor, AccessLayer, Connection, RequestsLayer, RpcLayer, connections};
+use crate::transport::{
+    Acceptor, AccessLayer, Connection, ConnectionInfo, RequestsLayer, RpcLayer, connections,
+};
 
 /// The services of the client port.
 const SERVICES: [&str; 8] = [
@@ -90,6 +92,7 @@ impl GrpcServers {
                     .max_decoding_message_size(question),
             );
         let client_server = Server::builder()
+            .max_frame_size(limits::FRAME_BYTES_MAX)
             .initial_stream_window_size(limits::CLIENT_STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CLIENT_CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(limits::CLIENT_STREAMS_PER_CONNECTION_MAX)
@@ -138,7 +141,13 @@ impl GrpcServers {
         let (stream_window_bytes, connection_window_bytes) =
             limits::peer_port_window_bytes(partitions);
         let slow_transfers = context.peers().slow_transfers.clone();
+        let watch_transfer = move |request: http::Request<Body>| {
+            let connection = request.extensions().get::<ConnectionInfo>();
+            let activity = connection.map(|connection| connection.activity.clone());
+            slow_transfers.watch_on(activity.unwrap_or_default(), request)
+        };
         let peer_server = Server::builder()
+            .max_frame_size(limits::FRAME_BYTES_MAX)
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)
             .max_concurrent_streams(limits::PEER_STREAMS_PER_CONNECTION_MAX)
@@ -149,7 +158,7 @@ impl GrpcServers {
             .http2_keepalive_timeout(Some(keepalive::PING_TIMEOUT))
             .layer(RequestsLayer::new(RpcPort::Peer, context.metrics().clone()))
             .layer(access(RpcPort::Peer))
-            .layer(MapRequestLayer::new(move |it| slow_transfers.watch(it)))
+            .layer(MapRequestLayer::new(watch_transfer))
             .add_routes(peers);
         let incoming = connections(
             Acceptor::new(peer_port, capacity.peers)

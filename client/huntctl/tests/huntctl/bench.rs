@@ -59,6 +59,8 @@ async fn invalid_arguments_are_refused_before_anything_runs() {
         ("append --batch 0", "1..=4096"),
         ("append --batch 4096 --event-bytes 1024", "4 MiB"),
         ("append --rate 10 --in-flight 2", "cannot be used with"),
+        ("append --shared-producer --batch 1", "--rate"),
+        ("append --shared-producer --rate 1000", "add --batch 1"),
         ("append --in-flight 33", "1..=32"),
         ("append --connections 2", "above --sessions"),
         ("append --rate 10 --duration 1s", "--rate is too low"),
@@ -241,6 +243,14 @@ async fn failover_loses_no_event_and_a_failed_assertion_exits_with_3() {
     assert_eq!(code(&output), Some(3), "{}", stderr(&output));
     let words = "--assert: recovery_median<1us: it is";
     assert_says(&output, words);
+}
+
+#[tokio::test]
+#[ignore = "needs huntlog-node: scripts/test --ci"]
+async fn a_shared_producer_gets_every_event_to_a_subscriber() {
+    let line = "bench e2e --spawn 1 --shared-producer --batch 1 --players 10 --rate 400 --warm-up 0s --duration 1s --assert errors=0,rejected=0,undelivered=0,delivery_max>0ms";
+    let output = huntctl(&Vec::from_iter(line.split(' '))).await;
+    assert_eq!(code(&output), Some(0), "{}", stderr(&output));
 }
 
 #[tokio::test]

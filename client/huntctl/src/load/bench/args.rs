@@ -187,6 +187,10 @@ pub(crate) struct LoadArguments {
     /// they include the delay after a stall.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub rate: Option<u64>,
+    /// Submit each event by itself, and let the client library gather the events into requests, as a
+    /// game server does whose players share one producer. Needs --batch 1.
+    #[arg(long, requires = "rate", conflicts_with_all = ["verify", "keys", "in_flight"])]
+    pub shared_producer: bool,
     /// The number of hunts that the events are spread over; rounded up, so that all partitions
     /// have equally many.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
@@ -519,6 +523,9 @@ impl LoadArguments {
             return usage(&format!(
                 "--event-bytes must be at least {least_event_bytes} here: each event carries its scheduled send time"
             ));
+        }
+        if self.shared_producer && self.batch != 1 {
+            return usage("--shared-producer submits single events: add --batch 1");
         }
         if u32::from(self.connections) > self.sessions {
             return usage("--connections is above --sessions: some connections would be idle");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt};
-use huntlog_client::{AppendError, Appended, Client, Producer, Ticket, proto};
+use huntlog_client::{AppendError, Appended, Client, EventAppended, Producer, Ticket, proto};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -164,8 +164,9 @@ impl Load {
         // Dropping the receiver stops the submitting thread, even if `run_open` is cancelled.
         let (stop, _running) = oneshot::channel();
         let (producers, runtime) = (Arc::clone(&self.producers), Handle::current());
+        let is_shared = self.arguments.shared_producer;
         let submitting = tokio::task::spawn_blocking(move || {
-            submit_on_time(&runtime, &producers, &run, schedule, &stop)
+            submit_on_time(&runtime, &producers, &run, schedule, is_shared, &stop)
         });
         submitting.await.map_err(Failure::task(TASK))
     }
@@ -192,8 +193,29 @@ async fn call_in_turn(
     }
 }
 
-/// The time a submitted request was due, and its ticket.
-type Submitted = (Instant, Ticket<Appended>);
+/// The ticket of an open loop's request.
+enum Submitted {
+    Batch(Ticket<Appended>),
+    Event(Ticket<EventAppended>),
+}
+
+impl Submitted {
+    async fn result(self, due: Instant) -> Result<Appended, AppendError> {
+        match self {
+            Self::Batch(ticket) => ticket.await,
+            Self::Event(ticket) => ticket.await.map(|event| Appended {
+                partition: event.partition,
+                sequence: event.sequence,
+                duplicate: event.duplicate,
+                log_index: event.log_index,
+                committed_at: None,
+                outcomes: event.outcome.map(|outcome| vec![outcome]),
+                attempts: event.attempts,
+                sent_at: due,
+            }),
+        }
+    }
+}
 
 /// Runs the thread of an open loop. The thread submits each request when it is due, to the
 /// sessions in turn. One task for each session waits for the answers.
@@ -202,6 +224,7 @@ fn submit_on_time(
     producers: &Arc<[Producer]>,
     run: &Arc<LoadRun>,
     schedule: Schedule,
+    is_shared: bool,
     stop: &oneshot::Sender<()>,
 ) -> JoinSet<()> {
     let mut waiting = JoinSet::new();
@@ -226,10 +249,21 @@ fn submit_on_time(
         }
         let session = usize::try_from(request % producers.len() as u64).expect("below a length");
         let round = request / run.payloads.len() as u64;
-        let events = run.batch(round, session, due);
+        // The rounds alone choose the player, so that with as many sessions, each has its own.
+        let mut events = run.batch(round, session % run.payloads.len(), due);
         // This waits while the library's buffer is full. The next requests are then late,
         // and their latencies show it.
-        match runtime.block_on(producers[session].append_batch(events)) {
+        let producer = &producers[session];
+        let ticket = if is_shared {
+            runtime
+                .block_on(producer.append(events.remove(0)))
+                .map(Submitted::Event)
+        } else {
+            runtime
+                .block_on(producer.append_batch(events))
+                .map(Submitted::Batch)
+        };
+        match ticket {
             // Sending fails only if the receiving task has panicked, and joining that task
             // reports the panic.
             Ok(ticket) => drop(submitted[session].send((due, ticket))),
@@ -242,11 +276,12 @@ fn submit_on_time(
 /// Waits for a session's answers, which arrive in request order. Spawning a task per request
 /// would cost more than the request itself.
 async fn await_in_turn(
-    mut submitted: mpsc::UnboundedReceiver<Submitted>,
+    mut submitted: mpsc::UnboundedReceiver<(Instant, Submitted)>,
     session: usize,
     run: Arc<LoadRun>,
 ) {
     while let Some((due, ticket)) = submitted.recv().await {
-        run.recorder.answered(session, due, &ticket.await);
+        run.recorder
+            .answered(session, due, &ticket.result(due).await);
     }
 }

@@ -40,7 +40,7 @@ find_recovery_bugs() {
     local pair output
     for pair in I22:backup-skips-read-index I22:backup-ignores-digest I23:cut-one-entry-late I24:fork-does-not-fence I25:cursor-id-ignored; do
         output=$(JEPSEN_BUG=${pair#*:} workspace test --quiet --features planted-bugs \
-            --test cluster two_of_three_disks 2>&1) || true
+            --test cluster -- --ignored two_of_three_disks 2>&1) || true
         grep --max-count 1 "${pair%:*}: " <<<"$output" ||
             { echo "$output"$'\n'"test: no real run has found ${pair#*:}" >&2; return 1; }
     done

@@ -101,6 +101,7 @@ async fn more_batches(cluster: &Cluster, recovery: &Recovery) {
 
 /// `scripts/test --all bugs` also runs this with planted bugs, and expects their invariants' names.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all recovery"]
 async fn two_of_three_disks_are_destroyed_under_load() {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("JEPSEN_BUG") {

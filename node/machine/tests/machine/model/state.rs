@@ -527,8 +527,8 @@ impl Model {
                 let player = hunt.player(&model.id).expect("it is on the board");
                 assert_eq!(player.row().as_ref(), Some(row));
                 let has_begun = match hunt.state() {
-                    HuntState::Draft | HuntState::Open => false,
-                    HuntState::Cancelled => hunt.started_ms().is_some(),
+                    Draft | Open => false,
+                    Cancelled => hunt.started_ms().is_some(),
                     _ => true,
                 };
                 let open = if has_begun { model.open() } else { Vec::new() };

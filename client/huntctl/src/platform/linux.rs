@@ -14,6 +14,9 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 /// The directory that lists this process's open descriptors.
 pub(crate) const DESCRIPTORS: &str = "/proc/self/fd";
 
+/// Whether `SO_REUSEADDR` lets a socket listen on an address that an idle socket has bound.
+pub(crate) const CAN_LISTEN_ON_BOUND_PORT: bool = true;
+
 /// Returns a path of this program that stays valid if its file is replaced.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     Ok("/proc/self/exe".into())

@@ -10,6 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 /// The directory that lists this process's open descriptors.
 pub(crate) const DESCRIPTORS: &str = "/dev/fd";
 
+/// Whether `SO_REUSEADDR` lets a socket listen on an address that an idle socket has bound.
+pub(crate) const CAN_LISTEN_ON_BOUND_PORT: bool = false;
+
 pub(crate) fn own_program() -> io::Result<std::path::PathBuf> {
     std::env::current_exe()
 }

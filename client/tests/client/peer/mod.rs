@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use huntlog_client::proto::admin_service_server::AdminServiceServer;
 use huntlog_client::proto::event_service_server::EventServiceServer;
 use huntlog_client::proto::hunt_service_server::HuntServiceServer;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -46,17 +46,32 @@ impl Shared {
 
 struct Node {
     runtime: Option<Runtime>,
+    /// Keeps another test from getting the port of a killed node.
+    _reservation: Option<TcpSocket>,
+}
+
+/// Listens on a free port. On Linux, a second socket can keep that port bound without listening.
+fn listen() -> (std::net::TcpListener, Option<TcpSocket>) {
+    let mut address = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut reservation = None;
+    if cfg!(target_os = "linux") {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket.set_reuseaddr(true).expect("set");
+        socket.bind(address).expect("a free port");
+        address = socket.local_addr().expect("bound");
+        reservation = Some(socket);
+    }
+    let listener = std::net::TcpListener::bind(address).expect("a free port");
+    (listener, reservation)
 }
 
 impl Peers {
     /// Starts this many nodes, the first of which leads.
     pub(crate) fn start(nodes: usize) -> Self {
-        let listeners: Vec<std::net::TcpListener> = (0..nodes)
-            .map(|_| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"))
-            .collect();
+        let listeners: Vec<_> = (0..nodes).map(|_| listen()).collect();
         let addresses = listeners
             .iter()
-            .map(|listener| listener.local_addr().expect("bound"))
+            .map(|(listener, _)| listener.local_addr().expect("bound"))
             .collect();
         let shared = Arc::new(Shared {
             addresses,
@@ -67,9 +82,12 @@ impl Peers {
             shared,
             nodes: Vec::new(),
         };
-        for (index, listener) in listeners.into_iter().enumerate() {
+        for (index, (listener, reservation)) in listeners.into_iter().enumerate() {
             let runtime = Some(peers.serve(index, listener));
-            peers.nodes.push(Node { runtime });
+            peers.nodes.push(Node {
+                runtime,
+                _reservation: reservation,
+            });
         }
         peers
     }

@@ -2,13 +2,14 @@
 //! temporary directory. The processes and the directory are removed at the end.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Child;
 use std::time::{Duration, Instant};
 
 use huntlog_client::{Client, ClientOptions, Tls};
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 use super::args::CommonArguments;
 use super::clean_up::CleanUp;
@@ -45,6 +46,7 @@ pub(super) struct Spawned {
     /// The directory of the certificates; `None` without TLS.
     certs: Option<PathBuf>,
     _directory: TempDir,
+    _reserved_ports: Vec<TcpSocket>,
 }
 
 impl Spawned {
@@ -56,7 +58,7 @@ impl Spawned {
             None => TempDir::with_prefix("huntlog-bench-"),
         };
         let directory = directory.map_err(Failure::io("making the cluster's directory"))?;
-        let ports = ports(count * 3, arguments.spawn_port)?;
+        let (ports, reserved) = reserve_ports(count * 3, arguments.spawn_port)?;
         let ports = (1..).zip(ports.as_chunks().0);
         let nodes = Vec::from_iter(ports.map(|(id, it)| LocalNode::new(directory.path(), id, *it)));
         let certs = arguments.spawn_tls.then(|| directory.path().join("certs"));
@@ -68,6 +70,7 @@ impl Spawned {
             partitions: arguments.partitions,
             certs,
             _directory: directory,
+            _reserved_ports: reserved,
         };
         (0..cluster.nodes.len()).try_for_each(|position| cluster.restart(position))?;
         cluster.wait_ready().await?;
@@ -206,23 +209,50 @@ fn drop_from_page_cache(path: &Path) -> std::io::Result<()> {
     crate::platform::drop_cached(&file)
 }
 
-/// Finds `count` free ports, from `first` on if it is given. All stay bound until the last
-/// is found, so that no port is returned twice.
-fn ports(count: u16, first: Option<u16>) -> Result<Vec<u16>, Failure> {
-    let mut held = Vec::new();
+/// Finds `count` free ports, from `first` on if it is given. The returned sockets keep the kernel
+/// from giving a port to another program while its node is starting or killed.
+fn reserve_ports(count: u16, first: Option<u16>) -> Result<(Vec<u16>, Vec<TcpSocket>), Failure> {
+    let (mut ports, mut sockets) = (Vec::new(), Vec::new());
     for number in 0..count {
-        let port = first.map_or(0, |first| first + number);
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(|error| {
+        let wanted = first.map_or(0, |first| first + number);
+        let (port, socket) = bind(wanted).map_err(|error| {
             Failure::Usage(format!(
-                "port {port} cannot be bound ({error}); choose another --spawn-port, or leave it out"
+                "port {wanted} cannot be bound ({error}); choose another --spawn-port, or leave it out"
             ))
         })?;
-        held.push(listener);
+        ports.push(port);
+        sockets.push(socket);
     }
-    let ports = held
-        .iter()
-        .map(|listener| Ok(listener.local_addr()?.port()));
-    ports
-        .collect::<std::io::Result<_>>()
-        .map_err(Failure::io("looking for free ports"))
+    if !crate::platform::CAN_LISTEN_ON_BOUND_PORT {
+        sockets.clear();
+    }
+    Ok((ports, sockets))
+}
+
+/// Binds a socket that does not listen, so connections to a killed node are still refused.
+fn bind(port: u16) -> std::io::Result<(u16, TcpSocket)> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok((socket.local_addr()?.port(), socket))
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::io::ErrorKind;
+    use std::net::{SocketAddr, TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_port_stays_reserved_while_its_node_is_down() {
+        let (ports, _sockets) = reserve_ports(1, None).expect("a free port");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, ports[0]));
+        let other = TcpSocket::new_v4().expect("a socket");
+        let error = other.bind(address).expect_err("it is reserved");
+        assert_eq!(error.kind(), ErrorKind::AddrInUse);
+        let error = TcpStream::connect(address).expect_err("nobody listens");
+        assert_eq!(error.kind(), ErrorKind::ConnectionRefused);
+        TcpListener::bind(address).expect("the node can listen");
+    }
 }

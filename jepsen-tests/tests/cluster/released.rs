@@ -50,6 +50,7 @@ const HUNTCTL: &str = r#"
     player reinstate pier bo
     player rename pier ada Lovelace
     event append --key once {"hunt":"pier","custom":{"type":"note"}}
+    event append --key brief --short-window {"hunt":"pier","custom":{"type":"note"}}
     hunt reopen pier --ends-at 2100-01-01T00:00:00Z
     hunt check pier.toml
     group hold badges pier --reason wait

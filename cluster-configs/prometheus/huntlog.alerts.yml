@@ -589,7 +589,7 @@ groups:
           severity: info
         annotations:
           summary: "A node accepts plaintext connections from other machines"
-          description: "Anyone who reaches its ports can read and change everything. Keep the network private, or turn TLS on by two rolling restarts."
+          description: "Anyone who reaches its ports can read and change everything. Keep the network private, or turn TLS on by two rolling restarts. Make the certificates of all nodes with one command."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#insecure
       - alert: HuntlogTlsPermissive

@@ -9,8 +9,9 @@
 //! | `pP-N.segment` | the next entries of partition P, as a `huntlog.v1.LogEntries` message |
 //!
 //! A file is synced before the manifest names it, and never changes afterwards. The manifest is
-//! replaced atomically. So a run can be interrupted anywhere, and the directory can be read or copied
-//! during one. There is no index.
+//! replaced atomically. So a run can be interrupted anywhere, and the directory can be read during
+//! one. A copy made during a run must take the manifests before it lists the other files. There is no
+//! index.
 
 #[cfg(feature = "copy")]
 pub mod copy;

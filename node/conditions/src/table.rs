@@ -521,8 +521,8 @@ conditions! {
         meaning: "A node accepts plaintext connections from other machines",
         impact: "Anyone who reaches its ports can read and change everything.",
         next_step: "Keep the network private, or turn TLS on by two rolling \
-            restarts.",
-        command: "huntctl cert init --node {node}=HOST",
+            restarts. Make the certificates of all nodes with one command.",
+        command: "huntctl cert init --node 1=HOST1 --node 2=HOST2 --node 3=HOST3",
     }
     TlsPermissive = "tls_permissive", Warning as Warning {
         meaning: "A node accepts plaintext connections as well as TLS",

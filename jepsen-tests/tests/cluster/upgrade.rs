@@ -36,7 +36,7 @@ async fn announce(cluster: &Cluster) -> Answer {
     Answer::of(huntctl_on(cluster, "event append").arg(event)).await
 }
 
-/// Stores each ruling of level 11, in hunts whose ids begin with `prefix`.
+/// Stores each ruling of levels 11 and 12, in hunts whose ids begin with `prefix`.
 /// Idempotency keys are in `placed_fixtures` instead: a leader with keys logs the present
 /// time, which changes the digest.
 async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
@@ -49,6 +49,9 @@ async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
         "player register HUNT bo --name Bo",
         "hunt start HUNT",
         "hunt amend HUNT --accept well=rain --yes",
+        r#"event append {"hunt":"HUNT","player":"ada","clue_attempted":{"clue":"well","answer":"rain"}}"#,
+        r#"event append {"hunt":"HUNT","player":"ada","clue_revoked":{"clue":"well"}}"#,
+        r#"event append {"hunt":"HUNT","player":"ada","player_reassessed":{"clues":["well","gone"],"win":true}}"#,
         "player rename HUNT ada Lovelace",
         // The commands for these would use keys.
         r#"event append {"hunt":"HUNT","player":"bo","player_erased":{}}"#,

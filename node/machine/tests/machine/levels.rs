@@ -131,6 +131,8 @@ fn write_the_fixture() {
             &erasure::blanked(&replica, |index| index % 2 == 0),
         );
     }
+    let (game, _) = crate::past::effects::reassess_many_clues(model::limits());
+    put_log(&mut out, &game.replica);
     fs::write(fixture(LATEST_LEVEL), out).expect("written");
 }
 
@@ -236,10 +238,10 @@ fn logs_of_every_level_replay_with_their_original_results() {
             assert_eq!(restored.view().level(), level);
             logs += 1;
         }
-        // Level 6 adds four logs with rulings, level 11 two with erasures, and 12 six with amendments.
+        // Level 6 adds four logs with rulings, level 11 two with erasures, and 12 seven with amendments.
         assert_eq!(
             logs,
-            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11) + 6 * u32::from(level >= 12)
+            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11) + 7 * u32::from(level >= 12)
         );
     }
 }

@@ -66,6 +66,24 @@ fn effects_of_amending(game: &mut Game, clues: impl Into<Vec<Clue>>) -> Vec<Stri
     effects_of(game, amendment.events)
 }
 
+/// Reassesses more clues than the effects of one event can name.
+pub(crate) fn reassess_many_clues(limits: Limits) -> (Game, Vec<String>) {
+    let mut game = started(limits, hunt_of([clue("a", &[])]));
+    let unknown = (0..300).map(|number| format!("{number:050}"));
+    let clues = unknown.chain(["a".to_owned()]).collect();
+    let kind = RulingKind::PlayerReassessed { clues, win: false };
+    let effects = effects_of(&mut game, vec![ruling("t", "", kind)]);
+    (game, effects)
+}
+
+#[test]
+fn too_many_locked_clues_are_counted_instead_of_named() {
+    let (_, effects) = reassess_many_clues(Limits::default());
+    assert_eq!(effects[0], "t: 300 further locked");
+    assert!(effects[1].starts_with("t: 1 further"), "{effects:?}");
+    assert_eq!(effects.len(), 2);
+}
+
 /// Generates hunts of up to three clues, which are won often. Nobody solves `broken`.
 fn any_definition() -> impl Strategy<Value = HuntDefinition> {
     let choices = prop::collection::vec((any::<bool>(), 0..3, 0..8_u64), 3);

@@ -99,6 +99,22 @@ pub enum RestoreError {
     Write(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
+impl RestoreError {
+    /// Returns whether the source needs a later release. Such a source is not damaged.
+    pub(crate) fn needs_later_release(&self) -> bool {
+        matches!(
+            self,
+            Self::Backup(FileError::Format { .. })
+                | Self::Format(EntryFormatError::UnknownTag(_))
+                | Self::Apply(_, ApplyError::LevelUnknown { .. })
+                | Self::Snapshot(
+                    _,
+                    SnapshotFault::LevelUnknown { .. } | SnapshotFault::VersionUnknown(_)
+                )
+        )
+    }
+}
+
 macro_rules! write_errors {
     ($($error:ty),*) => {$(
         impl From<$error> for RestoreError {

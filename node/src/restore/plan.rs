@@ -126,12 +126,13 @@ pub fn plan(sources: &[Source<'_>], goal: Goal, replay: Replay<'_>) -> Result<Pl
         .iter_mut()
         .zip(&losses)
         .filter(|(_, loss)| loss.is_some());
-    // A read that fails can succeed later, and always can under another user.
+    // A read that fails can succeed later, and always can under another user. A later release can
+    // read what this one cannot.
     let is_unread = |fault: &mut RestoreError| match fault {
         RestoreError::Backup(FileError::Io { source, .. }) => {
             !goal.accepts_loss || source.kind() == ErrorKind::PermissionDenied
         }
-        _ => false,
+        _ => !goal.accepts_loss && fault.needs_later_release(),
     };
     if let Some(fault) = lossy
         .flat_map(|(it, _)| &mut it.0)

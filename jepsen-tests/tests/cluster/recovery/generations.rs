@@ -4,7 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use huntlog_backup::{Directory, FileKind, Manifest, entry_id};
 use huntlog_jepsen::Cluster;
+use huntlog_machine::{EncodedCommand, EntryBuilder};
+use huntlog_proto::v1::LogEntries;
+use prost::Message as _;
 
 use super::stored::{RETENTION, delete_history, files};
 use super::{
@@ -77,6 +81,39 @@ async fn a_damaged_generation_is_followed_by_a_new_one() {
     let (third, _) = run(&cluster, &dir, KEEP).await;
     assert!(third > second);
     assert_eq!(source_of(&verify(&dir).await.done(), 0), third);
+}
+
+/// Adds the entry with which release 9.9.9 would raise the feature level to 99.
+fn append_later_level(generation: &Path) {
+    let store = Directory::find(generation).expect("a backup");
+    let mut manifest = Manifest::load_either(&store).expect("intact");
+    let partition = &mut manifest.partitions[0];
+    let last = partition.last.as_mut().expect("entries");
+    last.index += 1;
+    let command = EncodedCommand::decode("\x03\x63\x059.9.9".into()).expect("a command");
+    let mut builder = EntryBuilder::new(0, None);
+    builder.push(&command);
+    let mut segment = LogEntries::default();
+    segment.entries.push(Default::default());
+    segment.entries[0].id = Some(entry_id(*last));
+    segment.entries[0].payload = builder.finish();
+    FileKind::Segment
+        .append(&store, 0, &mut partition.segments, &segment.encode_to_vec())
+        .expect("written");
+    manifest.save_both(&store).expect("saved");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_a_later_release_is_not_recorded_as_damaged() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let dir = cluster.dir().join("backups");
+    let (generation, _) = run(&cluster, &dir, KEEP).await;
+    dry_run(&[&dir], &["--record"]).await.done();
+    append_later_level(&generation);
+    let before = files(&dir);
+    let refused = dry_run(&[&dir], &["--record"]).await;
+    refused.failed(5, "release 9.9.9");
+    assert!(files(&dir) == before, "the earlier pass is still recorded");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -138,6 +138,12 @@ impl RestoreFailure {
             Self::Restore(_) => ExitStatus::Faults,
         }
     }
+
+    /// Returns whether the source itself is at fault, and not this program or its surroundings.
+    fn is_damage(&self) -> bool {
+        let is_too_new = matches!(self, Self::Restore(error) if error.needs_later_release());
+        self.exit_status() == ExitStatus::Faults && !is_too_new
+    }
 }
 
 impl RestoreArgs {
@@ -284,7 +290,7 @@ impl RestoreArgs {
         });
         let verified = verified.map_err(RestoreFailure::from);
         let fault = verified.as_ref().err();
-        if fault.is_none_or(|it| it.exit_status() == ExitStatus::Faults) {
+        if fault.is_none_or(RestoreFailure::is_damage) {
             let recorded = backup.record_verification(fault.map(ToString::to_string).as_deref());
             // The fault matters more than its record.
             return verified

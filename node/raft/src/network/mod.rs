@@ -283,12 +283,15 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 Ok(response) => return Ok(response.into_inner()),
                 Err(status) => status,
             };
-            tracing::warn!(
-                partition = self.network.partition.0,
-                peer = self.target.0,
-                reason = status.message(),
-                "a peer did not accept a snapshot"
-            );
+            // Raft retries for as long as a peer is down, which `note_response` logs once.
+            if is_alive || status.code() != Code::Unavailable {
+                tracing::warn!(
+                    partition = self.network.partition.0,
+                    peer = self.target.0,
+                    reason = status.message(),
+                    "a peer did not accept a snapshot"
+                );
+            }
             if matches!(status.code(), Code::DataLoss | Code::Internal) {
                 self.check_refused(info).await;
             }

@@ -253,7 +253,7 @@ impl Producer {
 
     /// Submits events as [`Self::append_batch_expecting`] does, together with the acknowledgements
     /// of a group's deliveries. A [`Worker`](crate::Worker) does this for its handlers. The session's
-    /// name must be `group/GROUP/NAME`. If any delivery is void, the whole batch is refused as
+    /// name must be `group/GROUP/NAME`. If any delivery is stale, the whole batch is refused as
     /// ACK_STALE.
     ///
     /// # Errors

@@ -77,7 +77,7 @@ pub enum Notice<'a> {
     Attached(u64),
     /// A settlement is in the log.
     Confirmed(&'a v1::Settlement),
-    /// A delivery is void, for this reason: another process has its key, or it is settled already.
+    /// A delivery is stale, for this reason: another process has its key, or it is settled already.
     Refused(&'a v1::Receipt, &'a str),
     /// A rule of its hunt has rejected an effect of this delivery. As for any append, that is an
     /// outcome: the delivery is done, and its other effects are in the log.

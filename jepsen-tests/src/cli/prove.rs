@@ -99,7 +99,7 @@ impl std::fmt::Display for Row {
         let name = self.bug.name();
         write!(f, "{name:27} {share:>9} {first:>6}  {}", by.join(", "))?;
         if self.inconclusive > 0 {
-            write!(f, " (void seeds: {})", self.inconclusive)?;
+            write!(f, " (inconclusive seeds: {})", self.inconclusive)?;
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl fmt::Display for Finding {
             Self::Diverged(what) => write!(f, "I7 deterministic: {what}"),
             Self::UnexpectedError(what) => write!(f, "unexpected error: {what}"),
             Self::Ended(what) => write!(f, "ended by itself: {what}"),
-            Self::Accepted(what) => write!(f, "I12 loud: {what}"),
+            Self::Accepted(what) => write!(f, "I12 damage reported: {what}"),
             Self::Answer(what) => write!(f, "an answer: {what}"),
             Self::StaleRead(what) | Self::Group(what) => f.write_str(what),
             Self::Harness(what) => write!(f, "the harness: {what}"),

@@ -157,9 +157,9 @@ pub enum Refusal {
         /// The number of partitions that the cluster was formed with.
         partitions: u32,
     },
-    /// An acknowledgement is void. The sequence is used up: a retry gets the same answer.
+    /// An acknowledgement is stale. The sequence is used up: a retry gets the same answer.
     #[error(
-        "acknowledgement {position} is void: {why}; the batch was not applied, and its sequence is used up; drop that delivery with its events, and send the rest under the next sequence"
+        "acknowledgement {position} is stale: {why}; the batch was not applied, and its sequence is used up; drop that delivery with its events, and send the rest under the next sequence"
     )]
     AckStale {
         /// The position of the first such acknowledgement in the batch, from 0.
@@ -206,7 +206,7 @@ pub(crate) enum StoredOutcome {
         /// The position of that hunt among the batch's hunts.
         position: u32,
     },
-    /// An acknowledgement was void.
+    /// An acknowledgement was stale.
     AckStale { position: u32, why: Stale },
 }
 

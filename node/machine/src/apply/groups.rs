@@ -35,7 +35,7 @@ impl<'e> ApplyContext<'_, 'e> {
         CommandResult::Group(result)
     }
 
-    /// Applies all acknowledgements of a batch, or none. Returns the first void one otherwise.
+    /// Applies all acknowledgements of a batch, or none. Returns the first stale one otherwise.
     pub(super) fn acknowledge(
         &mut self,
         batch: &BatchRef<'e>,

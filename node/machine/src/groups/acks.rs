@@ -5,7 +5,7 @@ use thiserror::Error;
 use super::{Ack, Decision, Failure, Groups, KeyProgress, OnRejected, Replayed};
 use crate::{Limits, RejectReason};
 
-/// The reason why an acknowledgement or a settlement is void.
+/// The reason why an acknowledgement or a settlement is stale.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum Stale {
     #[error("there is no such group")]

@@ -118,10 +118,10 @@ impl Selection {
 /// are applied in the order of the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Settle {
-    /// The term of the leader that made the progress commit. The progress commit is void in any
+    /// The term of the leader that made the progress commit. The progress commit is stale in any
     /// other term.
     pub term: u64,
-    /// The group's version that the leader knew. The progress commit is void at any other version.
+    /// The group's version that the leader knew. The progress commit is stale at any other version.
     pub version: u64,
     /// The new floor. `keys` must name every key that is not listed yet and has an unsettled event
     /// below it.

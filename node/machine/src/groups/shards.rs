@@ -149,7 +149,7 @@ impl Shards {
         }
     }
 
-    /// Raises every fence, so that everything in the workers' hands is void.
+    /// Raises every fence, so that every delivery in flight is stale.
     pub(super) fn raise_fences(&mut self, token: u64) {
         self.retained.clear();
         for shard in &mut self.list {

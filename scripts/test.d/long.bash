@@ -72,7 +72,8 @@ require_tools_of() {
     [[ ! $1 =~ ^(console|notifier|python)$ ]] || has chromium || lacks "chromium for the part $1"
     [[ $1 != http ]] || has nginx || has apt-get || lacks "nginx for the part $1"
     [[ $1 != packages || -d $target/package-tools/python ]] || lacks "tools for the part $1; run .ci/install packages"
-    [[ $1 != recovery ]] || has rclone || lacks "rclone for the part $1"
+    [[ $1 != recovery || $(rclone serve --help 2>/dev/null) == *" s3 "* ]] ||
+        lacks "rclone 1.65 or later for the part $1"
 }
 
 # Runs one of the parts that are too long for each run.

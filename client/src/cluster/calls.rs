@@ -52,7 +52,7 @@ impl Cluster {
         let deadline = self.now() + timeout;
         let mut backoff = self.backoff();
         let mut attempts = 0;
-        let mut last_reason = None;
+        let mut earlier = EarlierFailures::default();
         let mut attempt_timeout = self.options.answer_timeout;
         loop {
             // Make one attempt, at the node that is most likely to lead.
@@ -67,7 +67,9 @@ impl Cluster {
             let activity = self.attempt(&address, limit).activity;
             let made = activity.unless_silent(limit, made);
             let made = tokio::time::timeout_at(self.at(deadline), made).await;
-            let mut refusal = match made.ok().flatten() {
+            let made = made.ok().flatten();
+            let has_timed_out = made.is_none();
+            let mut refusal = match made {
                 Some(Ok(response)) => match self.check_headers(&address, response.metadata()) {
                     Ok(()) => {
                         self.succeeded(&address);
@@ -103,12 +105,12 @@ impl Cluster {
             let repeatable =
                 repeat == Repeat::Idempotent || refusal.disposition == Disposition::NotApplied;
             if !is_transient(&refusal) || !repeatable || self.is_final(&refusal, attempts) {
-                let refusal = with_earlier(last_reason.as_ref(), refusal);
+                let refusal = earlier.add_to(refusal);
                 return Err(CallError::Refused(Arc::new(refusal)));
             }
             let delay = backoff.next(refusal.retry_after);
             if self.now() + delay >= deadline {
-                let refusal = with_earlier(last_reason.as_ref(), refusal);
+                let refusal = earlier.add_to(refusal);
                 return Err(CallError::Unavailable {
                     timeout,
                     attempts,
@@ -117,15 +119,7 @@ impl Cluster {
             }
             tracing::debug!(node = %address, %refusal, ?delay, attempts, "retrying a call");
             let awaits_leader = handling(&refusal) == Handling::Unavailable;
-            let reason = &refusal.reason;
-            // A node's reason says more than a failed connection, which says more than a timeout.
-            let is_telling = match refusal.has_reason() {
-                true => *reason != ErrorReason::WrongCluster && *reason != ErrorReason::Deadline,
-                false => last_reason.is_none(),
-            };
-            if is_telling {
-                last_reason = Some(refusal);
-            }
+            earlier.note(refusal, has_timed_out);
 
             // Back off, but no longer than until a leader is reported.
             let mut reports = self.leader_reports();
@@ -139,16 +133,45 @@ impl Cluster {
     }
 }
 
-/// Returns the last attempt's refusal. If that attempt got no response or ran out of time,
-/// appends the more informative refusal of an earlier attempt (`before`) to the message.
-fn with_earlier(before: Option<&Refusal>, mut refusal: Refusal) -> Refusal {
-    let says_little = !refusal.has_reason() || refusal.reason == ErrorReason::Deadline;
-    if let Some(before) = before.filter(|it| says_little && it.message != refusal.message) {
-        let words = match before.has_reason() {
-            true => format!("; an earlier attempt returned: {before}"),
-            false => format!("; an earlier attempt failed: {before}"),
-        };
-        refusal.message.push_str(&words);
+/// The latest failure of each kind among a call's attempts. The deadline often cuts the last attempt
+/// short, so that attempt alone would not show the cause.
+#[derive(Default)]
+struct EarlierFailures {
+    from_node: Option<Refusal>,
+    connection: Option<Refusal>,
+    timeout: Option<Refusal>,
+}
+
+impl EarlierFailures {
+    fn note(&mut self, refusal: Refusal, has_timed_out: bool) {
+        if refusal.reason == ErrorReason::WrongCluster || refusal.reason == ErrorReason::Deadline {
+            return;
+        }
+        if refusal.has_reason() {
+            self.from_node = Some(refusal);
+        } else if has_timed_out || refusal.code == tonic::Code::Cancelled {
+            // tonic reports its own timeout as CANCELLED.
+            self.timeout = Some(refusal);
+        } else {
+            self.connection = Some(refusal);
+        }
     }
-    refusal
+
+    /// Returns the last attempt's refusal. If that attempt got no response or ran out of time,
+    /// appends the most informative earlier failure to the message.
+    fn add_to(self, mut last: Refusal) -> Refusal {
+        let says_little = !last.has_reason() || last.reason == ErrorReason::Deadline;
+        let earlier = self.from_node.or(self.connection).or(self.timeout);
+        if let Some(earlier) =
+            earlier.filter(|earlier| says_little && earlier.message != last.message)
+        {
+            let verb = if earlier.has_reason() {
+                "returned"
+            } else {
+                "failed"
+            };
+            last.message = format!("{}; an earlier attempt {verb}: {earlier}", last.message);
+        }
+        last
+    }
 }

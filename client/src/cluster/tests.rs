@@ -104,24 +104,48 @@ async fn a_timed_out_call_reports_the_last_refusal() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_timed_out_call_reports_a_refused_connection() {
+/// Returns the error of a call whose attempts fail with these statuses. `None` is an attempt that
+/// gets no response, like all attempts after the listed ones.
+async fn error_after(failures: &[Option<Status>]) -> String {
     let cluster = Cluster::new(["127.0.0.1:1"], ClientOptions::default()).expect("one endpoint");
     cluster.id.set("known".to_owned()).expect("not yet set");
-    let attempts = AtomicU64::new(0);
-    let call = cluster.call(0, Duration::from_secs(1), Repeat::Idempotent, async |_| {
-        if attempts.fetch_add(1, Ordering::Relaxed) > 0 {
-            std::future::pending::<()>().await;
+    let failures = Mutex::new(failures.iter());
+    let call = cluster.call(0, Duration::from_mins(1), Repeat::Idempotent, async |_| {
+        let failure = failures.lock().expect("nothing has panicked").next();
+        match failure {
+            Some(Some(status)) => Err::<Response<()>, _>(status.clone()),
+            _ => std::future::pending().await,
         }
-        Err::<Response<()>, _>(Status::unavailable("connection refused"))
     });
-    let error = call.await.expect_err("there is no time for more");
-    assert!(
-        error
-            .to_string()
-            .contains("127.0.0.1:1: connection refused"),
-        "{error}"
-    );
+    call.await.expect_err("no attempt succeeds").to_string()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timed_out_call_reports_the_latest_failed_connection() {
+    let refused = || Some(Status::unavailable("connection refused"));
+    let reset = || Some(Status::unknown("connection reset"));
+    let expired = || Some(Status::from_error(tonic::TimeoutExpired(()).into()));
+    for failures in [
+        vec![refused()],
+        vec![reset(), refused()],
+        vec![None, refused()],
+        vec![expired(), refused(), expired()],
+    ] {
+        let error = error_after(&failures).await;
+        assert!(
+            error.contains("127.0.0.1:1: connection refused"),
+            "{failures:?}: {error}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_connection_does_not_hide_the_reason_that_a_node_gave() {
+    let details = ErrorDetails::with_error_info("NO_LEADER", "", []);
+    let no_leader = Status::with_error_details(Code::Unavailable, "none yet", details);
+    let refused = Status::unavailable("connection refused");
+    let error = error_after(&[Some(no_leader), Some(refused)]).await;
+    assert!(error.contains("NO_LEADER: none yet"), "{error}");
 }
 
 #[test]

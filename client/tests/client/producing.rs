@@ -749,8 +749,9 @@ async fn a_submitted_event_completes_after_its_producer_is_dropped() {
 async fn an_unreachable_cluster_is_reported_with_the_cause() {
     let mut peers = Peers::start(1);
     peers.kill(0);
+    // The first attempt can reach the node while it dies, and get no response. Leave time for more.
     let options = ClientOptions {
-        timeout: Duration::from_millis(300),
+        timeout: Duration::from_secs(3),
         ..options()
     };
     let client = Client::connect(peers.addresses(), options).expect("valid");

@@ -314,7 +314,7 @@ pub enum CallError {
         /// The number of attempts.
         attempts: u32,
         /// The refusal of the last attempt. If that attempt got no response, the message also
-        /// quotes the refusal of an earlier attempt, if any.
+        /// quotes the failures of earlier attempts, if any.
         last: Arc<Refusal>,
     },
     /// A node's response breaks the contract.

@@ -67,9 +67,7 @@ impl Cluster {
             let activity = self.attempt(&address, limit).activity;
             let made = activity.unless_silent(limit, made);
             let made = tokio::time::timeout_at(self.at(deadline), made).await;
-            let made = made.ok().flatten();
-            let has_timed_out = made.is_none();
-            let mut refusal = match made {
+            let mut refusal = match made.ok().flatten() {
                 Some(Ok(response)) => match self.check_headers(&address, response.metadata()) {
                     Ok(()) => {
                         self.succeeded(&address);
@@ -119,7 +117,7 @@ impl Cluster {
             }
             tracing::debug!(node = %address, %refusal, ?delay, attempts, "retrying a call");
             let awaits_leader = handling(&refusal) == Handling::Unavailable;
-            earlier.note(refusal, has_timed_out);
+            earlier.note(refusal);
 
             // Back off, but no longer than until a leader is reported.
             let mut reports = self.leader_reports();
@@ -133,43 +131,49 @@ impl Cluster {
     }
 }
 
-/// The latest failure of each kind among a call's attempts. The deadline often cuts the last attempt
-/// short, so that attempt alone would not show the cause.
+/// Maximum number of earlier transport failures that an error quotes.
+const QUOTED_FAILURES_MAX: usize = 4;
+
+/// The failures of a call's earlier attempts. The deadline often cuts the last attempt short, so
+/// that attempt alone would not show the cause.
 #[derive(Default)]
 struct EarlierFailures {
-    from_node: Option<Refusal>,
-    connection: Option<Refusal>,
-    timeout: Option<Refusal>,
+    /// The latest refusal with a reason, which says more than any transport failure.
+    with_reason: Option<Refusal>,
+    /// The distinct transport failures. Each endpoint can fail in its own way, and a dying node
+    /// resets connections before it refuses them.
+    transport: Vec<Refusal>,
 }
 
 impl EarlierFailures {
-    fn note(&mut self, refusal: Refusal, has_timed_out: bool) {
+    fn note(&mut self, refusal: Refusal) {
         if refusal.reason == ErrorReason::WrongCluster || refusal.reason == ErrorReason::Deadline {
             return;
         }
         if refusal.has_reason() {
-            self.from_node = Some(refusal);
-        } else if has_timed_out || refusal.code == tonic::Code::Cancelled {
-            // tonic reports its own timeout as CANCELLED.
-            self.timeout = Some(refusal);
-        } else {
-            self.connection = Some(refusal);
+            self.with_reason = Some(refusal);
+        } else if self.transport.len() < QUOTED_FAILURES_MAX
+            && self
+                .transport
+                .iter()
+                .all(|known| known.message != refusal.message)
+        {
+            self.transport.push(refusal);
         }
     }
 
     /// Returns the last attempt's refusal. If that attempt got no response or ran out of time,
-    /// appends the most informative earlier failure to the message.
+    /// appends the earlier failures to the message.
     fn add_to(self, mut last: Refusal) -> Refusal {
-        let says_little = !last.has_reason() || last.reason == ErrorReason::Deadline;
-        let earlier = self.from_node.or(self.connection).or(self.timeout);
-        if let Some(earlier) =
-            earlier.filter(|earlier| says_little && earlier.message != last.message)
-        {
-            let verb = if earlier.has_reason() {
-                "returned"
-            } else {
-                "failed"
-            };
+        if last.has_reason() && last.reason != ErrorReason::Deadline {
+            return last;
+        }
+        let (verb, mut quoted) = match self.with_reason {
+            Some(refusal) => ("returned", vec![refusal]),
+            None => ("failed", self.transport),
+        };
+        quoted.retain(|earlier| earlier.message != last.message);
+        for earlier in quoted {
             last.message = format!("{}; an earlier attempt {verb}: {earlier}", last.message);
         }
         last

@@ -121,7 +121,7 @@ async fn error_after(failures: &[Option<Status>]) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timed_out_call_reports_the_latest_failed_connection() {
+async fn a_timed_out_call_reports_a_refused_connection() {
     let refused = || Some(Status::unavailable("connection refused"));
     let reset = || Some(Status::unknown("connection reset"));
     let expired = || Some(Status::from_error(tonic::TimeoutExpired(()).into()));
@@ -137,6 +137,15 @@ async fn a_timed_out_call_reports_the_latest_failed_connection() {
             "{failures:?}: {error}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timed_out_call_quotes_up_to_four_distinct_failures() {
+    let failures =
+        [1, 1, 2, 1, 3, 4, 5].map(|number| Some(Status::unavailable(format!("fault {number}"))));
+    let error = error_after(&failures).await;
+    let counts = [1, 2, 3, 4, 5].map(|number| error.matches(&format!("fault {number}")).count());
+    assert_eq!(counts, [1, 1, 1, 1, 0], "{error}");
 }
 
 #[tokio::test(start_paused = true)]

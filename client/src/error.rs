@@ -314,7 +314,8 @@ pub enum CallError {
         /// The number of attempts.
         attempts: u32,
         /// The refusal of the last attempt. If that attempt got no response, the message also
-        /// quotes the failures of earlier attempts, if any.
+        /// quotes the latest reason that a node gave. If no node gave a reason, the message quotes
+        /// the first four distinct transport failures.
         last: Arc<Refusal>,
     },
     /// A node's response breaks the contract.

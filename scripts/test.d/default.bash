@@ -30,7 +30,7 @@ run_default() {
     local unbuilt
     if [[ $(uname) != Linux ]]; then
         echo "skipped: the harness with its leader kill and simulation, which needs Linux; scripts/demo kills a leader"
-        crates+=(--exclude huntlog-jepsen)
+        crates+=(--exclude huntlog-jepsen --exclude huntlog-game-day)
         # The default of macOS is 256 open files.
         ulimit -Sn 4096 2>/dev/null || true
     fi

@@ -1,0 +1,118 @@
+//! The backup, the export and the kill, and the watch on leaders and resources.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Result;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Game, checks};
+use crate::cluster::{Cluster, Leader};
+use crate::hunt::HUNT;
+use crate::process::Process;
+
+const LEADER_POLL: Duration = Duration::from_millis(250);
+
+pub(super) struct Operations {
+    pub backup: Job,
+    pub export: Job,
+    pub kill: Kill,
+    pub first_leader: Leader,
+    /// Those that polling has seen. The terms also reveal the others.
+    pub leaders: BTreeSet<Leader>,
+    /// Of each node and the generator, until the kill or the end of the schedule.
+    pub usage: Vec<(String, Result<Usage>)>,
+}
+
+pub(super) struct Job {
+    pub span: Range<Instant>,
+    pub verdict: Result<()>,
+}
+
+pub(super) struct Kill {
+    pub time: Instant,
+    pub leader: Leader,
+}
+
+pub(super) struct Usage {
+    pub cpu_time: Duration,
+    pub peak_memory_mb: u64,
+    pub until: Instant,
+}
+
+pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations> {
+    let quarter = |count: u32| game.start + game.length() * count / 4;
+    let first_leader = cluster.leader().await?;
+    let backup = run_job(quarter(1), async {
+        cluster.huntctl("backup backup").await.map(drop)
+    });
+    let export = run_job(quarter(2), async {
+        let registered = game.arrived();
+        checks::check_export(
+            &cluster.huntctl(&format!("hunt export {HUNT}")).await?,
+            registered,
+        )
+    });
+    let kill_and_measure = async {
+        sleep_until(quarter(3)).await;
+        // A cluster that is too busy to name its leader still loses a node, and gets its report.
+        let leader = cluster.leader().await.unwrap_or_else(|error| {
+            eprintln!("huntlog-game-day: killing the first leader instead: {error:#}");
+            first_leader
+        });
+        let victim = &cluster.nodes[leader.index];
+        let mut usage = vec![(
+            format!("node {} (killed)", victim.id),
+            usage_of(victim.process),
+        )];
+        victim.process.kill()?;
+        let kill = Kill {
+            time: Instant::now(),
+            leader,
+        };
+        sleep_until(quarter(4)).await;
+        for node in cluster.nodes.iter().filter(|node| node.id != victim.id) {
+            usage.push((format!("node {}", node.id), usage_of(node.process)));
+        }
+        usage.push(("generator".to_owned(), usage_of(Process::own())));
+        anyhow::Ok((kill, usage))
+    };
+    let watch = async {
+        let mut leaders = BTreeSet::from([first_leader]);
+        while Instant::now() < quarter(4) {
+            sleep(LEADER_POLL).await;
+            leaders.extend(cluster.leader().await.ok());
+        }
+        leaders
+    };
+    let (backup, export, killed, mut leaders) =
+        tokio::join!(backup, export, kill_and_measure, watch);
+    let (kill, usage) = killed?;
+    leaders.insert(kill.leader);
+    Ok(Operations {
+        backup,
+        export,
+        kill,
+        first_leader,
+        leaders,
+        usage,
+    })
+}
+
+async fn run_job(due: Instant, job: impl Future<Output = Result<()>>) -> Job {
+    sleep_until(due).await;
+    let verdict = job.await;
+    Job {
+        span: due..Instant::now(),
+        verdict,
+    }
+}
+
+fn usage_of(process: Process) -> Result<Usage> {
+    Ok(Usage {
+        cpu_time: process.cpu_time()?,
+        peak_memory_mb: process.peak_memory_mb()?,
+        until: Instant::now(),
+    })
+}

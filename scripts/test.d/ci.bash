@@ -21,7 +21,7 @@ require_ci_tools() {
 
 lint() {
     cargo fmt --all --check
-    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,http-clients,image,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
+    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,game-day,http-clients,image,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
         cluster-configs/one-machine/copy-to-bucket
     shellcheck --external-sources --check-sourced scripts/{check-packages,test} scripts/test.d/cap-lints .ci/{install,publish,run}
     # The skipped rule compares selectors that never match the same element.

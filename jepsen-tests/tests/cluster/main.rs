@@ -16,6 +16,7 @@ mod export;
 mod failover;
 mod foreign_nodes;
 mod forks;
+mod game_day;
 mod groups;
 mod held_links;
 mod hostile;

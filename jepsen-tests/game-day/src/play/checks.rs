@@ -45,9 +45,14 @@ impl Ledger {
         Self(ledger)
     }
 
-    pub(super) fn check_scores(&self, scores: &HashMap<String, Score>) -> Result<()> {
+    /// Only the `registered` players need a row. The others have not guessed.
+    pub(super) fn check_scores(
+        &self,
+        scores: &HashMap<String, Score>,
+        registered: usize,
+    ) -> Result<()> {
         ensure!(scores.len() <= self.0.len(), "the scoreboard has strangers");
-        check_each_player(self.0.len(), |player| {
+        check_each_player(registered, |player| {
             let score = scores.get(&player_id(player)).context("no row")?;
             let least = Score::of(self.0[player].iter().filter(|entry| entry.offset.is_some()));
             let most = Score::of(self.0[player].iter());
@@ -146,9 +151,9 @@ mod tests {
 
     #[test]
     fn wrong_or_missing_scores_fail() {
-        ledger(&[]).check_scores(&scores(10, 1)).unwrap();
+        ledger(&[]).check_scores(&scores(10, 1), 1).unwrap();
         for wrong in [scores(9, 1), scores(11, 1), scores(10, 2), HashMap::new()] {
-            assert!(ledger(&[]).check_scores(&wrong).is_err(), "{wrong:?}");
+            assert!(ledger(&[]).check_scores(&wrong, 1).is_err(), "{wrong:?}");
         }
     }
 
@@ -170,9 +175,9 @@ mod tests {
     #[test]
     fn an_unacknowledged_guess_counts_at_most_once() {
         let ledger = ledger(&[(Some(11), None)]);
-        ledger.check_scores(&scores(10, 1)).unwrap();
-        ledger.check_scores(&scores(21, 2)).unwrap();
-        assert!(ledger.check_scores(&scores(32, 3)).is_err());
+        ledger.check_scores(&scores(10, 1), 1).unwrap();
+        ledger.check_scores(&scores(21, 2), 1).unwrap();
+        assert!(ledger.check_scores(&scores(32, 3), 1).is_err());
         ledger.check_streams(&[vec![3, 5, 7]]).unwrap();
         assert!(ledger.check_streams(&[vec![3, 5, 7, 8]]).is_err());
     }

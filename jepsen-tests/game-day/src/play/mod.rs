@@ -164,7 +164,7 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
     Ok(report::print_checks(&[
         (
             "scores",
-            scores.and_then(|scores| ledger.check_scores(&scores)),
+            scores.and_then(|scores| ledger.check_scores(&scores, game.arrived())),
         ),
         ("streams", streams_verdict),
         ("group", group_verdict),

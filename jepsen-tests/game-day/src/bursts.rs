@@ -49,7 +49,7 @@ enum Scenario {
     Scoreboard,
     /// 200 players list their own guesses.
     Histories,
-    /// 200 scans of the whole hunt, and short queries beside them.
+    /// 200 scans of the whole hunt for one event in a thousand, and short queries beside them.
     Scans,
     /// One announcement to 4,000 SSE streams of the hunt's announcements.
     Announcement,
@@ -66,7 +66,11 @@ pub(crate) async fn run(huntctl: &Path, options: &Options) -> Result<()> {
     for &scenario in scenarios {
         let cluster = Cluster::start(huntctl, 3, scenario == Scenario::Handshakes)?;
         let organiser = hunt::create(&cluster.endpoints().client()?, players).await?;
-        hunt::fill(&organiser, players, 0).await?;
+        // A node skips the log entries that lack a type, so scans need their rare one in each.
+        let moves = |player: usize| {
+            scenario == Scenario::Scans && player.is_multiple_of(hunt::BATCH_EVENTS - 1)
+        };
+        hunt::fill(&organiser, players, |player| moves(player).into()).await?;
         Summary::print_header(&format!("{scenario:?}"));
         let cpu_before = Process::own().cpu_time()?;
         let (mut with_election, mut failed, mut longest_ms) = (0, 0, 0.0_f64);
@@ -159,14 +163,13 @@ impl Round<'_> {
     }
 
     async fn scans(&self, readers: usize) -> Result<Outcome> {
-        // Nobody has won, and only a look at every event can tell.
         let scans = self
             .connect(readers)
             .await?
             .into_iter()
             .map(|mut connection| async move {
                 connection
-                    .count_events(&format!("hunt={HUNT}&effect=hunt_won"))
+                    .count_events(&format!("hunt={HUNT}&type=custom"))
                     .await?;
                 Ok(connection)
             });

@@ -144,7 +144,7 @@ impl Bench {
 
     /// Each read is of a random player, so that a cache of responses would not help.
     async fn history(&self, positions_per_guess: usize) -> Result<()> {
-        hunt::fill(&self.producer, self.players, positions_per_guess).await?;
+        hunt::fill(&self.producer, self.players, |_| positions_per_guess).await?;
         let guesses = GUESSES_EACH as usize;
         let events = 1 + guesses * (1 + positions_per_guess);
         println!(
@@ -180,7 +180,7 @@ impl Bench {
     }
 
     async fn scoreboard(&self) -> Result<()> {
-        hunt::fill(&self.producer, self.players, 0).await?;
+        hunt::fill(&self.producer, self.players, |_| 0).await?;
         let idle = self.idle_share().await?;
         let read = async || {
             self.client

@@ -10,7 +10,7 @@ pub(crate) const CLUES: u32 = 100;
 /// The number of guesses that [`fill`] gives each player.
 pub(crate) const GUESSES_EACH: u32 = 20;
 pub(crate) const SCOREBOARD_PATH: &str = "/v1/hunts/h/scoreboard";
-const BATCH_EVENTS: usize = 1_000;
+pub(crate) const BATCH_EVENTS: usize = 1_000;
 
 pub(crate) fn player_id(player: usize) -> String {
     format!("p{player}")
@@ -90,14 +90,15 @@ pub(crate) async fn create(client: &Client, players: usize) -> Result<Producer> 
 }
 
 /// Lets the players guess in turn, so that each one's events are spread over the whole log.
+/// `positions_per_guess` is a function of the player.
 pub(crate) async fn fill(
     producer: &Producer,
     players: usize,
-    positions_per_guess: usize,
+    positions_per_guess: impl Fn(usize) -> usize,
 ) -> Result<()> {
     for round in 0..GUESSES_EACH {
         let events = (0..players).flat_map(|player| {
-            let positions = (0..positions_per_guess).map(move |_| position(player));
+            let positions = (0..positions_per_guess(player)).map(move |_| position(player));
             positions.chain([guess(player, round / 10, round % 10 == 9)])
         });
         append_all(producer, events).await?;

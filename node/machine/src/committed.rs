@@ -7,7 +7,7 @@ use crate::codec::event::EventRef;
 use crate::codec::runs::{Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::record::{ClockEvent, ClockEvents, RecordRef, RecordedResult, Results};
-use crate::{DecodeError, EffectType, EventType};
+use crate::{Bookmark, DecodeError, EffectType, EventType};
 
 /// The origin of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,7 @@ pub struct CommittedEvent<'a> {
 }
 
 /// A filter for events. An empty list matches everything.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct Filter {
     pub hunts: Vec<String>,
     pub players: Vec<String>,
@@ -87,12 +87,16 @@ pub fn events_from<'a>(
     from_offset: u64,
     filter: &'a Filter,
 ) -> Result<CommittedEvents<'a>, DecodeError> {
+    let (entry_bytes, record_bytes) = (entry, record);
     let entry = EntryRef::decode(entry)?;
     let record = RecordRef::decode(record)?;
     if record.base_revisions.len() != entry.hunts().len() {
         return Err(DecodeError::Contradiction { what: "record" });
     }
     Ok(CommittedEvents {
+        entry_bytes,
+        record_bytes,
+        first_offset: record.header.first_offset,
         from_offset,
         filter,
         wanted: entry
@@ -119,6 +123,9 @@ pub fn events_from<'a>(
 /// An iterator over the wanted events of an entry, in order.
 #[derive(Debug, Clone)]
 pub struct CommittedEvents<'a> {
+    entry_bytes: &'a [u8],
+    record_bytes: &'a [u8],
+    first_offset: u64,
     from_offset: u64,
     filter: &'a Filter,
     /// Whether each of the entry's hunts is wanted.
@@ -144,9 +151,36 @@ struct OpenBatch<'a> {
     sequence: u64,
     events: Events<'a>,
     runs: RunReader<'a>,
+    command: &'a [u8],
+    /// The encoding of the last accepted event, and of its effects.
+    last: (&'a [u8], &'a [u8]),
 }
 
 impl<'a> CommittedEvents<'a> {
+    /// Returns a bookmark for the event that was returned `last`. `None` for an event of the clock,
+    /// and for one with very many effects.
+    #[must_use]
+    pub fn bookmark(&self, last: &CommittedEvent<'a>) -> Option<Bookmark> {
+        let start = |part: &[u8], whole: &[u8]| match part.first() {
+            Some(first) => whole.element_offset(first)?.try_into().ok(),
+            None => Some(0),
+        };
+        let batch = self.batch.as_ref()?;
+        let (event, effects) = batch.last;
+        Some(Bookmark {
+            position: last
+                .offset
+                .checked_sub(self.first_offset)?
+                .try_into()
+                .ok()?,
+            revision: last.revision,
+            command_start: start(batch.command, self.entry_bytes)?,
+            event_start: start(event, self.entry_bytes)?,
+            effects_start: start(effects, self.record_bytes)?,
+            effects_bytes: effects.len().try_into().ok()?,
+        })
+    }
+
     fn find_next(&mut self) -> Result<Option<CommittedEvent<'a>>, DecodeError> {
         while let Some(event) = self.clock.next()? {
             let committed = self.clock_event(&event)?;
@@ -156,17 +190,18 @@ impl<'a> CommittedEvents<'a> {
         }
         loop {
             while let Some(batch) = &mut self.batch {
-                let Some(event) = batch.events.next() else {
+                let Some(event) = batch.events.next_with_bytes() else {
                     batch.runs.finish()?;
                     self.batch = None;
                     break;
                 };
-                let event = event?;
+                let (event, encoded) = event?;
                 let effects = match batch.runs.next()? {
                     Run::Rejected(_) => continue,
                     Run::Plain => &[],
                     Run::Effects(effects) => effects,
                 };
+                batch.last = (encoded, effects);
                 let origin = Origin::Client {
                     session: batch.session,
                     sequence: batch.sequence,
@@ -236,6 +271,8 @@ impl<'a> CommittedEvents<'a> {
             sequence: batch.sequence,
             events: body.events,
             runs,
+            command: command.bytes(),
+            last: (&[], &[]),
         });
         Ok(())
     }

@@ -54,6 +54,7 @@ macro_rules! planted {
 
 mod answer;
 mod apply;
+mod bookmark;
 mod codec;
 pub mod committed;
 mod definition;
@@ -86,6 +87,7 @@ mod view;
 pub mod workflow;
 
 pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
+pub use bookmark::Bookmark;
 pub use codec::DecodeError;
 pub use codec::batch::{
     BatchRef, CommandRef, EncodedCommand, Events, encode_backup_time, encode_batch, encode_fork,

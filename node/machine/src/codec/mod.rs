@@ -11,7 +11,7 @@ pub(crate) mod batch;
 pub(crate) mod definition;
 pub(crate) mod entry;
 pub(crate) mod event;
-mod hunts;
+pub(crate) mod hunts;
 pub(crate) mod runs;
 
 use thiserror::Error;

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use huntlog_proto::v1 as proto;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::definition::Definition;
 use crate::names::{hunt_state, short_name};
-use crate::scoreboard::{as_of, clue_stats, points};
-use crate::time::format_time_if;
+use crate::scoreboard::{as_of, as_of_shape, clue_stats, points};
+use crate::shape::{Array, object};
+use crate::time::{Time, format_time_if};
 
 /// Converts a hunt, and the log position that it reflects, to JSON.
 pub fn hunt(hunt: &proto::Hunt, position: Option<&proto::AsOf>) -> Value {
@@ -73,25 +75,59 @@ pub fn lockouts(player: &proto::Player) -> BTreeMap<&str, String> {
 
 /// Converts a player to JSON.
 pub fn player(player: &proto::Player) -> Value {
-    let row = player.row.clone().unwrap_or_default();
-    let progress = player.progress.iter().map(|it| {
-        json!({"clue": it.clue, "attempts": it.attempts, "attempts_left": it.attempts_left, "hints": it.hints})
-    });
-    json!({
-        "player": player.id,
-        "display_name": player.display_name,
-        "status": player_status(player),
-        "rank": row.rank,
-        "points": player_points(player).max(0),
-        "signed_points": player_points(player),
-        "hidden": player.hidden,
-        "lockouts": lockouts(player),
-        "solved": row.solved,
-        "last_solve_offset": row.last_solve_offset,
-        "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
-        "solved_clues": player.solved_clues,
-        "open_clues": player.open_clues,
-        "progress": Vec::from_iter(progress),
-        "treasures": player.treasures,
-    })
+    json!(player_shape(player, false, None))
+}
+
+/// Returns a player as the HTTP API sends it.
+pub fn player_response(
+    player: &proto::Player,
+    as_of: Option<&proto::AsOf>,
+    cursor: &str,
+) -> impl Serialize {
+    player_shape(player, true, Some((as_of, cursor)))
+}
+
+/// Returns a page of players as the HTTP API sends it.
+pub fn players_response(page: &proto::ListPlayersResponse, cursor: &str) -> impl Serialize {
+    object! {
+        as_of: page.as_of.as_ref().map(as_of_shape),
+        cursor: cursor,
+        next_page_token: &page.next_page_token,
+        players: Array(page.players.iter().map(|player| player_shape(player, true, None))),
+        total: page.total,
+    }
+}
+
+fn player_shape(
+    player: &proto::Player,
+    with_flags: bool,
+    position: Option<(Option<&proto::AsOf>, &str)>,
+) -> impl Serialize {
+    let row = player.row.as_ref();
+    let (as_of, cursor) = position.unwrap_or_default();
+    object! {
+        as_of if (position.is_some()): as_of.map(as_of_shape),
+        cursor if (position.is_some()): cursor,
+        display_name: &player.display_name,
+        display_name_cut if (with_flags && player.display_name_cut): true,
+        hidden: player.hidden,
+        last_solve_at: row.and_then(|row| row.last_solve_at).map(Time),
+        last_solve_offset: row.and_then(|row| row.last_solve_offset),
+        lockouts: lockouts(player),
+        open_clues: &player.open_clues,
+        player: &player.id,
+        points: player_points(player).max(0),
+        progress: Array(player.progress.iter().map(|progress| object! {
+            attempts: progress.attempts,
+            attempts_left: progress.attempts_left,
+            clue: &progress.clue,
+            hints: &progress.hints,
+        })),
+        rank: row.map_or(0, |row| row.rank),
+        signed_points: player_points(player),
+        solved: row.map_or(0, |row| row.solved),
+        solved_clues: &player.solved_clues,
+        status: player_status(player),
+        treasures: &player.treasures,
+    }
 }

@@ -23,6 +23,7 @@ pub mod output;
 pub mod path;
 mod payload;
 mod scoreboard;
+mod shape;
 mod source;
 pub mod table;
 pub mod text;
@@ -32,12 +33,15 @@ pub use definition::Definition;
 pub use error::{FieldError, ParseError};
 pub use event::{Event, event_schemas, kind_name};
 pub use hunt::{
-    further_winners, hunt, hunt_summary, lockouts, player, player_points, player_status,
+    further_winners, hunt, hunt_summary, lockouts, player, player_points, player_response,
+    player_status, players_response,
 };
 pub use moment::parse_moment;
 pub use names::{
     event_type, hunt_state, parse_effect_type, parse_event_type, reject_reason, short_name,
 };
-pub use outcome::{committed, effect, outcome};
-pub use scoreboard::{as_of, clue_stats, player_name, points, scoreboard, scoreboard_row};
+pub use outcome::{committed, effect, event_response, events_response, outcome};
+pub use scoreboard::{
+    as_of, clue_stats, player_name, points, scoreboard, scoreboard_response, scoreboard_row,
+};
 pub use source::{DefinitionSource, parse_events};

@@ -1,8 +1,10 @@
 //! Times and durations in text.
 
+use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
+use serde::{Serialize, Serializer};
 
 /// 0001-01-01T00:00:00Z in seconds since 1970, the earliest time that
 /// `google.protobuf.Timestamp` allows.
@@ -94,10 +96,25 @@ pub fn ns_of(time: prost_types::Timestamp) -> i128 {
 
 /// Formats a time in RFC 3339, or as seconds since 1970 if jiff cannot represent it.
 pub fn format_time(time: &prost_types::Timestamp) -> String {
-    Timestamp::new(time.seconds, time.nanos).map_or_else(
-        |_| format!("{}s since 1970", time.seconds),
-        |t| t.to_string(),
-    )
+    Time(*time).to_string()
+}
+
+/// A time that is formatted straight into the output.
+pub(crate) struct Time(pub(crate) prost_types::Timestamp);
+
+impl fmt::Display for Time {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match Timestamp::new(self.0.seconds, self.0.nanos) {
+            Ok(time) => time.fmt(formatter),
+            Err(_) => write!(formatter, "{}s since 1970", self.0.seconds),
+        }
+    }
+}
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
 }
 
 /// Formats a time that may be absent.

@@ -1,6 +1,8 @@
 //! Golden outputs of the released JSON formats. A difference breaks users' scripts; to add a field
 //! or a kind, run `UPDATE_GOLDENFILES=1 cargo test -p huntlog-json` and check the diff.
 
+mod responses;
+
 use std::fmt::Display;
 use std::io::Write as _;
 
@@ -102,6 +104,7 @@ fn every_effect_matches_the_golden_file() {
         effects,
         ..Default::default()
     };
+    responses::check_event(&committed);
     let by_clock = proto::CommittedEvent {
         origin: proto::Origin::Clock.into(),
         ..Default::default()
@@ -184,6 +187,8 @@ fn scoreboard() {
             ..Default::default()
         }),
     };
+    responses::check_scoreboard(&board);
+    responses::check_scoreboard(&Default::default());
     let boards = [board, Default::default()].map(|it| huntlog_json::scoreboard("h", &it));
     assert_golden("scoreboards.jsonl", boards);
 }

@@ -170,11 +170,19 @@ pub const DESCRIPTORS_MIN: usize = DESCRIPTORS_RESERVED + 48;
 /// Maximum number of connections on the client port, if the process can open that many. At
 /// the limit, a new connection replaces the one that has been idle for longest, or waits
 /// while all are in use.
-pub const CLIENT_CONNECTIONS_MAX: usize = 8192;
+pub const CLIENT_CONNECTIONS_MAX: usize = 24_576;
+/// The connections that subscribers leave to writers and operators, unless that is over half of all.
+const CONNECTIONS_WITHOUT_SUBSCRIPTIONS: usize = 4096;
 /// Returns the maximum number of `connections` that may carry subscriptions.
 pub const fn subscribing_connections_max(connections: usize) -> usize {
-    connections.div_ceil(2)
+    if connections < 2 * CONNECTIONS_WITHOUT_SUBSCRIPTIONS {
+        connections.div_ceil(2)
+    } else {
+        connections - CONNECTIONS_WITHOUT_SUBSCRIPTIONS
+    }
 }
+// Only the limit of open files can leave subscribers short of connections, as their error says.
+const _: () = assert!(SUBSCRIBERS_MAX < subscribing_connections_max(CLIENT_CONNECTIONS_MAX));
 /// Time after which a connection without open requests counts as idle. So a new connection
 /// has this time to send its first request.
 pub const CONNECTION_IDLE_MIN: Duration = Duration::from_millis(100);
@@ -184,7 +192,10 @@ pub const CONNECTION_SILENT_MIN: Duration = Duration::from_secs(30);
 /// Deadline for the start of a new connection: the HTTP/2 preface on the gRPC ports, a
 /// whole request on the admin port.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-pub const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
+/// Maximum number of open requests on one connection. A client that has all of a node's
+/// subscriptions can still append.
+pub const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 16_384;
+const _: () = assert!(SUBSCRIBERS_MAX < CLIENT_STREAMS_PER_CONNECTION_MAX as usize);
 /// Maximum number of requests on one connection that the client has cancelled before this node
 /// has handled them. Beyond it the connection is closed, as a protection against floods. The
 /// limit is high because a node that resumes after a stall receives the cancellations of all
@@ -396,7 +407,42 @@ pub const DISK_READS_MAX: usize = 4;
 pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 
 /// Maximum number of open `Read` streams on a node.
-pub const READS_MAX: usize = 256;
+pub const READS_MAX: usize = SCANS_MAX + LOOKUPS_MAX;
+/// The part of them for reads that the index of players' events serves.
+pub(crate) const LOOKUPS_MAX: usize = 48;
+/// The part for all other reads.
+pub(crate) const SCANS_MAX: usize = 256;
+/// Maximum number of reads that wait for the read pool, and of those that wait for a stream or
+/// a turn.
+pub(crate) const READS_QUEUED_MAX: usize = 8192;
+/// The bytes of log that a reader scans before it needs a turn of the read pool.
+pub(crate) const SHORT_STEP_BYTES_MAX: usize = 64 * KIB;
+/// The bytes of log that a reader scans in one turn. It finishes the entry that exceeds them.
+pub(crate) const LONG_STEP_BYTES_TARGET: usize = 512 * KIB;
+/// The cost of an entry, and of an event whose place is known, as the bytes that take as long to scan.
+pub(crate) const STEP_ITEM_COST_BYTES: usize = 128;
+/// The factor by which an entry counts less if it is only loaded, and not scanned.
+pub(crate) const SCAN_TO_LOAD_RATIO: usize = 64;
+/// Maximum number of scans that hold room in one message budget while they wait for their turn.
+pub(crate) const SCANS_WITH_ROOM_MAX: usize = 16;
+/// Maximum number of short steps that wait for the disk. Further ones queue with the scans.
+pub(crate) const SHORT_STEPS_ON_DISK_MAX: usize = 8;
+/// The number of subscribers' filters up to which each is tested against the state's indexes, to
+/// save decoding an entry that concerns none.
+pub(crate) const FEEDS_TESTED_MAX: usize = 16;
+/// Size at which a node's indexes of players' events stop growing.
+pub(crate) const PLAYER_INDEXES_BYTES_MAX: usize = 256 * MIB;
+/// Time after which an index of players' events is dropped if no reader has used it.
+pub(crate) const PLAYER_INDEX_UNUSED_MAX: Duration = Duration::from_mins(15);
+/// The number of events that a reader takes from that index at a time.
+pub(crate) const PLAYER_INDEX_MATCHES_TARGET: usize = 1024;
+/// Maximum number of the newest matches that are listed for one filter of subscribers. A subscriber
+/// that is further behind reads like any other reader.
+pub(crate) const FEED_PLACES_MAX: usize = 64;
+/// Maximum number of views of hunts that a port keeps between the pages of lists.
+pub(crate) const KEPT_VIEWS_MAX: usize = 16;
+/// Time for which such a view waits for the request of the next page.
+pub(crate) const KEPT_VIEW_UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// `ReadLog` streams on a node. Each holds one read of the log in memory.
 pub const BACKUP_READS_MAX: usize = 4;
@@ -438,7 +484,7 @@ pub const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
 /// follow a node's failure.
 pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
-pub const SUBSCRIBERS_MAX: usize = 4096;
+pub const SUBSCRIBERS_MAX: usize = 16_000;
 /// Maximum size of the messages prepared for one reader or subscriber and not yet sent.
 pub const READER_BUFFER_BYTES_MAX: usize = MIB;
 /// Maximum size of the messages prepared for all subscribers of a node together.
@@ -451,12 +497,17 @@ pub const READER_STALL_MAX: Duration = Duration::from_secs(30);
 pub const STALLED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between two progress messages to a subscriber.
 pub const SUBSCRIBE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The period at which progress messages are sent together, so that they share wake-ups and writes.
+pub(crate) const SUBSCRIBE_PROGRESS_GRID: Duration = Duration::from_millis(25);
 /// Time for which a replica that is not current keeps the subscriptions that have no events left
 /// to send. With the default timers, a failover is over well before.
 pub const SUBSCRIBE_LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
+// Stalled clients cannot fill the window that relayed reads share. A relayed subscription keeps its
+// upstream through a stall only while the budget covers its window.
 const _: () = assert!(
-    (SUBSCRIBERS_MAX + READS_MAX + RELAYED_QUERIES_MAX) * FORWARDED_READ_WINDOW_BYTES as usize
+    SUBSCRIBER_BUFFERS_BYTES_MAX
+        + (READS_MAX + RELAYED_QUERIES_MAX) * FORWARDED_READ_WINDOW_BYTES as usize
         <= FORWARDED_READS_WINDOW_BYTES as usize
 );
 // All entries in flight fit the cache if they have the usual size, so they can be replicated
@@ -469,11 +520,11 @@ const _: () = assert!(READER_BUFFER_BYTES_MAX <= READ_BUFFERS_BYTES_MAX);
 // the other half.
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= SUBSCRIBER_BUFFERS_BYTES_MAX / 2);
 const _: () = assert!(READ_MESSAGE_BYTES_MAX <= READ_BUFFERS_BYTES_MAX / 2);
-// Half of the budget is enough to hold one message of the usual size for each reader.
-const _: () = assert!(READS_MAX * READ_MESSAGE_BYTES_TARGET <= READ_BUFFERS_BYTES_MAX / 2);
+// Half of the budget is enough to hold one message of the usual size for each scan.
+const _: () = assert!(SCANS_MAX * READ_MESSAGE_BYTES_TARGET <= READ_BUFFERS_BYTES_MAX / 2);
 // The windows of relayed reads leave the other half to messages.
 const _: () =
-    assert!(READS_MAX * FORWARDED_READ_WINDOW_BYTES as usize <= READ_BUFFERS_BYTES_MAX / 2);
+    assert!(SCANS_MAX * FORWARDED_READ_WINDOW_BYTES as usize <= READ_BUFFERS_BYTES_MAX / 2);
 // A message has room for one event and all of its effects.
 const _: () = assert!(
     EVENT_BYTES_MAX + UNLOCKED_BYTES_PER_RESPONSE
@@ -655,11 +706,12 @@ pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 pub const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// Time after which an HTTP/1 connection is closed if this node has sent nothing on it.
 pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum size of a message that is converted to or from JSON on a thread of the runtime.
+/// Maximum size of a message that is converted to or from JSON without waiting for a turn.
 pub const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
-/// Maximum number of larger messages that are converted at once.
+/// Maximum number of larger messages of appends that are converted at once.
 pub const HTTP_CONVERSIONS_MAX: usize = 2;
-/// Maximum size of the larger messages that are arriving, or wait for their conversion.
+/// Maximum size of the larger messages that are arriving, or wait for their conversion. Appends
+/// and reads each have this much.
 pub const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
 /// Time after which a page of events ends, even if it is not full.
 pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(5);

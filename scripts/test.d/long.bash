@@ -46,13 +46,13 @@ find_recovery_bugs() {
     done
 }
 
-# No simulated world moves all voters of a partition away from one that is cut off.
-find_dropped_vote() {
+# find_with_test INVARIANT BUG TEST: for the bugs that no simulated world provokes.
+find_with_test() {
     local output
-    output=$(JEPSEN_BUG=dropped-replica-votes workspace test --quiet --features planted-bugs \
-        --lib a_dropped_replica_neither_votes 2>&1) || true
-    grep --max-count 1 'I26: ' <<<"$output" ||
-        { echo "$output"$'\n'"test: no test has found dropped-replica-votes" >&2; return 1; }
+    output=$(JEPSEN_BUG=$2 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 PROPTEST_MAX_SHRINK_ITERS=0 \
+        workspace test --quiet --features planted-bugs --lib "$3" 2>&1) || true
+    grep --max-count 1 "$1: " <<<"$output" ||
+        { echo "$output"$'\n'"test: no test has found $2" >&2; return 1; }
 }
 
 # upgrade_from LINES: upgrades from the earlier releases that this sed program leaves.
@@ -148,7 +148,9 @@ long() {
             scripts/prove --jobs 2
             find_stale_read
             find_recovery_bugs
-            find_dropped_vote
+            find_with_test I26 dropped-replica-votes a_dropped_replica_neither_votes
+            find_with_test I45 reads-on-main-runtime appends_go_on_while_every_kind_of_read
+            find_with_test I46 wake-up-missed readers_and_subscribers_get_the_events
             ;;
         seeds) scripts/soak 1000 "$seed" 2 ;;
         matrix)

@@ -15,6 +15,9 @@ UNUSED = {
     "GetPlayerRequest.partition",
     "GetScoreboardRequest.partition",
     "Consistency.linearizable",  # The default.
+    # For exports, which huntctl makes.
+    "GetScoreboardRequest.view_revision",
+    "ListPlayersRequest.view_revision",
     "Batch.acks",  # A worker sets it.
 }
 # The messages that a caller passes whole, or field by field under the same names.

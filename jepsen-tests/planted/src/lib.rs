@@ -218,6 +218,10 @@ bugs! {
     UncallableLeaderStays "uncallable-leader-stays" => "I31",
     /// The log's time waits for clocks that are behind it.
     LogTimeStandsStill "log-time-stands-still" => "I42",
+    /// Reads run on the threads of Raft and of the appends.
+    ReadsOnMainRuntime "reads-on-main-runtime" => "I45",
+    /// An event wakes only the subscribers of the first filter that it matches.
+    WakeUpMissed "wake-up-missed" => "I46",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

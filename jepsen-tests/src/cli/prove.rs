@@ -36,8 +36,14 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves for this one. The part `bugs` proves it with a test.
-        let is_simulated = |bug: &Bug| *bug != Bug::DroppedReplicaVotes;
+        // No simulated world has enough moves, threads or filters for these. The part `bugs` proves
+        // them with tests.
+        let is_simulated = |bug: &Bug| {
+            !matches!(
+                bug,
+                Bug::DroppedReplicaVotes | Bug::ReadsOnMainRuntime | Bug::WakeUpMissed
+            )
+        };
         bugs.extend(Bug::ALL.into_iter().filter(is_simulated));
     }
     let interrupts = interrupts()?;

@@ -14,7 +14,10 @@ use crate::partition::AppendBudget;
 /// The budgets for appends, reads, subscriptions and their responses.
 pub(crate) struct RequestBudgets {
     append_budget: AppendBudget,
-    reads: Arc<Semaphore>,
+    pool_queue: Arc<Semaphore>,
+    scans: ReadSlots,
+    /// Reads that the index of players' events serves, which scans must not lock out.
+    lookups: ReadSlots,
     read_budget: MessageBudget,
     subscribers: Arc<Semaphore>,
     subscriber_budget: MessageBudget,
@@ -23,13 +26,30 @@ pub(crate) struct RequestBudgets {
     unsent: UnsentBytes,
 }
 
+/// The permits for open `Read` streams of one kind, and for those that wait to open.
+struct ReadSlots {
+    open: Arc<Semaphore>,
+    waiting: Arc<Semaphore>,
+}
+
+impl ReadSlots {
+    fn new(open_max: usize) -> Self {
+        Self {
+            open: Arc::new(Semaphore::new(open_max)),
+            waiting: Arc::new(Semaphore::new(limits::READS_QUEUED_MAX)),
+        }
+    }
+}
+
 impl RequestBudgets {
     pub(crate) fn new() -> Self {
         let unsent = UnsentBytes::default();
         let budget = |bytes_max| MessageBudget::new(bytes_max, unsent.clone());
         Self {
             append_budget: AppendBudget::default(),
-            reads: Arc::new(Semaphore::new(limits::READS_MAX)),
+            pool_queue: Arc::new(Semaphore::new(limits::READS_QUEUED_MAX)),
+            scans: ReadSlots::new(limits::SCANS_MAX),
+            lookups: ReadSlots::new(limits::LOOKUPS_MAX),
             read_budget: budget(limits::READ_BUFFERS_BYTES_MAX),
             subscribers: Arc::new(Semaphore::new(limits::SUBSCRIBERS_MAX)),
             subscriber_budget: budget(limits::SUBSCRIBER_BUFFERS_BYTES_MAX),
@@ -44,8 +64,39 @@ impl RequestBudgets {
         &self.append_budget
     }
 
-    pub(crate) fn reserve_read(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        reserve(&self.reads, Resource::Reads)
+    /// Takes a place in the queue of the read pool.
+    pub(crate) fn queue_for_read_pool(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        reserve(&self.pool_queue, Resource::QueuedReads)
+    }
+
+    /// Takes a place among the long reads that wait.
+    pub(crate) fn queue_for_turn(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        reserve(&self.scans.waiting, Resource::QueuedReads)
+    }
+
+    /// Returns the length of the longest queue of reads.
+    pub(crate) fn queued_reads(&self) -> usize {
+        let queues = [&self.pool_queue, &self.scans.waiting, &self.lookups.waiting];
+        let lengths = queues.map(|queue| limits::READS_QUEUED_MAX - queue.available_permits());
+        lengths.into_iter().max().unwrap_or(0)
+    }
+
+    /// Waits for a permit to open a `Read` stream.
+    pub(crate) async fn reserve_read(
+        &self,
+        is_lookup: bool,
+        deadline: Instant,
+    ) -> Result<OwnedSemaphorePermit, ApiError> {
+        let slots = if is_lookup {
+            &self.lookups
+        } else {
+            &self.scans
+        };
+        let _waiting = reserve(&slots.waiting, Resource::QueuedReads)?;
+        let permit = timeout_at(deadline, slots.open.clone().acquire_owned()).await;
+        let resource = Resource::Reads;
+        let permit = permit.map_err(|_| ApiError::TooMuch { resource })?;
+        Ok(permit.expect("it is never closed"))
     }
 
     pub(crate) fn reserve_subscriber(&self) -> Result<OwnedSemaphorePermit, ApiError> {

@@ -28,6 +28,9 @@ pub(crate) struct MessageBudget {
     units: Arc<Semaphore>,
     /// Messages are prepared ahead only while at least this many units are free.
     free_units_to_read_ahead: usize,
+    /// Permits for the scans that hold room while they wait for a turn of the read pool. If all
+    /// scans could, they would leave no room for short reads.
+    scans: Arc<Semaphore>,
     unsent: UnsentBytes,
 }
 
@@ -39,6 +42,7 @@ impl MessageBudget {
         Self {
             units: Arc::new(Semaphore::new(units)),
             free_units_to_read_ahead: units / 2,
+            scans: Arc::new(Semaphore::new(limits::SCANS_WITH_ROOM_MAX)),
             unsent,
         }
     }
@@ -67,11 +71,35 @@ impl MessageBudget {
             return Ok(ahead);
         }
         page_queue.emptied().await?;
+        Ok(self.wait_for_room().await)
+    }
+
+    /// Like [`Self::reserve`], for one step of a scan. Returns the permit to scan, and the room.
+    pub(crate) async fn reserve_for_scan(
+        &self,
+        page_queue: &PageQueue,
+    ) -> Result<(OwnedSemaphorePermit, OwnedSemaphorePermit), Stopped> {
+        let scanning = self.wait_to_scan().await;
+        if let Some(ahead) = self.try_reserve_spare(limits::READ_MESSAGE_BYTES_MAX) {
+            return Ok((scanning, ahead));
+        }
+        // Other scans must not wait for this client.
+        drop(scanning);
+        page_queue.emptied().await?;
+        Ok((self.wait_to_scan().await, self.wait_for_room().await))
+    }
+
+    async fn wait_to_scan(&self) -> OwnedSemaphorePermit {
+        let permit = self.scans.clone().acquire_owned().await;
+        permit.expect("it is never closed")
+    }
+
+    async fn wait_for_room(&self) -> OwnedSemaphorePermit {
         let mut room = std::pin::pin!(self.units.clone().acquire_many_owned(MESSAGE_UNITS));
         loop {
             self.unsent.close_stalled();
             if let Ok(permit) = timeout(limits::STALLED_CHECK_INTERVAL, &mut room).await {
-                return Ok(permit.expect("it is never closed"));
+                return permit.expect("it is never closed");
             }
         }
     }

@@ -1,5 +1,5 @@
 //! Admission control: the limits on connections, quotas, appends in flight and buffered
-//! responses. A request over a limit is rejected at once, except for a relayed query.
+//! responses. A request over a limit is rejected at once, except that reads queue first.
 
 mod budgets;
 mod capacity;

@@ -69,6 +69,7 @@ pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
     (PageQueue { shared }, stream)
 }
 
+#[derive(Clone)]
 pub(crate) struct PageQueue {
     shared: Arc<Shared>,
 }

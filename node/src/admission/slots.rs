@@ -212,7 +212,7 @@ impl Usage {
     }
 
     /// Counts the connection as carrying subscriptions until the returned permit is dropped.
-    /// Returns `None` if other such connections already hold half of the port's slots.
+    /// Returns `None` if other such connections already hold their share of the port's slots.
     pub(crate) fn count_subscription(&self, metrics: &Arc<Metrics>) -> Option<Arc<Subscribed>> {
         let mut now = self.now.lock();
         now.subscribed.upgrade().or_else(|| {

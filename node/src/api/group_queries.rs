@@ -118,7 +118,11 @@ async fn group_in(
     group: &ConsumerGroup,
 ) -> Result<v1::GroupPartition, ApiError> {
     let partition = context.to_read(view.partition())?;
-    let _place = context.budgets().reserve_read()?;
+    // An operator gets the other partitions at once, rather than waiting for this one.
+    let _place = context
+        .budgets()
+        .reserve_read(false, tokio::time::Instant::now())
+        .await?;
     let stats = measure_stats(context, &partition, view, group).await?;
     Ok(v1::GroupPartition {
         as_of: Some(as_of),

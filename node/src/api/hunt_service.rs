@@ -9,6 +9,7 @@ use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
 use super::hunt_list::{client, list_hunts};
+use super::kept_views::KeptViews;
 use super::past::{self, Queried};
 use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
@@ -22,11 +23,15 @@ use crate::wire::{
 
 pub(crate) struct HuntApi {
     context: Arc<NodeContext>,
+    views: KeptViews,
 }
 
 impl HuntApi {
     pub(crate) fn new(context: Arc<NodeContext>) -> Self {
-        Self { context }
+        Self {
+            context,
+            views: KeptViews::default(),
+        }
     }
 
     /// Checks the id and the caller's scope, and returns the partition of `hunt`. The partition
@@ -101,10 +106,16 @@ impl HuntApi {
         let page = page(request.page_size, &request.page_token)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
+        let seen = self.views.seen_by_page(seen, request.view_revision);
+        let is_large = page.size > limits::PAGE_ITEMS_DEFAULT;
+        let _turn = self.context.turn_to_respond(is_large).await?;
         let after = page.after.unwrap_or_default();
         let players = (seen.hunt.players_after(&after))
             .map(|player| player_to_proto(player, &seen.present, seen.time_ms));
         let (players, next_page_token) = fill_page(players, page.size, |player| &player.id);
+        if request.view_revision.is_some() && !next_page_token.is_empty() {
+            self.views.keep(&seen);
+        }
         Ok(v1::ListPlayersResponse {
             players,
             next_page_token,
@@ -123,7 +134,14 @@ impl HuntApi {
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let public = request.public_view;
         let seen = past::see(&self.context, partition, id, at, consistency, public, call).await?;
+        let seen = self.views.seen_by_page(seen, request.view_revision);
+        let is_large = size > limits::PAGE_ITEMS_MAX;
+        let _turn = self.context.turn_to_respond(is_large).await?;
         let scoreboard = seen.hunt.scoreboard(request.skip, size);
+        let has_more = request.skip.saturating_add(size as u64) < scoreboard.total;
+        if request.view_revision.is_some() && has_more {
+            self.views.keep(&seen);
+        }
         Ok(v1::GetScoreboardResponse {
             rows: rows_to_proto(&scoreboard.rows, &seen.present),
             total: scoreboard.total,

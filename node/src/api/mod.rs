@@ -15,6 +15,7 @@ mod group_service;
 mod health_service;
 mod hunt_list;
 mod hunt_service;
+mod kept_views;
 mod open_stream;
 mod page_sender;
 mod past;

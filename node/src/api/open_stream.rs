@@ -20,8 +20,16 @@ pub(super) struct OpenStream {
 }
 
 impl OpenStream {
-    pub(super) fn read(context: &Arc<NodeContext>) -> Result<Self, ApiError> {
-        let _permit = context.budgets().reserve_read()?;
+    /// Waits for a permit. A lookup is a read that the index of players' events serves.
+    pub(super) async fn read(
+        context: &Arc<NodeContext>,
+        is_lookup: bool,
+        call: &Call,
+    ) -> Result<Self, ApiError> {
+        let _permit = context
+            .budgets()
+            .reserve_read(is_lookup, call.deadline)
+            .await?;
         context.metrics().node.reads.inc();
         Ok(Self {
             context: context.clone(),

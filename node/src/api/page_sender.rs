@@ -1,21 +1,23 @@
 //! Reading of the log for one client: first the history, then events as they are applied,
 //! in messages of bounded size.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::FutureExt as _;
 use huntlog_access::Identity;
 use huntlog_machine::DecodeError;
 use huntlog_machine::committed::CommittedEvent;
 use huntlog_proto::encoded::{Events, Page, PageHead};
 use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{AppliedMark, EventReader, Flow, Partition, ReadEventsError};
+use crate::partition::{AppliedMark, EventReader, Flow, Partition, ReadEventsError, Step};
 use crate::wire::Visibility;
 
 /// The reason why a page queue was interrupted.
@@ -78,8 +80,7 @@ pub(super) struct PageSender {
     /// The time at which the last message was sent; initially, the time at which the stream
     /// started.
     last_sent: Instant,
-    /// Whether a message has told the client the offset to resume from.
-    announced: bool,
+    pages_sent: u64,
 }
 
 impl PageSender {
@@ -94,9 +95,15 @@ impl PageSender {
         budget: MessageBudget,
         head: PageHead,
     ) -> Self {
+        // The progress of an indexed read would show where a player's hidden events are.
+        let is_public = Visibility::of(&identity).is_public();
         Self {
             identity,
-            reader,
+            reader: if is_public {
+                reader
+            } else {
+                reader.with_player_index()
+            },
             page_queue,
             budget,
             batch: PageInProgress {
@@ -112,23 +119,19 @@ impl PageSender {
             head,
             permit: None,
             last_sent: Instant::now(),
-            announced: false,
+            pages_sent: 0,
         }
     }
 
     /// Sends everything up to `end`. The last message gives the offset to resume from, even
     /// if it has no events.
     pub(super) async fn read_to(&mut self, end: AppliedMark) -> Result<(), Interruption> {
-        loop {
-            let reached = self.chunk(end).await?;
-            let done = reached || self.batch.wanted == 0;
-            if done || self.batch.is_full() || self.is_progress_due() {
-                self.flush().await?;
-            }
-            if done {
-                return Ok(());
-            }
+        let mut step = Step::Short;
+        while !self.chunk(end, step).await? && self.batch.wanted > 0 {
+            self.end_step(false).await?;
+            step = Step::Long;
         }
+        self.flush().await
     }
 
     /// Sends all applied events, then new ones as they are applied, until the client goes
@@ -136,65 +139,98 @@ impl PageSender {
     /// otherwise keep the client here while the log grows on the other nodes (I33).
     pub(super) async fn follow(&mut self, partition: &Partition) -> Result<(), Interruption> {
         let replica = partition.replica();
-        let mut marks = replica.tail().watch();
+        self.reader.subscribe();
         let position = replica.track_subscriber(self.reader.next_offset());
+        let (mut end, mut is_idle) = (replica.tail().mark(), false);
         loop {
-            let end = *marks.borrow_and_update();
-            loop {
-                let reached = self.chunk(end).await?;
-                let anything = !self.batch.events.is_empty();
-                if self.batch.is_full() || (reached && anything) || self.is_progress_due() {
-                    self.flush().await?;
-                }
+            let (mut step, mut reached) = (Step::Short, false);
+            let sent_before = self.pages_sent;
+            while !reached {
+                reached = self.chunk(end, step).await?;
                 position.store(self.reader.next_offset(), Ordering::Relaxed);
-                if reached {
-                    break;
-                }
+                self.end_step(reached).await?;
+                step = Step::Long;
             }
-            // The current page is empty, so release its memory reservation while waiting.
-            self.permit = None;
-            if !self.announced {
+            // Progress is sent before an error too, since a client's timeout for finding another
+            // node counts from the last message.
+            if self.pages_sent == 0 || is_idle && self.pages_sent == sent_before {
                 self.flush().await?;
             }
-            let progress_due = self.last_sent + limits::SUBSCRIBE_PROGRESS_INTERVAL;
-            tokio::select! {
-                changed = marks.changed() => changed.map_err(|_| Interruption::Failed(ApiError::Stopping))?,
-                () = tokio::time::sleep_until(progress_due) => {
-                    // Sent before an error too, since a client's timeout for finding another node
-                    // counts from the last message.
-                    self.flush().await?;
-                    if partition.lead().outdated_for() >= Some(limits::SUBSCRIBE_LEADERLESS_MAX)
-                        && !planted!(SubscriptionOutlivesReplica)
-                    {
-                        return Err(Interruption::Failed(ApiError::NoLeader));
-                    }
-                }
+            if is_idle
+                && partition.lead().outdated_for() >= Some(limits::SUBSCRIBE_LEADERLESS_MAX)
+                && !planted!(SubscriptionOutlivesReplica)
+            {
+                return Err(Interruption::Failed(ApiError::NoLeader));
             }
+            // A subscriber that sleeps through the events of others does not lag.
+            position.store(u64::MAX, Ordering::Relaxed);
+            let progress_due = replica.progress_due(self.last_sent);
+            is_idle = timeout_at(progress_due, self.reader.wait_for_match())
+                .await
+                .is_err();
+            end = self.reader.subscribed_end();
         }
     }
 
     /// Reads the next events into the current page. Returns whether `end` was reached.
-    async fn chunk(&mut self, end: AppliedMark) -> Result<bool, Interruption> {
-        if self.permit.is_none() {
-            self.permit = Some(self.budget.reserve(&self.page_queue).await?);
+    async fn chunk(&mut self, end: AppliedMark, step: Step) -> Result<bool, Interruption> {
+        if self.reader.skip_to_end(end) {
+            return Ok(true);
         }
+        let _scanning = match step {
+            _ if self.permit.is_some() => None,
+            Step::Short => {
+                self.permit = Some(self.budget.reserve(&self.page_queue).await?);
+                None
+            }
+            Step::Long => Some(self.queue_for_scan().await?),
+        };
         let visibility = Visibility::of(&self.identity);
         // The view is taken after `end`, so it has applied every event that is read.
         let view = visibility.is_public().then(|| self.reader.view());
         let (batch, visibility) = (&mut self.batch, visibility.within(view.as_ref()));
         let reached = self
             .reader
-            .next_chunk(end, |index, event| batch.add(visibility, index, event))
+            .next_chunk(end, step, |index, event| {
+                batch.add(visibility, index, event)
+            })
             .await?;
         if let Some((index, source)) = self.batch.damage.take() {
             return Err(ReadEventsError::Decode { index, source }.into());
         }
-        if !reached {
-            // Yield, since a filter that matches few events can keep this loop busy for
-            // long.
-            tokio::task::yield_now().await;
-        }
         Ok(reached)
+    }
+
+    /// Waits for a place among the scans, and for room for a page. Reports progress meanwhile, or
+    /// the client would give up its place in the queue.
+    async fn queue_for_scan(&mut self) -> Result<OwnedSemaphorePermit, Interruption> {
+        let (budget, page_queue) = (self.budget.clone(), self.page_queue.clone());
+        let mut reserving = pin!(budget.reserve_for_scan(&page_queue));
+        loop {
+            if let Ok(reserved) = timeout(limits::SUBSCRIBE_PROGRESS_INTERVAL, &mut reserving).await
+            {
+                let (scanning, room) = reserved?;
+                self.permit = Some(room);
+                return Ok(scanning);
+            }
+            if page_queue.emptied().now_or_never().is_some() {
+                self.flush().await?;
+            }
+        }
+    }
+
+    /// Sends the page of a step unless it is empty, so that no room stays reserved between steps.
+    /// A page for the public stays open, because its end would show how many hidden events match.
+    async fn end_step(&mut self, reached: bool) -> Result<(), Interruption> {
+        let may_end =
+            reached || self.batch.is_full() || !Visibility::of(&self.identity).is_public();
+        if may_end && !self.batch.events.is_empty() || self.is_progress_due() {
+            self.flush().await?;
+        }
+        if self.batch.events.is_empty() {
+            self.permit = None;
+        }
+        Ok(())
     }
 
     /// Sends the current page. Even an empty page carries the offset to resume from.
@@ -210,7 +246,7 @@ impl PageSender {
         };
         self.page_queue.send(page, bytes, permit).await?;
         self.last_sent = Instant::now();
-        self.announced = true;
+        self.pages_sent += 1;
         Ok(())
     }
 

@@ -25,6 +25,7 @@ use crate::wire::{
 pub(super) type Queried<T> = Result<T, QueryError>;
 
 /// A hunt as a caller may see it.
+#[derive(Clone)]
 pub(super) struct Seen {
     pub(super) hunt: Hunt,
     pub(super) present: Hunt,

@@ -14,10 +14,10 @@ use crate::routing::Call;
 const EVENTS: usize = 8;
 
 impl Cluster {
-    /// Begins a read from the start of the log, and returns its stream.
+    /// Begins a read at the first large event, and returns its stream.
     async fn begin_read(&self) -> PageStream {
         let call = Call::new(&MetadataMap::new(), crate::auth::Caller::local());
-        let started = start_read(&self.context, from_offset(0), &call).await;
+        let started = start_read(&self.context, from_offset(1), &call).await;
         started.expect("it begins")
     }
 
@@ -42,7 +42,7 @@ impl Cluster {
             let response = v1::ReadResponse::decode(&page.encode_to_vec()[..]);
             response.expect("it is one").events.len()
         });
-        assert_eq!(events.sum::<usize>(), 1 + EVENTS);
+        assert_eq!(events.sum::<usize>(), EVENTS);
         started.elapsed()
     }
 }
@@ -77,7 +77,7 @@ async fn stalled_readers_hold_bounded_memory_and_block_no_other_reader() {
             panic!("what was prepared is let go, and the client is told");
         };
         assert_eq!(status.code(), Code::ResourceExhausted);
-        assert_eq!(info(&status).metadata["next_offset"], "0");
+        assert_eq!(info(&status).metadata["next_offset"], "1");
     }
 
     let streams = cluster.begin_reads(150).await;

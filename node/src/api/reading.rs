@@ -19,8 +19,8 @@ use crate::errors::{ApiError, Operation};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, NodeContext, not_hosted};
 use crate::wire::{
-    InvalidRequest, ReadLevel, consistency_from_proto, filter_from_proto, settle_filter,
-    timestamp_of_ms,
+    InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
+    settle_filter, timestamp_of_ms,
 };
 
 /// Converts the result of a read to a response or a status.
@@ -121,13 +121,17 @@ pub(super) async fn start_read(
         Ok(partition) => partition,
         Err(error) => {
             let hop = context.find_holder(error, call)?;
-            return relay_read(OpenStream::read(context)?, hop, call, request).await;
+            let slot = OpenStream::read(context, false, call).await?;
+            return relay_read(slot, hop, call, request).await;
         }
     };
     let filter = filter_from_proto(request.filter.clone())?;
     call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
-    let slot = OpenStream::read(context)?;
+    let is_lookup = !filter.players.is_empty()
+        && filter.is_of_topics()
+        && !Visibility::of(&call.caller.identity).is_public();
+    let slot = OpenStream::read(context, is_lookup, call).await?;
     let level = consistency_from_proto(request.consistency);
     let end = read_mark(&partition, level, call).await?;
     if level == ReadLevel::Linearizable && request.from_offset > end.end_offset {
@@ -144,6 +148,9 @@ pub(super) async fn start_read(
         Err(error) => {
             let own_copy = level != ReadLevel::Linearizable;
             let hop = holder(context, &partition, call, own_copy, error)?;
+            // A relayed read holds much more memory than a lookup.
+            drop(slot);
+            let slot = OpenStream::read(context, false, call).await?;
             return relay_read(slot, hop, call, request).await;
         }
     };

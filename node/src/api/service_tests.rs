@@ -29,6 +29,10 @@ use crate::transport::{Acceptor, AccessLayer, RequestsLayer, connections};
 
 #[path = "read_budget_tests.rs"]
 mod read_budget;
+#[path = "read_pool_tests.rs"]
+mod read_pool;
+#[path = "sight_tests.rs"]
+mod sight;
 #[path = "size_tests.rs"]
 mod sizes;
 
@@ -43,7 +47,10 @@ struct Cluster {
 impl Cluster {
     /// Starts a cluster of one at the first feature level, which has the fewest limits on requests.
     async fn start() -> Self {
-        let nodes = Nodes::start_upgraded().await;
+        Self::of(Nodes::start_upgraded().await)
+    }
+
+    fn of(nodes: Nodes) -> Self {
         let endpoint = nodes.client_endpoint(NodeId(1));
         Self {
             context: nodes.context(NodeId(1)),

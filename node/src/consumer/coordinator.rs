@@ -192,7 +192,6 @@ impl Coordinator {
                 }
             }
             self.wakes[COMMITTER].notify_one();
-            tokio::task::consume_budget().await;
         }
     }
 

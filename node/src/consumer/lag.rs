@@ -154,8 +154,6 @@ impl Count<'_> {
                     .max(self.now_ms.saturating_sub(event.time_ms));
             }
             (next, read_bytes) = (chunk.end_offset, read_bytes + chunk.read_bytes);
-            // Entries in memory are read without a pause, and appends share this thread.
-            tokio::task::yield_now().await;
         }
         if next < end {
             let scaled =

@@ -14,7 +14,7 @@ use prost::Message as _;
 
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError};
+use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError, Step};
 use crate::routing::{GROUPS_READER, NodeContext, RemoteNode};
 use crate::wire::{encode_committed, filter_to_proto};
 
@@ -53,7 +53,7 @@ pub(super) struct Source {
     partition: Arc<Partition>,
     /// Whether events are wanted whole, and not only counted.
     encodes: bool,
-    reader: Option<(Filter, EventReader)>,
+    reader: Option<(Filter, EventReader, Step)>,
 }
 
 impl Source {
@@ -69,6 +69,27 @@ impl Source {
     /// Reads the events that match `filter` from the start of `offsets`: at most one chunk, which
     /// can be empty although the range goes on.
     pub(super) async fn fetch(
+        &mut self,
+        policy: &Policy,
+        filter: &Filter,
+        offsets: Range<u64>,
+    ) -> Result<Chunk, SourceError> {
+        // The task in the read pool needs a source of its own (I45).
+        let mut source = Self::new(self.context.clone(), self.partition.clone(), self.encodes);
+        source.reader = self.reader.take();
+        let (policy, filter) = (policy.clone(), filter.clone());
+        let read = self.context.read_pool().threads.spawn(async move {
+            let chunk = source.fetch_anywhere(&policy, &filter, offsets).await;
+            (chunk, source.reader)
+        });
+        let (chunk, reader) = read
+            .await
+            .map_err(|_| SourceError::Failed(ApiError::Dropped))?;
+        self.reader = reader;
+        chunk
+    }
+
+    async fn fetch_anywhere(
         &mut self,
         policy: &Policy,
         filter: &Filter,
@@ -103,18 +124,19 @@ impl Source {
         Range { start, end }: Range<u64>,
     ) -> Result<Chunk, ReadEventsError> {
         let replica = self.partition.replica();
-        let (filter, mut reader) = match self.reader.take() {
-            Some((known, reader)) if reader.next_offset() == start && known == *filter => {
-                (known, reader)
+        let (filter, mut reader, step) = match self.reader.take() {
+            Some((known, reader, step)) if reader.next_offset() == start && known == *filter => {
+                (known, reader, step)
             }
             _ => (
                 filter.clone(),
                 EventReader::new(replica.clone(), start, filter.clone()).await?,
+                Step::Long,
             ),
         };
         let (mut chunk, mut bytes, mut damage) = (Chunk::default(), 0, None);
         let (mark, read_before) = (replica.tail().mark(), reader.read_bytes());
-        let read = reader.next_chunk(mark, |index, committed| {
+        let read = reader.next_chunk(mark, step, |index, committed| {
             if committed.offset >= end {
                 return Flow::Full;
             }
@@ -147,11 +169,12 @@ impl Source {
                 false => Flow::Full,
             }
         });
-        read.await?;
+        // A group that keeps up does not wait behind scans.
+        let next_step = if read.await? { Step::Short } else { Step::Long };
         damage.map_or(Ok(()), Err)?;
         chunk.end_offset = reader.next_offset().min(end);
         chunk.read_bytes = reader.read_bytes() - read_before;
-        self.reader = Some((filter, reader));
+        self.reader = Some((filter, reader, next_step));
         Ok(chunk)
     }
 
@@ -284,7 +307,6 @@ pub(crate) async fn may_have_events(
             Err(SourceError::Deleted { earliest }) => next = earliest,
             Ok(_) | Err(SourceError::Failed(_)) => return true,
         }
-        tokio::task::yield_now().await;
     }
     next < end
 }

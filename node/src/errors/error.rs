@@ -298,6 +298,7 @@ pub(crate) enum Resource {
     PartitionAppends,
     Watchers,
     Reads,
+    QueuedReads,
     BackupReads,
     Subscribers,
     SubscribingConnections,
@@ -336,14 +337,16 @@ impl Resource {
                 limits::BACKUP_READS_MAX
             ),
             Self::Reads => format!(
-                "this node has {} reads in flight, its limit",
-                limits::READS_MAX
+                "too many reads are in flight; this node runs {} reads of players' events at once, and {} other reads",
+                limits::LOOKUPS_MAX,
+                limits::SCANS_MAX
             ),
+            Self::QueuedReads => format!("{} reads are waiting on this node, its limit; spread the readers over the nodes", limits::READS_QUEUED_MAX),
             Self::Subscribers => format!(
-                "this node has {} subscribers, its limit",
+                "this node has {} subscribers, its limit; use another node, or one subscription for many players",
                 limits::SUBSCRIBERS_MAX
             ),
-            Self::SubscribingConnections => "subscribers hold half of the connections that this node can have, their limit; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
+            Self::SubscribingConnections => "subscribers hold all the connections that this node allows them; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
             Self::Responses => format!(
                 "clients are not reading their responses; the limit of unread responses is {} MiB on this connection and {} MiB on this node",
                 limits::UNSENT_BYTES_PER_CONNECTION_MAX >> 20,

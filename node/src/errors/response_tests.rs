@@ -109,7 +109,7 @@ fn errors_of_writes() -> Vec<ApiError> {
         E::Restored { wanted: "old".into(), own: "new".into(), cuts: [0, 1].map(|id| (PartitionId(id), huntlog_machine::Cut { log_index: 7, offset: 30 })).into() },
         E::LogNotRetained { asked: 4, earliest: 9 },
     ];
-    let resources = [Resource::AppendBytes, Resource::Reads, Resource::Subscribers, Resource::SubscribingConnections];
+    let resources = [Resource::AppendBytes, Resource::Reads, Resource::QueuedReads, Resource::Subscribers, Resource::SubscribingConnections];
     errors.extend(resources.map(|resource| E::TooMuch { resource }));
     errors.extend([
         Refusal::SequenceGap { expected: 4, actual: 6 }, Refusal::Fenced { epoch: 9, actual: 3 },

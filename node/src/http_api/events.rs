@@ -1,21 +1,17 @@
 //! `GET /v1/events`: pages of events.
 
+use huntlog_json::events_response;
 use huntlog_proto::v1;
 use prost::Message as _;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Responded;
-use super::exchange::{Exchange, with_flags};
+use super::exchange::Exchange;
+use super::json::line;
 use super::selection::{EARLIEST, LATEST, Selection, open, read_request};
 use crate::errors::ApiError;
 use crate::limits;
 use crate::wire::page_size_within;
-
-pub(super) fn to_json(event: &v1::CommittedEvent) -> Value {
-    let flags = [("redacted", event.redacted), ("texts_cut", event.texts_cut)];
-    with_flags(huntlog_json::committed(event), &flags)
-}
 
 /// Responds with a page of events, from one partition after the other.
 pub(super) async fn read_events(exchange: Exchange) -> Responded {
@@ -70,8 +66,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         }
     }
     let to_json = move |page: v1::ReadResponse| {
-        let events = Vec::from_iter(page.events.iter().map(to_json));
-        json!({"events": events, "next": cursor.text(), "at_end": !is_full})
+        line(&events_response(&page.events, &cursor.text(), !is_full))
     };
     exchange.json(page, to_json).await
 }

@@ -8,10 +8,9 @@ use http::{Extensions, HeaderMap, HeaderValue};
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER};
-use serde_json::Value;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::metadata::MetadataMap;
 
-use super::json::line;
 use super::problem::Problem;
 use super::query::Query;
 use super::{HttpApi, PortService, Responded, reserve, response};
@@ -71,8 +70,8 @@ impl Exchange {
         })
     }
 
-    /// Runs a conversion of `bytes` to or from JSON. A large one would delay Raft's heartbeats on
-    /// this thread, and takes many times its size in memory.
+    /// Converts `bytes` of an append to or from JSON. A large conversion would delay Raft's heartbeats
+    /// on this thread, and takes many times its size in memory.
     pub(super) async fn convert<T: Send + 'static>(
         &self,
         bytes: usize,
@@ -89,6 +88,15 @@ impl Exchange {
         converted.await.map_err(|_| ApiError::Dropped.into())
     }
 
+    /// Waits for a turn of the read pool, if converting `bytes` of a read to JSON is long work.
+    pub(super) async fn turn_to_convert(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
+        let is_large = bytes > limits::HTTP_SMALL_BYTES_MAX;
+        self.context().turn_to_respond(is_large).await
+    }
+
     /// Counts `bytes` against the limits on unread responses.
     pub(super) fn count(&self, bytes: Vec<u8>, appends: bool) -> Result<Bytes, Problem> {
         let path = ResponsePath {
@@ -103,26 +111,15 @@ impl Exchange {
     }
 
     /// Responds to a read with `message` as JSON.
-    pub(super) async fn json<A: prost::Message + 'static>(
+    pub(super) async fn json<A: prost::Message>(
         &self,
         message: A,
-        to_json: impl FnOnce(A) -> Value + Send + 'static,
+        to_json: impl FnOnce(A) -> Vec<u8>,
     ) -> Responded {
         let bytes = message.encoded_len();
-        let _room = reserve(&self.api.waiting_bytes, bytes)?;
-        let text = self.convert(bytes, || line(&to_json(message)));
-        Ok(response(
-            "application/json",
-            self.count(text.await?, false)?,
-        ))
+        let _room = reserve(&self.api.waiting_read_bytes, bytes)?;
+        let _turn = self.turn_to_convert(bytes).await?;
+        let text = self.count(to_json(message), false)?;
+        Ok(response("application/json", text))
     }
-}
-
-/// Adds the flags that are set to `document`. They say what is missing from it, which huntctl says
-/// on standard error.
-pub(super) fn with_flags(mut document: Value, flags: &[(&str, bool)]) -> Value {
-    for (name, _) in flags.iter().filter(|(_, is_set)| *is_set) {
-        document[name] = true.into();
-    }
-    document
 }

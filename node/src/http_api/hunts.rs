@@ -1,11 +1,12 @@
 //! The routes that read the state of hunts.
 
-use huntlog_json::as_of;
+use huntlog_json::{player_response, players_response, scoreboard_response};
 use huntlog_proto::v1;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::Responded;
-use super::exchange::{Exchange, with_flags};
+use super::exchange::Exchange;
+use super::json::line;
 use super::selection::Cursor;
 
 pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
@@ -20,24 +21,20 @@ pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
     let page = exchange.hunts().list_hunts(request).await?.into_inner();
     let to_json = |page: v1::ListHuntsResponse| {
         let hunts = Vec::from_iter(page.hunts.iter().map(huntlog_json::hunt_summary));
-        json!({"hunts": hunts, "next_page_token": page.next_page_token})
+        line(&json!({"hunts": hunts, "next_page_token": page.next_page_token}))
     };
     exchange.json(page, to_json).await
 }
 
 /// Responds with `message`, and with the cursor from which the hunt's events continue it.
-async fn with_cursor<A: prost::Message + 'static>(
+async fn with_cursor<A: prost::Message>(
     exchange: &Exchange,
     as_of: Option<v1::AsOf>,
     message: A,
-    to_json: impl FnOnce(A) -> Value + Send + 'static,
+    to_json: impl FnOnce(A, &str) -> Vec<u8>,
 ) -> Responded {
     let cursor = Cursor::after(exchange, as_of).text();
-    let to_json = |message| {
-        let mut document = to_json(message);
-        document["cursor"] = cursor.into();
-        document
-    };
+    let to_json = move |message| to_json(message, &cursor);
     exchange.json(message, to_json).await
 }
 
@@ -51,17 +48,16 @@ pub(super) async fn get_hunt(exchange: Exchange) -> Responded {
         public_view: query.flag("public_view")?,
     });
     let found = exchange.hunts().get_hunt(request).await?.into_inner();
-    let to_json = |found: v1::GetHuntResponse| {
+    let to_json = |found: v1::GetHuntResponse, cursor: &str| {
         let hunt = found.hunt.unwrap_or_default();
-        let document = huntlog_json::hunt(&hunt, found.as_of.as_ref());
-        with_flags(document, &[("titles_cut", hunt.titles_cut)])
+        let mut document = huntlog_json::hunt(&hunt, found.as_of.as_ref());
+        document["cursor"] = cursor.into();
+        if hunt.titles_cut {
+            document["titles_cut"] = true.into();
+        }
+        line(&document)
     };
     with_cursor(&exchange, found.as_of, found, to_json).await
-}
-
-fn player(player: &v1::Player) -> Value {
-    let flags = [("display_name_cut", player.display_name_cut)];
-    with_flags(huntlog_json::player(player), &flags)
 }
 
 pub(super) async fn list_players(exchange: Exchange) -> Responded {
@@ -72,16 +68,10 @@ pub(super) async fn list_players(exchange: Exchange) -> Responded {
         page_token: query.get("page_token")?,
         consistency: query.consistency()?,
         at: query.moment()?,
+        view_revision: None,
     });
     let page = exchange.hunts().list_players(request).await?.into_inner();
-    let to_json = |page: v1::ListPlayersResponse| {
-        json!({
-                    "players": Vec::from_iter(page.players.iter().map(player)),
-                    "total": page.total,
-                    "next_page_token": page.next_page_token,
-                    "as_of": as_of(page.as_of.as_ref()),
-        })
-    };
+    let to_json = |page, cursor: &str| line(&players_response(&page, cursor));
     with_cursor(&exchange, page.as_of, page, to_json).await
 }
 
@@ -94,10 +84,9 @@ pub(super) async fn get_player(exchange: Exchange) -> Responded {
         at: exchange.query.moment()?,
     });
     let found = exchange.hunts().get_player(request).await?.into_inner();
-    let to_json = |found: v1::GetPlayerResponse| {
-        let mut document = player(&found.player.unwrap_or_default());
-        document["as_of"] = as_of(found.as_of.as_ref());
-        document
+    let to_json = |found: v1::GetPlayerResponse, cursor: &str| {
+        let player = found.player.unwrap_or_default();
+        line(&player_response(&player, found.as_of.as_ref(), cursor))
     };
     with_cursor(&exchange, found.as_of, found, to_json).await
 }
@@ -112,8 +101,10 @@ pub(super) async fn get_scoreboard(exchange: Exchange) -> Responded {
         consistency: query.consistency()?,
         at: query.moment()?,
         public_view: query.flag("public_view")?,
+        view_revision: None,
     });
     let board = exchange.hunts().get_scoreboard(request).await?.into_inner();
-    let to_json = move |board| huntlog_json::scoreboard(&hunt, &board);
+    let to_json =
+        move |board, cursor: &str| line(&scoreboard_response(&hunt, &board, Some(cursor)));
     with_cursor(&exchange, board.as_of, board, to_json).await
 }

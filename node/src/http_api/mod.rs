@@ -16,7 +16,6 @@ mod routes;
 mod selection;
 mod stream;
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
@@ -30,29 +29,29 @@ use http_body_util::BodyExt as _;
 use huntlog_proto::CLUSTER_ID_HEADER;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::body::Body;
-use tower::util::BoxCloneSyncService;
 use tower::{ServiceExt as _, service_fn};
 
 use crate::auth::AuditLine;
 use crate::errors::{ApiError, Operation, Resource, Unauthenticated};
 use crate::limits;
-use crate::transport::{AccessLayer, ConnectionInfo, is_foreign, is_known_host};
+use crate::transport::{
+    AccessLayer, ConnectionInfo, PortService, is_foreign, is_known_host, move_to_read_pool,
+};
 use exchange::Exchange;
 use problem::Problem;
 use query::Query;
-
-/// All that a port serves, behind its layers.
-pub(crate) type PortService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 type Responded = Result<Response<Body>, Problem>;
 
 struct HttpApi {
     access: AccessLayer,
     grpc: PortService,
-    /// The permits to convert large documents.
+    /// The permits to convert the large documents of appends.
     conversions: Arc<Semaphore>,
-    /// A permit for each byte of the large messages that wait for their conversion.
+    /// A permit for each byte of the large appends that wait for their conversion.
     waiting_bytes: Semaphore,
+    /// The same for the responses to reads.
+    waiting_read_bytes: Semaphore,
 }
 
 /// Returns the service of the client port: `grpc`, and the HTTP routes on top of it.
@@ -62,6 +61,7 @@ pub(crate) fn with_http(grpc: PortService, access: AccessLayer) -> PortService {
         grpc,
         conversions: Arc::new(Semaphore::new(limits::HTTP_CONVERSIONS_MAX)),
         waiting_bytes: Semaphore::new(limits::HTTP_WAITING_BYTES_MAX),
+        waiting_read_bytes: Semaphore::new(limits::HTTP_WAITING_BYTES_MAX),
     });
     PortService::new(service_fn(move |request| match is_grpc(&request) {
         true => api.grpc.clone().oneshot(request).left_future(),
@@ -127,6 +127,12 @@ impl HttpApi {
     async fn dispatch(self: Arc<Self>, mut request: Request<()>, body: &mut Body) -> Responded {
         let connection = request.extensions().get::<ConnectionInfo>();
         let connection = connection.expect("requests come by connections").clone();
+        // This comes first, because a burst of readers would otherwise be routed before an append.
+        if request.method() == Method::GET {
+            // The connection must not count as idle while it waits.
+            let _queued = connection.usage.open();
+            move_to_read_pool(&self.access.context).await?;
+        }
         self.check_browser(&request, &connection)?;
 
         let matches = Vec::from_iter(routes::matching(request.uri().path()));

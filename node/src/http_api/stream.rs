@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::{HeaderValue, Response};
+use huntlog_json::event_response;
 use huntlog_proto::v1::{self, subscribe_request::Start};
 use prost::Message as _;
 use serde_json::Value;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::events::to_json;
 use super::exchange::Exchange;
 use super::problem::{self, Problem};
 use super::selection::{Cursor, EARLIEST, LATEST, Selection, open, read_request};
@@ -151,24 +151,24 @@ struct Live {
 impl Live {
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         while let Some(page) = self.pages.next().await.transpose()? {
-            let (partition, mut cursor) = (page.partition as usize, self.cursor.clone());
-            self.cursor.offsets[partition] = page.next_offset.max(cursor.offsets[partition]);
-            if page.events.is_empty() && page.partition != self.reporter {
-                continue;
+            let partition = page.partition as usize;
+            let next_offset = page.next_offset.max(self.cursor.offsets[partition]);
+            let _turn = self.exchange.turn_to_convert(page.encoded_len()).await?;
+            let mut chunk = Vec::new();
+            for event in &page.events {
+                self.cursor.offsets[partition] = event.offset + 1;
+                chunk.extend(format!("id: {}\ndata: ", self.cursor.text()).bytes());
+                serde_json::to_writer(&mut chunk, &event_response(event))
+                    .expect("an event is JSON");
+                chunk.extend(b"\n\n");
             }
-            let (last, position_fields) = (self.cursor.text(), self.position_fields);
-            let chunk = self.exchange.convert(page.encoded_len(), move || {
-                let mut chunk = String::new();
-                for event in &page.events {
-                    cursor.offsets[partition] = event.offset + 1;
-                    chunk += &format!("id: {}\ndata: {}\n\n", cursor.text(), to_json(event));
+            self.cursor.offsets[partition] = next_offset;
+            if chunk.is_empty() {
+                if page.partition != self.reporter {
+                    continue;
                 }
-                match chunk.is_empty() {
-                    true => format!("id: {last}\n{position_fields}\n"),
-                    false => chunk,
-                }
-            });
-            let chunk = chunk.await?.into_bytes();
+                chunk = format!("id: {}\n{}\n", self.cursor.text(), self.position_fields).into();
+            }
             return self.exchange.count(chunk, false).map(Some);
         }
         Ok(None)

@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::activity::Activity;
-use super::read::{Folds, Tails};
+use super::read::{Folds, PlayerIndexes, ReadPool, Tails};
 use super::snapshot_turns::SnapshotTurns;
 use crate::limits;
 
@@ -19,6 +19,12 @@ pub struct Budgets {
     pub(super) tails: Tails,
     /// Permits to read a log from the disk.
     pub(super) disk_reads: Arc<Semaphore>,
+    /// The same for appends and peers, which must not wait behind readers (I45).
+    pub(super) urgent_disk_reads: Arc<Semaphore>,
+    /// Permits for short steps to wait for `disk_reads`. They hold room for a page meanwhile.
+    pub(super) short_steps_on_disk: Arc<Semaphore>,
+    pub(super) read_pool: ReadPool,
+    pub(crate) player_indexes: PlayerIndexes,
     /// The budget, in bytes, for entries that readers keep in memory from one message to
     /// the next.
     pub(super) entries_kept: Arc<Semaphore>,
@@ -31,6 +37,18 @@ pub struct Budgets {
 }
 
 impl Budgets {
+    pub(crate) fn new(read_pool: ReadPool) -> Self {
+        Self {
+            read_pool,
+            ..Self::default()
+        }
+    }
+
+    /// Rounds `time` down to a multiple of `period`, so that many timers expire together.
+    pub(super) fn round_down(&self, time: Instant, period: Duration) -> Instant {
+        time - Duration::from_nanos_u128((time - self.created).as_nanos() % period.as_nanos())
+    }
+
     /// Returns a timer that ticks at once, and then together with the other partitions' timers, so
     /// that an idle node wakes up once for all of them.
     pub(super) fn rounds(&self, period: Duration) -> Interval {
@@ -46,6 +64,10 @@ impl Default for Budgets {
         Self {
             tails: Tails::default(),
             disk_reads: permits(limits::DISK_READS_MAX),
+            urgent_disk_reads: permits(limits::DISK_READS_MAX),
+            short_steps_on_disk: permits(limits::SHORT_STEPS_ON_DISK_MAX),
+            read_pool: ReadPool::default(),
+            player_indexes: PlayerIndexes::new(limits::PLAYER_INDEXES_BYTES_MAX),
             entries_kept: permits(limits::ENTRIES_KEPT_BYTES_MAX),
             activity: Arc::default(),
             snapshots: Arc::default(),

@@ -42,7 +42,7 @@ pub(crate) use hosting::{Elsewhere, PartitionTotal};
 pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
 pub(crate) use read::{
     AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, LogCopy, LogPart,
-    ReadEventsError, ReadIndexError, Work,
+    ReadEventsError, ReadIndexError, ReadPool, Step, Work,
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;

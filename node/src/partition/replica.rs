@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use super::budgets::Budgets;
 use super::hosting::Elsewhere;
-use super::read::{AppliedMark, Tail};
+use super::read::{AppliedMark, FanOut, Tail};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
@@ -41,6 +41,7 @@ pub struct Replica {
     pub(super) trimmed_to: AtomicU64,
     /// The next offset of each subscriber.
     subscribers: Mutex<Vec<Weak<AtomicU64>>>,
+    pub(super) fan_out: FanOut,
     /// The end offset after the last entry with an indexed topic.
     topics_end: watch::Sender<u64>,
     /// Notified when an operator has changed a group or the pools.
@@ -83,6 +84,7 @@ impl Replica {
             earliest_read: Mutex::default(),
             trimmed_to: AtomicU64::new(0),
             subscribers: Mutex::default(),
+            fan_out: FanOut::default(),
             topics_end: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
             backups: Arc::default(),
@@ -164,6 +166,19 @@ impl Replica {
     pub(super) async fn place_to_read(&self) -> OwnedSemaphorePermit {
         let place = self.budgets.disk_reads.clone().acquire_owned().await;
         place.expect("it is never closed")
+    }
+
+    /// Like [`Self::place_to_read`], but does not wait behind readers.
+    pub(super) async fn urgent_place_to_read(&self) -> OwnedSemaphorePermit {
+        let place = self.budgets.urgent_disk_reads.clone().acquire_owned().await;
+        place.expect("it is never closed")
+    }
+
+    /// Returns the time of the progress message that follows a message sent at `last_sent`.
+    pub(crate) fn progress_due(&self, last_sent: tokio::time::Instant) -> tokio::time::Instant {
+        let latest = last_sent + limits::SUBSCRIBE_PROGRESS_INTERVAL;
+        self.budgets
+            .round_down(latest, limits::SUBSCRIBE_PROGRESS_GRID)
     }
 
     /// Reserves room for a reader to keep an entry of `bytes` bytes in memory. Returns

@@ -7,6 +7,7 @@
 mod data_dir;
 mod facts;
 mod ports;
+mod threads;
 
 use std::fmt;
 use std::io;
@@ -28,6 +29,7 @@ pub use data_dir::{DataDirError, RestoreMarker, UnfinishedRestore};
 pub(crate) use facts::describe_host;
 pub(crate) use ports::bind_ports;
 pub use ports::{BindError, Port};
+pub(crate) use threads::{Runtimes, Threads};
 
 pub trait Listen: fmt::Debug + Send + Sync + 'static {
     /// Accepts the next connection. Returns it with its remote address.

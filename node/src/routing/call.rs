@@ -33,6 +33,10 @@ const GRPC_TIMEOUT: &str = "grpc-timeout";
 const RESPONSE_MARGIN_MAX: Duration = Duration::from_millis(50);
 const RESPONSE_MARGIN_MIN: Duration = Duration::from_millis(1);
 
+/// The arrival of a request that has waited before its handler. The caller's timeout counts from then.
+#[derive(Clone)]
+pub(crate) struct QueuedSince(pub(crate) Instant);
+
 /// A request in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Call {
@@ -49,7 +53,13 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
-        Self::new(request.metadata(), Caller::of(request))
+        let mut call = Self::new(request.metadata(), Caller::of(request));
+        if let Some(QueuedSince(arrival)) = request.extensions().get()
+            && call.deadline_named
+        {
+            call.deadline -= arrival.elapsed();
+        }
+        call
     }
 
     /// Describes a read of events, which may have asked for only the public view.
@@ -64,9 +74,7 @@ impl Call {
 
     /// Reads the deadline and the forwarding mark from the headers.
     pub(crate) fn new(headers: &MetadataMap, caller: Caller) -> Self {
-        let named = headers
-            .get(GRPC_TIMEOUT)
-            .and_then(|value| parse_timeout(value.to_str().ok()?));
+        let named = named_timeout(headers.as_ref());
         let time = named.map_or(limits::REQUEST_DEADLINE_DEFAULT, |timeout| {
             timeout
                 .saturating_sub(response_margin(timeout))
@@ -102,6 +110,11 @@ pub(crate) fn add_header(headers: &mut MetadataMap, name: &'static str, value: &
     if let Ok(value) = MetadataValue::try_from(value) {
         headers.insert(name, value);
     }
+}
+
+/// Returns the timeout that a gRPC request names.
+pub(crate) fn named_timeout(headers: &http::HeaderMap) -> Option<Duration> {
+    parse_timeout(headers.get(GRPC_TIMEOUT)?.to_str().ok()?)
 }
 
 fn response_margin(timeout: Duration) -> Duration {

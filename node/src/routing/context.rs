@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use huntlog_ids::pool_named_by;
 use huntlog_raft::Peers;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::call::Call;
 use crate::admission::RequestBudgets;
 use crate::errors::ApiError;
-use crate::partition::{Partition, Partitions};
+use crate::partition::{Partition, Partitions, ReadPool};
 use crate::telemetry::{Condition, Health, Metrics, OldConsumer, UnreadyReason};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +38,7 @@ pub(crate) struct NodeContext {
     /// The lock that serialises draining and undraining.
     changing: tokio::sync::Mutex<()>,
     budgets: RequestBudgets,
+    read_pool: ReadPool,
 }
 
 impl NodeContext {
@@ -47,6 +48,7 @@ impl NodeContext {
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
         health: Health,
+        read_pool: ReadPool,
     ) -> Self {
         Self {
             peers,
@@ -56,6 +58,7 @@ impl NodeContext {
             service: watch::Sender::new(Service::Starting),
             changing: tokio::sync::Mutex::default(),
             budgets: RequestBudgets::new(),
+            read_pool,
         }
     }
 
@@ -136,6 +139,22 @@ impl NodeContext {
 
     pub(crate) fn budgets(&self) -> &RequestBudgets {
         &self.budgets
+    }
+
+    pub(crate) fn read_pool(&self) -> &ReadPool {
+        &self.read_pool
+    }
+
+    /// Waits in a bounded queue for a turn of the read pool, if a response `is_large`.
+    pub(crate) async fn turn_to_respond(
+        &self,
+        is_large: bool,
+    ) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
+        if !is_large {
+            return Ok(None);
+        }
+        let _queued = self.budgets.queue_for_turn()?;
+        Ok(Some(self.read_pool.take_turn().await))
     }
 
     pub(crate) fn peers(&self) -> &Arc<Peers> {

@@ -12,7 +12,7 @@ pub(crate) mod scripted_leader;
 
 pub(crate) use call::{
     Call, FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, GROUPS_READER, LEADER,
-    RELAYED, add_header,
+    QueuedSince, RELAYED, add_header, named_timeout,
 };
 pub(crate) use context::{NodeContext, Service};
 pub(crate) use forward_guard::ForwardGuard;

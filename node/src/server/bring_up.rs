@@ -13,9 +13,9 @@ use super::scrub::{scrub, watch_segments};
 use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
-    await_partitions, become_ready, keep_earlier_metrics, measure_directory, measure_log, sample,
-    watch_clock, watch_digests, watch_jobs, watch_keys, watch_leader, watch_members, watch_names,
-    watch_platform, watch_raft, watch_tasks, watch_writes,
+    await_partitions, become_ready, evict_player_indexes, keep_earlier_metrics, measure_directory,
+    measure_log, sample, watch_clock, watch_digests, watch_jobs, watch_keys, watch_leader,
+    watch_members, watch_names, watch_platform, watch_raft, watch_tasks, watch_writes,
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
@@ -49,7 +49,7 @@ impl BringUp {
         tasks.spawn(watch_names(self.changer.state().clone(), initial));
         self.join_cluster().await?;
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
-        let budgets = Budgets::default();
+        let budgets = Budgets::new(self.context.read_pool().clone());
         let (cluster, partitions) = (self.changer.state(), self.context.partitions());
         self.start_partitions(&clock, &budgets).await?;
         // Partition 0 has applied its log by now, and lists the pools.
@@ -73,6 +73,8 @@ impl BringUp {
             self.attend_several(&mut tasks, is_new);
         }
         self.watch_node(&mut tasks, clock.clone());
+        let evicting = evict_player_indexes(budgets.clone(), self.context.clone());
+        let _evicting = self.context.read_pool().threads.spawn(evicting);
 
         // The partitions of a new pool have nothing to catch up with, so the node stays ready.
         let mut layouts = partitions.watch_layout();
@@ -239,8 +241,7 @@ impl BringUp {
         tasks.spawn(measure_disk(cluster.clone()));
         tasks.spawn(watch_placement(cluster.clone()));
         tasks.spawn(watch_clock(clock, partitions(), health(), metrics()));
-        let budget = self.context.budgets().append_budget().clone();
-        tasks.spawn(sample(budget, health(), metrics()));
+        tasks.spawn(sample(self.context.clone()));
         tasks.spawn(keep_earlier_metrics(metrics()));
         // All partitions share the segments.
         tasks.spawn(measure_log(

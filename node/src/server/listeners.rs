@@ -4,11 +4,9 @@
 //! serves the peer protocol, and the public services again for requests that other nodes
 //! forward to the leader.
 
-use std::io;
 use std::sync::Arc;
 
-use futures::stream::BoxStream;
-use futures::{Stream, StreamExt as _, TryStreamExt as _, future};
+use futures::TryStreamExt as _;
 use huntlog_proto::encoded::event_service_server::EventServiceServer;
 use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::peer::peer_service_server::PeerServiceServer;
@@ -17,10 +15,10 @@ use huntlog_proto::v1::debug_service_server::DebugServiceServer;
 use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
 use huntlog_proto::{FILE_DESCRIPTOR_SET, keepalive};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 use tower::ServiceBuilder;
 use tower::util::MapRequestLayer;
@@ -32,14 +30,15 @@ use crate::api::{AdminApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
 use crate::auth::Security;
 use crate::cluster::MemberChanger;
 use crate::consumer::Coordinators;
-use crate::http_api::{PortService, with_http};
+use crate::http_api::with_http;
 use crate::limits;
 use crate::peer::PeerServer;
-use crate::platform::{Listen, Port};
+use crate::platform::{Listen, Port, Threads};
 use crate::routing::{ForwardGuard, NodeContext};
 use crate::telemetry::RpcPort;
 use crate::transport::{
-    Acceptor, AccessLayer, Connection, ConnectionInfo, RequestsLayer, RpcLayer, connections,
+    Acceptor, AccessLayer, ConnectionInfo, HttpServer, PortService, RequestsLayer, RpcLayer,
+    connections, with_read_pool,
 };
 
 /// The services of the client port.
@@ -55,22 +54,22 @@ const SERVICES: [&str; 8] = [
 ];
 
 pub(crate) struct GrpcServers {
-    /// Each server holds one sender. Once all are dropped, the servers have drained.
-    running: tokio::sync::mpsc::Receiver<()>,
+    /// The two servers and their connections.
+    running: TaskTracker,
 }
 
 impl GrpcServers {
     /// Serves both ports until `stop` is cancelled. The peer port is sized for `partitions`.
     pub(crate) fn start(
         [client_port, peer_port]: [Box<dyn Listen>; 2],
-        security: &Arc<Security>,
+        (security, handshakes): (&Arc<Security>, Option<Threads>),
         (capacity, partitions): (Capacity, u32),
         context: Arc<NodeContext>,
         (changer, coordinators): (Arc<MemberChanger>, Arc<Coordinators>),
         stop: CancellationToken,
         tasks: &mut Tasks,
     ) -> Result<Self, NodeError> {
-        let (running, drained) = tokio::sync::mpsc::channel(1);
+        let running = TaskTracker::new();
         let health = HealthApi::new(context.health().clone(), &SERVICES, stop.clone());
         let debug = DebugApi::new(context.clone());
         let access = |port| AccessLayer {
@@ -91,16 +90,13 @@ impl GrpcServers {
                     .build_v1alpha()?
                     .max_decoding_message_size(question),
             );
-        let client_server = Server::builder()
-            .max_frame_size(limits::FRAME_BYTES_MAX)
+        let mut server = http_server(&context);
+        server
+            .http2()
             .initial_stream_window_size(limits::CLIENT_STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CLIENT_CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(limits::CLIENT_STREAMS_PER_CONNECTION_MAX)
-            .http2_max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
-            .http2_keepalive_interval(Some(limits::CLIENT_KEEPALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(keepalive::PING_TIMEOUT))
-            .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
-            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX));
+            .keep_alive_interval(limits::CLIENT_KEEPALIVE_INTERVAL);
         let grpc = ServiceBuilder::new()
             .map_response(|response: http::Response<_>| response.map(Body::new))
             .layer(RequestsLayer::new(
@@ -109,24 +105,25 @@ impl GrpcServers {
             ))
             .layer(access(RpcPort::Client))
             .layer(RpcLayer::new(context.clone()))
-            .service(public.prepare());
+            .service(with_read_pool(public, context.clone()));
         let service = with_http(PortService::new(grpc), access(RpcPort::Client));
         let incoming = connections(
             Acceptor::new(client_port, capacity.clients)
+                .with_handshakes_on(handshakes)
                 .for_clients(context.metrics().clone())
                 .counting(context.metrics().node.traffic("client")),
             Port::Client,
             security.clone(),
         );
-        // A server that also takes HTTP/1 stays silent until it has read a request, so HTTP/2 has
-        // its own.
-        let [http1, http2] = by_version(incoming);
-        for (incoming, is_http1) in [(http1, true), (http2, false)] {
-            let server = client_server.clone().accept_http1(is_http1);
-            let stopped = stop.clone().cancelled_owned();
-            let server = server.serve_with_incoming_shutdown(service.clone(), incoming, stopped);
-            tasks.spawn(serve(server, running.clone()));
-        }
+        let incoming = incoming.map_ok(|connection| {
+            if connection.is_http1 {
+                connection.or_fail_after(limits::HANDSHAKE_TIMEOUT, limits::HTTP_IDLE_TIMEOUT)
+            } else {
+                connection.kept_alive(limits::CLIENT_SILENCE_MAX)
+            }
+        });
+        let serving = server.serve(service, incoming, stop.clone(), running.clone());
+        tasks.spawn(running.track_future(serving));
 
         // The peer port, which also serves the client requests that peers forward.
         let peers = forwarded_routes(&context, &changer, &coordinators).add_service(
@@ -146,20 +143,19 @@ impl GrpcServers {
             let activity = connection.map(|connection| connection.activity.clone());
             slow_transfers.watch_on(activity.unwrap_or_default(), request)
         };
-        let peer_server = Server::builder()
-            .max_frame_size(limits::FRAME_BYTES_MAX)
+        let mut server = http_server(&context);
+        server
+            .http2()
             .initial_stream_window_size(stream_window_bytes)
             .initial_connection_window_size(connection_window_bytes)
             .max_concurrent_streams(limits::PEER_STREAMS_PER_CONNECTION_MAX)
-            .http2_max_pending_accept_reset_streams(Some(limits::RESETS_PENDING_MAX))
-            .http2_max_local_error_reset_streams(Some(limits::RESETS_OF_ERRORS_MAX))
-            .http2_max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
-            .http2_keepalive_interval(Some(limits::PEER_KEEPALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(keepalive::PING_TIMEOUT))
+            .keep_alive_interval(limits::PEER_KEEPALIVE_INTERVAL);
+        let service = ServiceBuilder::new()
+            .map_response(|response: http::Response<_>| response.map(Body::new))
             .layer(RequestsLayer::new(RpcPort::Peer, context.metrics().clone()))
             .layer(access(RpcPort::Peer))
             .layer(MapRequestLayer::new(watch_transfer))
-            .add_routes(peers);
+            .service(with_read_pool(peers, context.clone()));
         let incoming = connections(
             Acceptor::new(peer_port, capacity.peers)
                 .counting(context.metrics().node.traffic("peer")),
@@ -172,18 +168,16 @@ impl GrpcServers {
             let it = it.kept_alive(limits::PEER_SILENCE_MAX);
             if corks { it.corked() } else { it }
         });
-        tasks.spawn(serve(
-            peer_server.serve_with_incoming_shutdown(incoming, stop.cancelled_owned()),
-            running,
-        ));
-        Ok(Self { running: drained })
+        let serving = server.serve(PortService::new(service), incoming, stop, running.clone());
+        tasks.spawn(running.track_future(serving));
+        running.close();
+        Ok(Self { running })
     }
 
     /// Waits until open requests have ended, but not for longer than
     /// [`limits::DRAIN_TIMEOUT`].
     pub(crate) async fn drained(&mut self) {
-        let all_ended = async { while self.running.recv().await.is_some() {} };
-        if tokio::time::timeout(limits::DRAIN_TIMEOUT, all_ended)
+        if tokio::time::timeout(limits::DRAIN_TIMEOUT, self.running.wait())
             .await
             .is_err()
         {
@@ -192,26 +186,17 @@ impl GrpcServers {
     }
 }
 
-type Incoming = BoxStream<'static, io::Result<Connection>>;
-
-/// Splits the client port's connections into those of HTTP/1 and those of HTTP/2. Polling the second
-/// stream feeds both.
-fn by_version(
-    incoming: impl Stream<Item = io::Result<Connection>> + Send + 'static,
-) -> [Incoming; 2] {
-    // The port's slots limit the queue.
-    let (sender, http1) = futures::channel::mpsc::unbounded();
-    let http2 = incoming.try_filter_map(move |connection| {
-        future::ok(match connection.is_http1 {
-            true => {
-                let (first, idle) = (limits::HANDSHAKE_TIMEOUT, limits::HTTP_IDLE_TIMEOUT);
-                let _ = sender.unbounded_send(Ok(connection.or_fail_after(first, idle)));
-                None
-            }
-            false => Some(connection.kept_alive(limits::CLIENT_SILENCE_MAX)),
-        })
-    });
-    [http1.boxed(), http2.boxed()]
+/// Returns a server with the settings that both ports share.
+fn http_server(context: &NodeContext) -> HttpServer {
+    let mut server = HttpServer::new(context);
+    server
+        .http2()
+        .max_frame_size(limits::FRAME_BYTES_MAX)
+        .max_header_list_size(limits::CLIENT_HEADERS_BYTES_MAX)
+        .keep_alive_timeout(keepalive::PING_TIMEOUT)
+        .max_pending_accept_reset_streams(limits::RESETS_PENDING_MAX)
+        .max_local_error_reset_streams(limits::RESETS_OF_ERRORS_MAX);
+    server
 }
 
 /// Builds the reflection service. It describes the services and all messages that clients can
@@ -284,13 +269,4 @@ fn events(context: &Arc<NodeContext>) -> EventServiceServer<EventApi> {
     EventServiceServer::new(EventApi::new(context.clone()))
         .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(largest)
-}
-
-async fn serve(
-    server: impl Future<Output = Result<(), tonic::transport::Error>>,
-    running: tokio::sync::mpsc::Sender<()>,
-) -> Result<(), NodeError> {
-    let ended = server.await;
-    drop(running);
-    ended.map_err(|error| NodeError::Panicked(format!("a gRPC port stopped: {error}")))
 }

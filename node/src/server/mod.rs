@@ -14,8 +14,8 @@ use crate::cluster::{ClusterState, MemberChanger, OwnNode, load_or_mint};
 use crate::config::{Config, TlsMode};
 use crate::consumer::Coordinators;
 use crate::limits;
-use crate::partition::Partitions;
-use crate::platform::{OsPlatform, Platform, bind_ports};
+use crate::partition::{Partitions, ReadPool};
+use crate::platform::{OsPlatform, Platform, Runtimes, bind_ports};
 use crate::routing::NodeContext;
 use crate::telemetry::{Health, Metrics};
 use crate::transport::secure_dialer;
@@ -51,6 +51,7 @@ pub struct Node {
     /// Stops the servers when it is dropped.
     stop: DropGuard,
     servers: GrpcServers,
+    _runtimes: Runtimes,
 }
 
 impl Node {
@@ -94,6 +95,18 @@ impl Node {
             metrics.security.clone(),
             health.clone(),
         );
+        // Start the threads for reads and for TLS handshakes.
+        let mut runtimes = Runtimes::default();
+        let mut start_threads = |name, count| {
+            let failed = |error| NodeError::Panicked(format!("cannot start '{name}': {error}"));
+            runtimes.start(name, count).map_err(failed)
+        };
+        let readers = ReadPool::thread_count();
+        let read_pool = ReadPool::new(start_threads("read-pool", readers)?, readers);
+        let has_tls = config.tls.mode_in_force() != TlsMode::Off;
+        let handshakes = has_tls
+            .then(|| start_threads("tls-handshakes", 1))
+            .transpose()?;
         // Bind all ports. The admin port starts first, to answer probes during startup.
         let [client_port, peer_port, admin_port] = bind_ports(&*platform, &config.listen).await?;
         let stop = CancellationToken::new();
@@ -118,7 +131,7 @@ impl Node {
                 platform.feature_levels(),
                 u32::try_from(config.cluster.partitions).expect("it is validated"),
             )?;
-            if config.tls.mode_in_force() != TlsMode::Off {
+            if has_tls {
                 identity.end_exemption()?;
             }
             Ok((storage, Arc::new(identity)))
@@ -145,6 +158,7 @@ impl Node {
             partitions.clone(),
             metrics,
             health.clone(),
+            read_pool,
         ));
         // The ports open before partition 0 tells of its pools.
         let stored = storage.partitions().into_iter().map(|id| id.0 + 1).max();
@@ -158,7 +172,7 @@ impl Node {
         let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
         let servers = GrpcServers::start(
             [client_port, peer_port],
-            &security,
+            (&security, handshakes),
             (capacity, expected),
             context.clone(),
             (changer.clone(), coordinators.clone()),
@@ -185,6 +199,7 @@ impl Node {
             fatal,
             stop: stop.drop_guard(),
             servers,
+            _runtimes: runtimes,
         })
     }
 
@@ -272,6 +287,11 @@ fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity:
     metrics.set_limit("hunts", machine.hunts_max.into());
     metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
     metrics.set_limit("reads", limits::READS_MAX as u64);
+    metrics.set_limit("queued_reads", limits::READS_QUEUED_MAX as u64);
+    metrics.set_limit(
+        "player_index_bytes",
+        limits::PLAYER_INDEXES_BYTES_MAX as u64,
+    );
     metrics.set_limit("client_connections", capacity.clients as u64);
     let subscribing = limits::subscribing_connections_max(capacity.clients);
     metrics.set_limit("subscribing_connections", subscribing as u64);

@@ -61,7 +61,7 @@ fn address(id: NodeId, of: &TempDir) -> IpAddr {
 
 impl Nodes {
     /// Starts a cluster of `count` nodes, and waits until they are ready.
-    pub(super) async fn start(count: u64) -> Self {
+    pub(crate) async fn start(count: u64) -> Self {
         Self::start_with(count, |_| {}).await
     }
 
@@ -239,6 +239,15 @@ impl Nodes {
 
     pub(crate) async fn stop_all(self) {
         futures::future::join_all(self.running.into_values().map(Node::shutdown)).await;
+    }
+}
+
+/// Plants the bug that `JEPSEN_BUG` names, in a build that has bugs.
+pub(crate) fn plant_named_bug() {
+    #[cfg(feature = "planted-bugs")]
+    if let Ok(name) = std::env::var("JEPSEN_BUG") {
+        // A property calls this for each of its cases.
+        huntlog_planted::plant(name.parse().expect("a bug")).ok();
     }
 }
 

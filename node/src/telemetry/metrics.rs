@@ -32,6 +32,16 @@ use super::{
 };
 
 metric_set! {
+    /// Metrics of the work for readers.
+    pub(crate) ReaderMetrics {
+        queued_reads: Level = "queued_reads",
+            "Reads in the longest queue, for the read pool or for a Read stream";
+        player_index_bytes: Level = "player_index" in Unit::Bytes,
+            "Memory of the indexes of players' events";
+    }
+}
+
+metric_set! {
     /// Metrics of the node as a whole.
     pub NodeMetrics {
         in_flight_bytes: Level = "in_flight" in Unit::Bytes,
@@ -219,6 +229,7 @@ metric_set! {
 pub struct Metrics {
     registry: Registry,
     pub node: NodeMetrics,
+    pub(crate) readers: ReaderMetrics,
     pub storage: StorageMetrics,
     /// Requests, on both ports.
     pub rpc: RpcMetrics,
@@ -257,6 +268,7 @@ impl Metrics {
         );
         Self {
             node: NodeMetrics::register(registry),
+            readers: ReaderMetrics::register(registry),
             storage: StorageMetrics::register(registry),
             rpc: RpcMetrics::register(registry),
             security: SecurityMetrics::register(registry),

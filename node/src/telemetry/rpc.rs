@@ -73,6 +73,13 @@ impl Method {
         self.0.starts_with("huntlog.v1.AdminService/")
     }
 
+    /// Whether the method reads events, the state of hunts or the log, and so runs in the read pool.
+    pub(crate) fn is_read(self) -> bool {
+        use Permission::{Read, ReadAnswers, Watch};
+        matches!(self.permission(), Some(Read | ReadAnswers | Watch))
+            || self.0.ends_with("/ReadLog")
+    }
+
     pub fn watches_cluster(self) -> bool {
         self.0.ends_with("/WatchCluster")
     }

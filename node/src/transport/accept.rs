@@ -17,7 +17,7 @@ use tonic::transport::server::Connected;
 use super::ConnectionInfo;
 use crate::admission::{ConnectionAppends, ConnectionSlot, ConnectionSlots};
 use crate::auth::{ConnectionAuth, Handshake};
-use crate::platform::{ByteStream, Listen};
+use crate::platform::{ByteStream, Listen, Threads};
 use crate::telemetry::{Metrics, Traffic, Warned};
 
 /// The pause after a failed accept, for example when no file descriptors are left.
@@ -34,6 +34,8 @@ pub(crate) struct Acceptor {
     clients: Option<Arc<Metrics>>,
     traffic: Traffic,
     warned: Warned,
+    /// The thread for TLS handshakes, if the port has one.
+    pub(super) handshakes: Option<Threads>,
 }
 
 impl Acceptor {
@@ -48,6 +50,7 @@ impl Acceptor {
             clients: None,
             traffic: Traffic::default(),
             warned: Warned::default(),
+            handshakes: None,
         }
     }
 
@@ -55,6 +58,11 @@ impl Acceptor {
     /// and has a limited share of the node's appends in flight.
     pub(crate) fn for_clients(mut self, metrics: Arc<Metrics>) -> Self {
         self.clients = Some(metrics);
+        self
+    }
+
+    pub(crate) fn with_handshakes_on(mut self, thread: Option<Threads>) -> Self {
+        self.handshakes = thread;
         self
     }
 

@@ -2,13 +2,14 @@
 //! port. Clients that use the wrong protocol get an error, and are disconnected to free their
 //! slots.
 //!
-//! All handshakes of a port run in one task, so a flood of them takes at most one core.
+//! The TLS handshakes of the client port have a thread of their own (I45). Those of another port
+//! run in one task. Either way, a flood of them takes at most one core.
 
 use std::io;
 use std::sync::Arc;
 
 use futures::stream::{self, FuturesUnordered};
-use futures::{Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _};
 use huntlog_tls::Refused;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{Instant, timeout_at};
@@ -45,6 +46,8 @@ const NEEDS_TLS: &str =
 /// Maximum number of bytes read from a refused connection before it is closed. Closing it
 /// with unread bytes could make the client lose the response.
 const DRAINED_BYTES_MAX: u64 = 64 * 1024;
+/// The number of new connections after which Raft and the appends go first.
+const ACCEPTS_IN_A_ROW: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Beginning {
@@ -66,7 +69,16 @@ pub(crate) fn connections(
         move |(mut acceptor, mut beginning, security)| async move {
             loop {
                 tokio::select! {
-                    connection = acceptor.accept() => beginning.push(begin(connection, port, security.clone())),
+                    connection = acceptor.accept() => {
+                        let begun = begin(connection, port, security.clone());
+                        beginning.push(match &acceptor.handshakes {
+                            Some(thread) => thread.spawn(begun).map(Result::unwrap_or_default).left_future(),
+                            None => begun.right_future(),
+                        });
+                        if beginning.len().is_multiple_of(ACCEPTS_IN_A_ROW) {
+                            tokio::task::yield_now().await;
+                        }
+                    }
                     Some(begun) = beginning.next() => if let Some(connection) = begun {
                         security.connections.add(&connection.auth);
                         return Some((Ok(connection), (acceptor, beginning, security)));

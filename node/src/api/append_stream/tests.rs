@@ -31,6 +31,7 @@ fn context_with(partitions: u32) -> Arc<NodeContext> {
         Arc::new(Partitions::new(partitions)),
         Arc::new(Metrics::new("test", 1, "test")),
         Health::starting(),
+        Default::default(),
     ))
 }
 

@@ -12,8 +12,8 @@ use huntlog_raft::entry_data;
 use huntlog_storage::SnapshotStore;
 use tokio_util::sync::CancellationToken;
 
+use super::disk::{ReadEventsError, cut_record, earliest_index};
 use super::folds::HuntKey;
-use super::reader::{ReadEventsError, cut_record, earliest_index};
 use crate::limits;
 use crate::partition::replica::Replica;
 

@@ -1,9 +1,16 @@
 //! Reading from the log: applied events, read indexes, and older history.
 
 mod archive;
+mod disk;
+mod fan_out;
+#[cfg(test)]
+mod filter_tests;
 mod folds;
 mod log_copy;
+mod matches;
 mod peer_history;
+mod player_index;
+mod pool;
 mod read_index;
 mod reader;
 mod recorded;
@@ -11,14 +18,18 @@ mod runs;
 mod tail;
 
 pub(crate) use archive::LogArchive;
+pub(crate) use disk::ReadEventsError;
+pub(super) use disk::earliest_offset;
+pub(super) use fan_out::FanOut;
 pub(crate) use folds::{Folds, Work};
 pub(crate) use log_copy::{LogCopy, LogPart};
 pub(crate) use peer_history::HistoryElsewhere;
 pub(super) use peer_history::PeerHistory;
+pub(super) use player_index::PlayerIndexes;
+pub(crate) use pool::ReadPool;
 pub(crate) use read_index::ReadIndexError;
 pub(super) use read_index::{Asker, ReadIndex};
-pub(super) use reader::earliest_offset;
-pub(crate) use reader::{EventReader, Flow, ReadEventsError};
+pub(crate) use reader::{EventReader, Flow, Step};
 pub(super) use recorded::fill_outcomes_from_log;
 pub(super) use tail::Tails;
 pub(crate) use tail::{AppliedMark, Tail};

@@ -1,40 +1,22 @@
 //! Reads the events of a partition in order: the newest from the tail in memory, older ones
 //! from disk.
 
-use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use either::Either;
 use huntlog_machine::committed::{self, CommittedEvent, Filter};
-use huntlog_machine::{Blanker, DecodeError, RecordHeader, View, record};
-use huntlog_storage::ReadError;
+use huntlog_machine::{Blanker, RecordHeader, View};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::runs::runs;
+use super::disk::{
+    ReadEntry, ReadEventsError, index_on_disk, known_earliest, read_disk, read_wanted,
+};
+use super::fan_out::Subscription;
+use super::matches::Matches;
+use super::player_index::PlayerIndex;
 use super::tail::{AppliedMark, TailLookup};
 use crate::limits;
 use crate::partition::replica::Replica;
-use huntlog_raft::{EntryFormatError, entry_data, warn_of_cut_record};
-
-#[derive(Debug, thiserror::Error)]
-pub enum ReadEventsError {
-    #[error("offset {asked} is older than the retained history, which begins at offset {earliest}")]
-    BeforeHistory {
-        asked: u64,
-        /// The first offset that this node still has.
-        earliest: u64,
-    },
-    #[error(transparent)]
-    Storage(#[from] ReadError),
-    #[error("this node has no apply result for log index {index} until it is restarted")]
-    NoRecord { index: u64 },
-    #[error("log index {index} does not decode: {source}")]
-    Decode { index: u64, source: DecodeError },
-    #[error(transparent)]
-    Format(#[from] EntryFormatError),
-    #[error("the read was interrupted: {0}; retry")]
-    Interrupted(#[from] tokio::task::JoinError),
-}
 
 /// The decision of a reader's sink after each event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,6 +25,15 @@ pub(crate) enum Flow {
     More,
     /// This event has filled the sink.
     Full,
+}
+
+/// The amount of work that a reader does at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Step {
+    /// About as much as a query. A short step scans nothing on the disk, and may make no progress.
+    Short,
+    /// At least one entry. A long step waits for a turn of the read pool.
+    Long,
 }
 
 /// A reader of the partition's events: its position, and the filter for the events it
@@ -59,13 +50,10 @@ pub(crate) struct EventReader {
     kept: Option<(ReadEntry, OwnedSemaphorePermit)>,
     /// The size of the entries that have been passed so far.
     read_bytes: usize,
-}
-
-/// An entry and its record, which holds the results of applying the entry.
-pub(super) struct ReadEntry {
-    index: u64,
-    pub(super) data: Bytes,
-    pub(super) record: Bytes,
+    /// The matches ahead that the subscription or the index has supplied.
+    known: Matches,
+    subscription: Option<Subscription>,
+    player_index: Option<PlayerIndex>,
 }
 
 impl EventReader {
@@ -76,14 +64,28 @@ impl EventReader {
     pub(crate) async fn new(
         replica: Arc<Replica>,
         offset: u64,
-        filter: Filter,
+        mut filter: Filter,
     ) -> Result<Self, ReadEventsError> {
+        // A repeated id would find its events twice.
+        for ids in [&mut filter.hunts, &mut filter.players] {
+            ids.sort_unstable();
+            ids.dedup();
+        }
+        // Equal filters share a feed and an index.
+        filter.types.sort_unstable();
+        filter.effects.sort_unstable();
         let mark = replica.tail().mark();
         // Entries that retention has deleted may still be in memory. They count as deleted.
         let kept = |index: &u64| *index >= replica.log().history_start();
         let next_index = if offset >= mark.end_offset {
             mark.next_index
         } else if let Some(index) = replica.tail().index_of_offset(offset).filter(kept) {
+            index
+        } else if !filter.players.is_empty()
+            && let Some((index, earliest)) = known_earliest(&replica, mark)
+            && offset == earliest
+        {
+            // The search on disk would cost more than the rest of an indexed read.
             index
         } else {
             let place = replica.place_to_read().await;
@@ -101,7 +103,44 @@ impl EventReader {
             next_offset: offset,
             kept: None,
             read_bytes: 0,
+            known: Matches::default(),
+            subscription: None,
+            player_index: None,
         })
+    }
+
+    /// Uses and extends the index of players' events, if the filter names players.
+    pub(crate) fn with_player_index(mut self) -> Self {
+        let indexes = &self.replica.budgets.player_indexes;
+        self.player_index = indexes.of(self.replica.log().id(), &self.filter);
+        self
+    }
+
+    /// Has new entries matched for this reader from now on. Without a filter, all events match.
+    pub(crate) fn subscribe(&mut self) {
+        if self.filter != Filter::default() {
+            self.subscription = Some(Subscription::new(self.replica.clone(), &self.filter));
+        }
+    }
+
+    /// Returns the end up to which a subscriber reads next.
+    pub(crate) fn subscribed_end(&mut self) -> AppliedMark {
+        match &mut self.subscription {
+            Some(subscription) => subscription.mark(),
+            None => self.replica.tail().mark(),
+        }
+    }
+
+    /// Waits until there may be a new event for a subscriber that has reached its end.
+    pub(crate) async fn wait_for_match(&mut self) {
+        match &mut self.subscription {
+            Some(subscription) => subscription.matched().await,
+            None => {
+                self.replica
+                    .wait_for_events(&self.filter, self.next_offset)
+                    .await
+            }
+        }
     }
 
     /// Returns the offset to resume from: every matching event below it has been delivered.
@@ -123,14 +162,21 @@ impl EventReader {
     /// Passes the matching events up to `end` to `sink`, in order and each with its log index.
     /// Stops early when the sink is full. Returns whether `end` was reached.
     ///
-    /// Reads at most [`limits::LOG_READ_BYTES_MAX`] of log, so that the caller can report
+    /// Does only one `step`, so that other readers get their turn, and the caller can report
     /// progress even if few events match.
     pub(crate) async fn next_chunk(
         &mut self,
         end: AppliedMark,
+        step: Step,
         mut sink: impl FnMut(u64, &CommittedEvent<'_>) -> Flow,
     ) -> Result<bool, ReadEventsError> {
-        let mut budget = limits::LOG_READ_BYTES_MAX;
+        let (mut budget, _turn) = match step {
+            Step::Short => (limits::SHORT_STEP_BYTES_MAX, None),
+            Step::Long => {
+                let turn = self.replica.budgets.read_pool.take_turn().await;
+                (limits::LONG_STEP_BYTES_TARGET, Some(turn))
+            }
+        };
         let mut kept = self.kept.take();
         let view = {
             let machine = self.replica.machine();
@@ -138,33 +184,46 @@ impl EventReader {
         };
         let mut blanker = view.as_ref().map(Blanker::new);
         while self.skip_to_concerned(end.next_index) {
+            let is_scan = !self.known.covers(self.next_index);
+            if budget == 0 {
+                return Ok(false);
+            }
             // Entries read from disk count against the memory budget until they are
             // delivered.
-            let (entries, last, room) = match self.replica.tail().get(self.next_index) {
+            let (entries, room) = match self.replica.tail().get(self.next_index) {
                 TailLookup::NotYet => break,
                 TailLookup::Entry(entry) => {
-                    budget = budget.saturating_sub(entry.data.len().max(1));
-                    let entry = ReadEntry {
-                        index: entry.index(),
-                        data: entry.data.clone(),
-                        record: entry.record.clone(),
-                    };
-                    (vec![entry], budget == 0, None)
+                    if step == Step::Short && is_scan && entry.data.len() > budget {
+                        return Ok(false);
+                    }
+                    (vec![ReadEntry::from(&*entry)], None)
                 }
-                TailLookup::Older => match kept.take() {
-                    Some((entry, room)) => (vec![entry], false, Some(room)),
+                TailLookup::Older if step == Step::Short && is_scan => return Ok(false),
+                TailLookup::Older => match kept
+                    .take()
+                    .filter(|(entry, _)| entry.index == self.next_index)
+                {
+                    Some((entry, room)) => (vec![entry], Some(room)),
                     None => {
-                        let range = self.next_index..end.next_index;
-                        let (entries, place) = self.read_concerned(range).await?;
-                        (entries, true, Some(place))
+                        let short = &self.replica.budgets.short_steps_on_disk;
+                        let waiting = (step == Step::Short).then(|| short.try_acquire());
+                        if let Some(Err(_)) = waiting {
+                            return Ok(false);
+                        }
+                        let (entries, place) = self.read_concerned(end.next_index).await?;
+                        if is_scan || entries.is_empty() {
+                            budget = 0;
+                        }
+                        (entries, Some(place))
                     }
                 },
             };
             for entry in entries {
                 if entry.index > self.next_index {
                     self.read_bytes += limits::READ_RUN_COST_BYTES;
+                    self.skip_to(entry.index);
                 }
-                self.next_index = entry.index;
+                budget = budget.saturating_sub(self.cost_of(&entry));
                 if self.deliver(&entry, &mut blanker, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
                         drop(room);
@@ -175,12 +234,18 @@ impl EventReader {
                 self.next_index = entry.index + 1;
                 self.read_bytes += entry.data.len();
             }
-            if last {
-                return Ok(self.next_index >= end.next_index);
-            }
         }
         self.next_offset = self.next_offset.max(end.end_offset);
         Ok(true)
+    }
+
+    /// Advances to `end` if that needs no entry to be read. Returns whether it has.
+    pub(crate) fn skip_to_end(&mut self, end: AppliedMark) -> bool {
+        let reached = !self.skip_to_concerned(end.next_index);
+        if reached {
+            self.next_offset = self.next_offset.max(end.end_offset);
+        }
+        reached
     }
 
     /// Whether the indexes of hunts and of topics can rule entries out.
@@ -188,53 +253,83 @@ impl EventReader {
         !self.filter.hunts.is_empty() || self.filter.is_of_topics()
     }
 
-    /// Like [`read_disk`], but leaves out the wide gaps between the entries that can match.
-    async fn read_concerned(
-        &self,
-        range: Range<u64>,
-    ) -> Result<(Vec<ReadEntry>, OwnedSemaphorePermit), ReadEventsError> {
-        if !self.can_skip() {
-            return read_disk(&self.replica, range).await;
+    /// Returns the work of passing `entry`, as the bytes of log that take as long to scan.
+    fn cost_of(&self, entry: &ReadEntry) -> usize {
+        let bytes = entry.data.len();
+        if self.known.covers(entry.index) {
+            let events = self.known.in_entry(entry.index).len();
+            (1 + events) * limits::STEP_ITEM_COST_BYTES + bytes / limits::SCAN_TO_LOAD_RATIO
+        } else {
+            limits::STEP_ITEM_COST_BYTES + bytes
         }
-        let place = self.replica.place_to_read().await;
-        let (replica, filter) = (self.replica.clone(), self.filter.clone());
-        huntlog_raft::blocking::spawn_blocking(move || {
-            let next_concerned = |index| replica.machine().view().next_concerned(&filter, index);
-            let (mut entries, mut bytes_left) = (Vec::new(), limits::READ_MESSAGE_BYTES_TARGET);
-            for run in runs(range, next_concerned).take(limits::READ_RUNS_MAX) {
-                let read = match read_entries(&replica, run.clone(), bytes_left) {
-                    // The next call meets the error, after these entries are delivered.
-                    Err(_) if !entries.is_empty() => break,
-                    read => read?,
-                };
-                let is_whole = read.len() as u64 == run.end - run.start;
-                let bytes = read
-                    .iter()
-                    .map(|entry| entry.data.len() + entry.record.len())
-                    .sum();
-                bytes_left = bytes_left.saturating_sub(bytes);
-                entries.extend(read);
-                if !is_whole || bytes_left == 0 {
-                    break;
-                }
-            }
-            Ok((entries, place))
-        })
-        .await?
     }
 
-    /// Skips the entries that the indexes of hunts and of topics rule out. Returns false when no
-    /// entry is left before `end_index`.
-    fn skip_to_concerned(&mut self, end_index: u64) -> bool {
-        if self.can_skip() && self.next_index < end_index {
-            let next = self
-                .replica
-                .machine()
-                .view()
-                .next_concerned(&self.filter, self.next_index);
-            self.next_index = next.unwrap_or(end_index).min(end_index);
+    /// Reads the next entries that can match from the disk.
+    async fn read_concerned(
+        &self,
+        end_index: u64,
+    ) -> Result<(Vec<ReadEntry>, OwnedSemaphorePermit), ReadEventsError> {
+        let range = self.next_index..end_index;
+        if self.known.covers(range.start) {
+            let known = self.known.clone();
+            let range = range.start..range.end.min(known.end_index);
+            read_wanted(&self.replica, range, move |index| known.next_index(index)).await
+        } else if self.can_skip() {
+            let (replica, filter) = (self.replica.clone(), self.filter.clone());
+            let next = move |index| replica.machine().view().next_concerned(&filter, index);
+            read_wanted(&self.replica, range, next).await
+        } else {
+            read_disk(&self.replica, range, self.replica.place_to_read().await).await
         }
-        self.next_index < end_index
+    }
+
+    /// Skips the entries that are known to have no match. Returns false when no entry is left
+    /// before `end_index`.
+    fn skip_to_concerned(&mut self, end_index: u64) -> bool {
+        while self.next_index < end_index {
+            let next = self.next_concerned().min(end_index);
+            if next == self.next_index {
+                return true;
+            }
+            self.skip_to(next);
+        }
+        false
+    }
+
+    /// Returns the next entry that the known matches do not rule out. Beyond them, asks the indexes
+    /// of hunts and of topics.
+    fn next_concerned(&mut self) -> u64 {
+        let index = self.next_index;
+        if !self.known.covers(index) {
+            let of_feed = self.subscription.as_ref().and_then(|feed| feed.find(index));
+            let of_players = || {
+                self.player_index
+                    .as_ref()?
+                    .find(&self.filter.players, index)
+            };
+            self.known = of_feed.or_else(of_players).unwrap_or_default();
+        }
+        if self.known.covers(index) {
+            return self.known.next_index(index).unwrap_or(self.known.end_index);
+        }
+        if !self.can_skip() {
+            return index;
+        }
+        let machine = self.replica.machine();
+        // The state of a replica that has been unloaded rules nothing out.
+        let applied_end = machine.view().last_applied().map_or(0, |id| id.index + 1);
+        let next = machine.view().next_concerned(&self.filter, index);
+        next.unwrap_or(applied_end.max(index))
+    }
+
+    fn skip_to(&mut self, index: u64) {
+        // Known matches say nothing of other players, but the indexes of hunts and of topics do.
+        if !self.known.covers(self.next_index)
+            && let Some(players) = &self.player_index
+        {
+            players.add_gap(self.next_index..index);
+        }
+        self.next_index = index;
     }
 
     /// Keeps an entry in memory for the next message, if there is room. Otherwise it is
@@ -257,15 +352,29 @@ impl EventReader {
     ) -> Result<Flow, ReadEventsError> {
         let index = entry.index;
         let decode = |source| ReadEventsError::Decode { index, source };
+        if !self.known.covers(index)
+            && let Some(players) = &self.player_index
+            && let Some(own) = players.add_entry(entry, &self.filter.players)
+        {
+            self.known = own;
+        }
         if entry.data.is_empty() {
             return Ok(Flow::More);
         }
         let header = RecordHeader::decode(&entry.record).map_err(decode)?;
-        let events =
-            committed::events_from(&entry.data, &entry.record, self.next_offset, &self.filter)
-                .map_err(decode)?;
+        let (data, record) = (&entry.data, &entry.record);
+        let events = if self.known.covers(index) {
+            let places = self.known.in_entry(index).iter();
+            Either::Left(places.map(|place| place.bookmark.event(data, record)))
+        } else {
+            let scan = committed::events_from(data, record, self.next_offset, &self.filter);
+            Either::Right(scan.map_err(decode)?)
+        };
         for event in events {
             let mut event = event.map_err(decode)?;
+            if event.offset < self.next_offset {
+                continue;
+            }
             if let Some(blanker) = blanker {
                 blanker.blank(&mut event);
             }
@@ -280,150 +389,8 @@ impl EventReader {
     }
 }
 
-/// Reads as many entries from the disk as one message holds. The returned permit accounts
-/// for their memory: keep it as long as the entries.
-pub(super) async fn read_disk(
-    replica: &Arc<Replica>,
-    range: Range<u64>,
-) -> Result<(Vec<ReadEntry>, OwnedSemaphorePermit), ReadEventsError> {
-    let place = replica.place_to_read().await;
-    let replica = replica.clone();
-    huntlog_raft::blocking::spawn_blocking(move || {
-        // Read only enough for one message. Most further entries would be discarded and read again.
-        Ok((
-            read_entries(&replica, range, limits::READ_MESSAGE_BYTES_TARGET)?,
-            place,
-        ))
-    })
-    .await?
-}
-
-fn read_entries(
-    replica: &Replica,
-    Range { start, end }: Range<u64>,
-    max_bytes: usize,
-) -> Result<Vec<ReadEntry>, ReadEventsError> {
-    let log = replica.log();
-    let entries = log.read_history(start..end, max_bytes)?;
-    let end = entries.last().map_or(start, |entry| entry.id.index + 1);
-    let records = log.records(start..end, limits::RECORDS_READ_BYTES_MAX)?;
-    // There may be fewer records than entries only if the read hit its size limit. Otherwise a
-    // record is missing.
-    let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
-    if records.len() < entries.len() && bytes < limits::RECORDS_READ_BYTES_MAX {
-        let index = start + records.len() as u64;
-        return Err(ReadEventsError::NoRecord { index });
-    }
-    entries
-        .into_iter()
-        .zip(records)
-        .map(|(entry, (index, record))| {
-            Ok(ReadEntry {
-                index,
-                data: entry_data(&entry.payload)?.cloned().unwrap_or_default(),
-                record: cut_record(replica, index, record)?,
-            })
-        })
-        .collect()
-}
-
-/// Returns the record, cut to the present size limit. Releases before 0.3.0 stored the
-/// names of all unlocked clues in a record, up to a gigabyte. Such a record is replaced on
-/// disk when it is first read.
-pub(super) fn cut_record(
-    replica: &Replica,
-    index: u64,
-    record: Bytes,
-) -> Result<Bytes, ReadEventsError> {
-    let cut = record::cut_record(&record);
-    let Some(cut) = cut.map_err(|source| ReadEventsError::Decode { index, source })? else {
-        return Ok(record);
-    };
-    warn_of_cut_record(replica.log().id(), index);
-    replica.log().put_records(vec![(index, cut.clone())])?;
-    Ok(cut)
-}
-
-/// Returns the first offset whose event this node can read.
-pub(in crate::partition) async fn earliest_offset(
-    replica: &Arc<Replica>,
-) -> Result<u64, ReadEventsError> {
-    let mark = replica.tail().mark();
-    // Use the cached offset: every hello needs it for every partition, and it rarely changes.
-    let known = *replica.earliest_read.lock();
-    if let Some((index, offset)) = known
-        && index == earliest_index(replica, mark)
-    {
-        return Ok(offset);
-    }
-    let place = replica.place_to_read().await;
-    let replica = replica.clone();
-    huntlog_raft::blocking::spawn_blocking(move || {
-        let _place = place;
-        let (index, offset) = earliest_on_disk(&replica, mark)?;
-        *replica.earliest_read.lock() = Some((index, offset));
-        Ok(offset)
-    })
-    .await?
-}
-
-/// Returns the log index and the offset at which the contiguous applied entries on disk begin.
-/// If a peer's snapshot was installed, this is the first entry after the snapshot. That entry
-/// may not exist yet.
-fn earliest_on_disk(replica: &Replica, mark: AppliedMark) -> Result<(u64, u64), ReadEventsError> {
-    let first = earliest_index(replica, mark);
-    if first >= mark.next_index {
-        return Ok((mark.next_index, mark.end_offset));
-    }
-    Ok((first, record_header(replica, first)?.first_offset))
-}
-
-/// Returns the log index of [`earliest_on_disk`], without reading the disk.
-pub(super) fn earliest_index(replica: &Replica, mark: AppliedMark) -> u64 {
-    let log = replica.log();
-    let start = log.history_start();
-    let gaps = log.missing_records(start..mark.next_index);
-    gaps.last().map_or(start, |gap| gap.end)
-}
-
-fn record_header(replica: &Replica, index: u64) -> Result<RecordHeader, ReadEventsError> {
-    let record = replica
-        .log()
-        .record(index)?
-        .ok_or(ReadEventsError::NoRecord { index })?;
-    let record = cut_record(replica, index, record)?;
-    RecordHeader::decode(&record).map_err(|source| ReadEventsError::Decode { index, source })
-}
-
-/// Finds the entry that holds `offset`, by binary search over the records.
-fn index_on_disk(
-    replica: &Replica,
-    offset: u64,
-    mark: AppliedMark,
-) -> Result<u64, ReadEventsError> {
-    let (start, earliest) = earliest_on_disk(replica, mark)?;
-    if offset < earliest {
-        return Err(ReadEventsError::BeforeHistory {
-            asked: offset,
-            earliest,
-        });
-    }
-    let (mut low, mut high) = (start, mark.next_index);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let header = record_header(replica, middle)?;
-        if header.first_offset + header.accepted <= offset {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    Ok(low)
-}
-
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
     use huntlog_machine::limits::{CLUES_MAX, ID_BYTES_MAX};
     use huntlog_machine::{
         Applied, Batch, Clue, Event, EventKind, HuntDefinition, answer_hash, encode_batch,
@@ -520,7 +487,11 @@ mod tests {
                 read += 1;
                 Flow::More
             };
-            if reader.next_chunk(end, count).await.expect("it is whole") {
+            if reader
+                .next_chunk(end, Step::Long, count)
+                .await
+                .expect("it is whole")
+            {
                 break;
             }
         }
@@ -585,7 +556,12 @@ mod tests {
             .await
             .expect("it is kept");
         let full = |_: u64, _: &CommittedEvent<'_>| Flow::Full;
-        assert!(!reader.next_chunk(end, full).await.expect("it is whole"));
+        assert!(
+            !reader
+                .next_chunk(end, Step::Long, full)
+                .await
+                .expect("it is whole")
+        );
         // From now on no reader gets a permit to read the disk.
         let mut places = Vec::new();
         for _ in 0..limits::DISK_READS_MAX {
@@ -593,8 +569,14 @@ mod tests {
         }
         for read in 1..=PLAYERS as u64 {
             assert_eq!(reader.next_offset(), first + read);
-            let step = reader.next_chunk(end, full).now_or_never();
-            let reached = step.expect("nothing is waited for").expect("it is whole");
+            let step = tokio::time::timeout(
+                limits::READER_STALL_MAX,
+                reader.next_chunk(end, Step::Long, full),
+            )
+            .await;
+            let reached = step
+                .expect("the disk is not waited for")
+                .expect("it is whole");
             assert_eq!(reached, read == PLAYERS as u64);
         }
         let all = disk.replica.room_to_keep(limits::ENTRIES_KEPT_BYTES_MAX);

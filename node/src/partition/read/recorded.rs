@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use huntlog_machine::{BatchOutcome, BatchResult, DecodeError, EncodedCommand, record};
 
-use super::reader::{ReadEventsError, read_disk};
+use super::disk::{ReadEventsError, read_disk};
 use super::tail::TailLookup;
 use crate::partition::replica::Replica;
 
@@ -54,7 +54,8 @@ async fn recorded_outcome(
             record::batch_outcome(log_index, &entry.data, &entry.record, &command)
         }
         TailLookup::Older | TailLookup::NotYet => {
-            let (entries, _place) = read_disk(replica, log_index..log_index + 1).await?;
+            let place = replica.urgent_place_to_read().await;
+            let (entries, _place) = read_disk(replica, log_index..log_index + 1, place).await?;
             let entry = entries.first().ok_or(RecordedOutcomeError::Elsewhere)?;
             record::batch_outcome(log_index, &entry.data, &entry.record, &command)
         }
@@ -64,7 +65,7 @@ async fn recorded_outcome(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use huntlog_raft::NodeId;
+    use huntlog_raft::{AppliedEntry, ApplyObserver as _, NodeId};
 
     use huntlog_machine::{
         Applied, Batch, CommandResult, EntryBuilder, Event, EventKind, Limits, LogId, Machine,
@@ -75,6 +76,7 @@ pub(super) mod tests {
     use tempfile::TempDir;
 
     use super::*;
+    use crate::partition::Budgets;
     use crate::partition::write::LogClock;
     use crate::telemetry::Metrics;
 
@@ -82,38 +84,65 @@ pub(super) mod tests {
     pub(in crate::partition) struct OnDisk {
         pub(in crate::partition) replica: Arc<Replica>,
         log: PartitionLog,
-        machine: Machine,
+        machine: Arc<RwLock<Machine>>,
+        pub(in crate::partition) stamp_ms: u64,
         _dir: TempDir,
     }
 
     impl OnDisk {
         pub(in crate::partition) fn new() -> Self {
+            Self::with_budgets(Budgets::default())
+        }
+
+        pub(in crate::partition) fn with_budgets(budgets: Budgets) -> Self {
             let dir = tempfile::tempdir().expect("a directory");
             let (storage, _) = Storage::open(dir.path(), Options::default()).expect("it is fresh");
             let log = storage.partition(PartitionId(0));
-            let shown = Arc::new(RwLock::new(Machine::new(PartitionId(0), Limits::default())));
+            let machine = Arc::new(RwLock::new(Machine::new(PartitionId(0), Limits::default())));
             let metrics = Metrics::new("test", 1, "test").partition(PartitionId(0));
             let clock = Arc::new(LogClock::new(NodeId(1)));
             Self {
                 replica: Arc::new(Replica::new(
-                    shown,
+                    machine.clone(),
                     log.clone(),
                     clock,
-                    Default::default(),
+                    budgets,
                     metrics,
                 )),
                 log,
-                machine: Machine::new(PartitionId(0), Limits::default()),
+                machine,
+                stamp_ms: 0,
                 _dir: dir,
             }
         }
 
+        /// Applies an entry, and also shows it to the replica's readers.
+        pub(in crate::partition) fn apply_to_tail(
+            &mut self,
+            commands: &[EncodedCommand],
+        ) -> AppliedEntry {
+            let applied = self.apply(commands);
+            let index = applied.log_id.index;
+            let stored = self.log.read(index..index + 1, 1).expect("it is there");
+            let entry = || AppliedEntry {
+                log_id: applied.log_id,
+                data: stored[0].payload.clone(),
+                record: applied.record.clone(),
+                first_offset: applied.first_offset,
+                accepted: applied.accepted,
+                time_ms: applied.time_ms,
+            };
+            self.replica
+                .applied(entry(), &self.machine.read(), Default::default());
+            entry()
+        }
+
         pub(in crate::partition) fn apply(&mut self, commands: &[EncodedCommand]) -> Applied {
-            let mut entry = EntryBuilder::new(0, self.machine.view().digest());
+            let mut machine = self.machine.write();
+            let mut entry = EntryBuilder::new(self.stamp_ms, machine.view().digest());
             commands.iter().for_each(|command| entry.push(command));
             let payload = entry.finish();
-            let index = self
-                .machine
+            let index = machine
                 .view()
                 .last_applied()
                 .map_or(0, |last| last.index + 1);
@@ -123,7 +152,7 @@ pub(super) mod tests {
                 node_id: NodeId(node_id),
                 index,
             };
-            let applied = self.machine.apply(id, &payload).expect("the next entry");
+            let applied = machine.apply(id, &payload).expect("the next entry");
             let id = LogId {
                 term,
                 node_id: NodeId(node_id),

@@ -8,20 +8,40 @@ use huntlog_storage::{PartitionLog, Storage};
 
 use super::METRICS_INTERVAL;
 use crate::limits;
-use crate::partition::AppendBudget;
-use crate::telemetry::{Health, Metrics};
+use crate::partition::Budgets;
+use crate::routing::NodeContext;
+use crate::telemetry::Metrics;
 
 /// Interval at which the segments are counted. Counting briefly blocks the log writer.
 const LOG_SIZE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// Updates the node's own gauges periodically.
-pub(in crate::server) async fn sample(budget: AppendBudget, health: Health, metrics: Arc<Metrics>) {
+pub(in crate::server) async fn sample(context: Arc<NodeContext>) {
+    let (budgets, health, metrics) = (context.budgets(), context.health(), context.metrics());
     let mut rounds = tokio::time::interval(METRICS_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
-        metrics.node.in_flight_bytes.set(budget.used_bytes() as u64);
+        let in_flight_bytes = budgets.append_budget().used_bytes();
+        metrics.node.in_flight_bytes.set(in_flight_bytes as u64);
+        metrics
+            .readers
+            .queued_reads
+            .set(budgets.queued_reads() as u64);
         metrics.node.ready.set(u64::from(health.state().is_ready()));
+    }
+}
+
+/// Drops the indexes of players' events that are no longer needed, and measures the rest.
+pub(in crate::server) async fn evict_player_indexes(budgets: Budgets, context: Arc<NodeContext>) {
+    loop {
+        tokio::time::sleep(LOG_SIZE_INTERVAL).await;
+        let size_bytes = budgets.player_indexes.evict(|id| {
+            let partition = context.partitions().get(id);
+            partition.map_or(u64::MAX, |running| running.replica().log().history_start())
+        });
+        let metrics = &context.metrics().readers;
+        metrics.player_index_bytes.set(size_bytes as u64);
     }
 }
 

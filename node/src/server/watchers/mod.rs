@@ -9,7 +9,9 @@ mod warnings;
 use std::time::Duration;
 
 pub(super) use fatal::{watch_digests, watch_raft, watch_tasks};
-pub(super) use gauges::{keep_earlier_metrics, measure_directory, measure_log, sample};
+pub(super) use gauges::{
+    evict_player_indexes, keep_earlier_metrics, measure_directory, measure_log, sample,
+};
 pub(super) use keys::watch_keys;
 pub(super) use readiness::{await_partitions, become_ready, watch_leader};
 pub(super) use warnings::{

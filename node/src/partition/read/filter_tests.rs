@@ -1,0 +1,456 @@
+//! I46: whichever way a reader finds its events, it gets those of a plain filter over the whole log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use huntlog_machine::committed::{self, CommittedEvent, Filter};
+use huntlog_machine::{
+    Batch, Clue, EffectType, EncodedCommand, Event, EventKind, EventType, HuntDefinition,
+    LevelRange, Timestamp, answer_hash, encode_batch, encode_open_session, encode_raise_level,
+};
+use huntlog_raft::AppliedEntry;
+use parking_lot::Mutex;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::{Index, select, subsequence};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::recorded::tests::OnDisk;
+use super::*;
+use crate::limits;
+use crate::partition::Budgets;
+
+const HUNTS: &[&str] = &["north", "south"];
+const PLAYERS: &[&str] = &["ada", "bo", "cy"];
+const CLUES: &[&str] = &["1", "2", "3", "4"];
+/// The time at which the clock ends the second hunt.
+const END: Timestamp = Timestamp {
+    seconds: 1,
+    nanos: 0,
+};
+
+fn event(hunt: &str, player: &str, kind: EventKind) -> Event {
+    Event {
+        hunt: hunt.to_owned(),
+        player: player.to_owned(),
+        occurred_at: None,
+        kind,
+    }
+}
+
+fn guess(clue: &str, answer: &str) -> EventKind {
+    EventKind::ClueAttempted {
+        clue: clue.to_owned(),
+        answer: answer.to_owned(),
+    }
+}
+
+fn position(bytes: usize) -> EventKind {
+    EventKind::Custom {
+        type_name: "position".to_owned(),
+        payload: vec![0; bytes].into(),
+    }
+}
+
+fn guesses_of(player: &str) -> Filter {
+    Filter {
+        hunts: vec![HUNTS[0].to_owned()],
+        players: vec![player.to_owned()],
+        types: vec![EventType::ClueAttempted],
+        ..Filter::default()
+    }
+}
+
+fn describe(index: u64, committed: &CommittedEvent<'_>) -> String {
+    let mut short = committed.clone();
+    if let huntlog_machine::KindRef::Custom { payload, .. } = &mut short.event.kind {
+        *payload = &payload[..1];
+    }
+    format!("{index} {short:?}")
+}
+
+/// Waits until all other tasks are idle, since only then the paused clock advances.
+async fn settle() {
+    tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+/// Two running hunts.
+struct Game {
+    disk: OnDisk,
+    log: Vec<AppliedEntry>,
+    sequence: u64,
+}
+
+impl Game {
+    fn new(index_bytes_max: usize) -> Self {
+        let mut budgets = Budgets::default();
+        budgets.player_indexes = PlayerIndexes::new(index_bytes_max);
+        let mut game = Self {
+            disk: OnDisk::with_budgets(budgets),
+            log: Vec::new(),
+            sequence: 0,
+        };
+        game.apply(&[encode_open_session("s", b"a nonce")]);
+        game.apply(&[encode_raise_level(LevelRange::SUPPORTED.max)]);
+        for (hunt, ends_at) in HUNTS.iter().zip([None, Some(END)]) {
+            let clue = |id: &&str| Clue {
+                id: (*id).to_owned(),
+                answer_hashes: vec![answer_hash(b"", "right")],
+                ..Clue::default()
+            };
+            let definition = HuntDefinition {
+                clues: CLUES.iter().map(clue).collect(),
+                ends_at,
+                ..HuntDefinition::default()
+            };
+            let registered = EventKind::PlayerRegistered {
+                display_name: String::new(),
+                hidden: false,
+                early_by_ms: 0,
+            };
+            let mut events = vec![
+                event(hunt, "", EventKind::HuntCreated(Box::new(definition))),
+                event(hunt, "", EventKind::HuntStarted),
+            ];
+            events.extend(
+                PLAYERS
+                    .iter()
+                    .map(|player| event(hunt, player, registered.clone())),
+            );
+            game.append(vec![events]);
+        }
+        assert_eq!(game.end().end_offset, 10);
+        game
+    }
+
+    fn apply(&mut self, commands: &[EncodedCommand]) {
+        self.log.push(self.disk.apply_to_tail(commands));
+    }
+
+    /// Appends `batches` in one entry.
+    fn append(&mut self, batches: Vec<Vec<Event>>) {
+        let encode = |events| {
+            self.sequence += 1;
+            encode_batch(&Batch {
+                session: "s".to_owned(),
+                epoch: 0,
+                sequence: self.sequence,
+                expected: Vec::new(),
+                events,
+            })
+        };
+        let commands: Vec<_> = batches.into_iter().map(encode).collect();
+        self.apply(&commands);
+    }
+
+    fn end(&self) -> AppliedMark {
+        self.disk.replica.tail().mark()
+    }
+
+    fn plain_filter(&self, filter: &Filter, from_offset: u64) -> Vec<String> {
+        let mut found = Vec::new();
+        for entry in &self.log {
+            for committed in committed::events(&entry.data, &entry.record).expect("whole") {
+                let committed = committed.expect("whole");
+                if committed.offset >= from_offset && filter.matches(&committed) {
+                    found.push(describe(entry.index(), &committed));
+                }
+            }
+        }
+        found
+    }
+
+    async fn reader(&self, filter: &Filter, from_offset: u64) -> EventReader {
+        let reader = EventReader::new(self.disk.replica.clone(), from_offset, filter.clone());
+        reader.await.expect("it is kept").with_player_index()
+    }
+
+    /// Reads a player's guesses. Returns their number, and the bytes of the entries passed.
+    async fn read_guesses(&self, player: &str) -> (usize, usize) {
+        let mut reader = self.reader(&guesses_of(player), 0).await;
+        let found = read_to(&mut reader, self.end()).await;
+        (found.len(), reader.read_bytes())
+    }
+
+    fn index_bytes(&self, history_start: u64) -> usize {
+        self.disk
+            .replica
+            .budgets
+            .player_indexes
+            .evict(|_| history_start)
+    }
+}
+
+/// Reads as a page sender does, with pages of seven events.
+async fn read_to(reader: &mut EventReader, end: AppliedMark) -> Vec<String> {
+    let (mut found, mut step) = (Vec::new(), Step::Short);
+    loop {
+        let sink = |index, committed: &CommittedEvent<'_>| {
+            found.push(describe(index, committed));
+            if found.len() % 7 == 0 {
+                Flow::Full
+            } else {
+                Flow::More
+            }
+        };
+        if reader.next_chunk(end, step, sink).await.expect("readable") {
+            assert!(reader.next_offset() >= end.end_offset);
+            return found;
+        }
+        step = Step::Long;
+    }
+}
+
+/// A subscriber without a timer for progress, which would hide a missed wake-up.
+struct Subscriber {
+    filter: Filter,
+    from_offset: u64,
+    /// The events of the start, and of each wake-up.
+    received: Arc<Mutex<Vec<Vec<String>>>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl Subscriber {
+    async fn start(game: &Game, filter: Filter, from_offset: u64) -> Self {
+        let mut reader = game.reader(&filter, from_offset).await;
+        reader.subscribe();
+        let (received, mut end) = (Arc::<Mutex<Vec<_>>>::default(), game.end());
+        let shared = received.clone();
+        let _task = AbortOnDropHandle::new(tokio::spawn(async move {
+            loop {
+                let found = read_to(&mut reader, end).await;
+                shared.lock().push(found);
+                reader.wait_for_match().await;
+                end = reader.subscribed_end();
+            }
+        }));
+        Self {
+            filter,
+            from_offset,
+            received,
+            _task,
+        }
+    }
+}
+
+#[derive(Debug, Clone)]
+enum Action {
+    Append(Vec<Vec<Event>>),
+    /// More guesses than a feed lists.
+    Flood(&'static str),
+    /// An entry that is too large for a short step.
+    AppendLarge,
+    EndByClock,
+    EvictTail,
+    Read(Filter, Option<Index>),
+    Subscribe(Filter, Option<Index>),
+    Unsubscribe(Index),
+    /// Lets the other tasks run a little.
+    Yield,
+    Check,
+}
+
+fn any_filter() -> impl Strategy<Value = Filter> {
+    let ids = |ids| vec(select(ids).prop_map(str::to_owned), 0..3);
+    let types = prop_oneof![
+        Just(vec![]),
+        Just(vec![EventType::ClueAttempted]),
+        subsequence(
+            vec![
+                EventType::Custom,
+                EventType::HuntFinished,
+                EventType::PlayerRegistered
+            ],
+            1..3
+        ),
+    ];
+    let effects = select(vec![vec![], vec![], vec![EffectType::ClueSolved]]);
+    (ids(HUNTS), ids(PLAYERS), types, effects).prop_map(|(hunts, players, types, effects)| Filter {
+        hunts,
+        players,
+        types,
+        effects,
+    })
+}
+
+fn any_action() -> impl Strategy<Value = Action> {
+    let kind = prop_oneof![
+        4 => select(CLUES).prop_map(|clue| guess(clue, "Wrong")),
+        1 => select(CLUES).prop_map(|clue| guess(clue, "right")),
+        1 => Just(guess("rejected", "")),
+        2 => Just(position(1)),
+    ];
+    let events = (select(HUNTS), select(PLAYERS), kind)
+        .prop_map(|(hunt, player, kind)| event(hunt, player, kind));
+    let reader = || (any_filter(), any::<Option<Index>>());
+    prop_oneof![
+        10 => vec(vec(events, 1..4), 0..3).prop_map(Action::Append),
+        1 => select(PLAYERS).prop_map(Action::Flood),
+        1 => Just(Action::AppendLarge),
+        1 => Just(Action::EndByClock),
+        2 => Just(Action::EvictTail),
+        4 => reader().prop_map(|(filter, from)| Action::Read(filter, from)),
+        5 => reader().prop_map(|(filter, from)| Action::Subscribe(filter, from)),
+        1 => any::<Index>().prop_map(Action::Unsubscribe),
+        3 => Just(Action::Yield),
+        3 => Just(Action::Check),
+    ]
+}
+
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn check(index_bytes_max: usize, actions: Vec<Action>) {
+    let mut game = Game::new(index_bytes_max);
+    let mut subscribers = Vec::new();
+    for action in actions.into_iter().chain([Action::Check]) {
+        let offsets = usize::try_from(game.end().end_offset + 1).expect("few");
+        let offset = |from: Option<Index>| from.map_or(0, |from| from.index(offsets) as u64);
+        match action {
+            Action::Append(batches) => game.append(batches),
+            Action::Flood(player) => {
+                let wrong = event(HUNTS[0], player, guess(CLUES[0], "wrong"));
+                game.append(vec![vec![wrong; limits::FEED_PLACES_MAX + 1]]);
+            }
+            Action::AppendLarge => game.append(vec![vec![
+                event(HUNTS[0], "ada", position(limits::SHORT_STEP_BYTES_MAX)),
+                event(HUNTS[0], "bo", guess(CLUES[1], "wrong")),
+            ]]),
+            Action::EndByClock => game.disk.stamp_ms = 1_000,
+            Action::EvictTail => game.disk.replica.tail().reset(game.end()),
+            Action::Read(filter, from) => {
+                // The second reader uses what the first has indexed.
+                let other = Filter {
+                    players: vec!["bo".to_owned()],
+                    ..filter.clone()
+                };
+                for (filter, from_offset) in [(filter, offset(from)), (other, 0)] {
+                    let found =
+                        read_to(&mut game.reader(&filter, from_offset).await, game.end()).await;
+                    assert_eq!(
+                        found,
+                        game.plain_filter(&filter, from_offset),
+                        "I46: a read of {filter:?}"
+                    );
+                }
+            }
+            Action::Subscribe(filter, from) => {
+                subscribers.push(Subscriber::start(&game, filter, offset(from)).await)
+            }
+            Action::Unsubscribe(_) if subscribers.is_empty() => {}
+            Action::Unsubscribe(which) => drop(subscribers.remove(which.index(subscribers.len()))),
+            Action::Yield => tokio::task::yield_now().await,
+            Action::Check => {
+                settle().await;
+                for Subscriber {
+                    filter,
+                    from_offset,
+                    received,
+                    ..
+                } in &subscribers
+                {
+                    let expected = game.plain_filter(filter, *from_offset);
+                    assert_eq!(
+                        received.lock().concat(),
+                        expected,
+                        "I46: a subscriber of {filter:?}"
+                    );
+                }
+            }
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn readers_and_subscribers_get_the_events_of_a_plain_filter(
+        index_bytes_max in select(vec![0, 4_000, usize::MAX, usize::MAX]),
+        actions in vec(any_action(), 1..50),
+    ) {
+        crate::server::tests::plant_named_bug();
+        check(index_bytes_max, actions);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_wakes_only_for_its_own_events() {
+    let mut game = Game::new(0);
+    let ada = Subscriber::start(&game, guesses_of("ada"), 0).await;
+    for (player, kind) in [
+        ("bo", guess("1", "no")),
+        ("ada", position(1)),
+        ("ada", guess("1", "no")),
+        ("cy", guess("1", "no")),
+    ] {
+        game.append(vec![vec![event("north", player, kind)]]);
+        settle().await;
+    }
+    let counts: Vec<_> = ada.received.lock().iter().map(Vec::len).collect();
+    assert_eq!(counts, [0, 1]);
+    drop(ada);
+    settle().await;
+    assert_eq!(
+        Arc::strong_count(&game.disk.replica),
+        1,
+        "the matching task has ended"
+    );
+}
+
+/// Returns a game in which ada has guessed once, and bo 100 times, both among positions.
+fn played(index_bytes_max: usize) -> Game {
+    let mut game = Game::new(index_bytes_max);
+    for player in ["bo"; 100].into_iter().chain(["ada"]) {
+        game.append(vec![vec![
+            event("north", "ada", position(1)),
+            event("north", player, guess("1", "no")),
+        ]]);
+    }
+    game
+}
+
+#[tokio::test(start_paused = true)]
+async fn after_one_scan_a_player_reads_only_its_own_entries() {
+    let game = played(usize::MAX);
+    game.disk.replica.tail().reset(game.end());
+    assert_eq!(game.read_guesses("bo").await.0, 100);
+    let own_bytes = game.log.last().expect("entries").data.len();
+    assert_eq!(game.read_guesses("ada").await, (1, own_bytes));
+    assert_eq!(game.read_guesses("cy").await, (0, 0));
+
+    assert!(game.index_bytes(50) > 0);
+    tokio::time::advance(limits::PLAYER_INDEX_UNUSED_MAX).await;
+    assert_eq!(game.index_bytes(0), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_index_stops_growing_until_retention_outdates_it() {
+    let game = played(2_000);
+    assert_eq!(game.read_guesses("bo").await.0, 100);
+    assert!((2_000..2_500).contains(&game.index_bytes(0)));
+    assert_eq!(game.index_bytes(50), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_list_of_places_is_read_whole() {
+    let mut game = Game::new(usize::MAX);
+    let count = limits::PLAYER_INDEX_MATCHES_TARGET * 2 / 3;
+    for _ in 0..3 {
+        game.append(vec![vec![event("north", "bo", guess("1", "no")); count]]);
+    }
+    assert_eq!(game.read_guesses("ada").await.0, 0);
+    assert_eq!(game.read_guesses("bo").await.0, 3 * count);
+}
+
+/// After a snapshot is installed, the entries before it cannot be matched.
+#[tokio::test(start_paused = true)]
+async fn entries_that_cannot_be_matched_are_left_to_the_subscribers() {
+    let game = Game::new(0);
+    let (replica, before) = (&game.disk.replica, game.end());
+    let mut subscription = fan_out::Subscription::new(replica.clone(), &guesses_of("ada"));
+    replica.tail().reset(AppliedMark {
+        next_index: before.next_index + 5,
+        ..before
+    });
+    let woken = tokio::time::timeout(Duration::from_secs(1), subscription.matched());
+    woken.await.expect("it wakes");
+    assert_eq!(subscription.mark(), game.end());
+    assert!(subscription.find(before.next_index).is_none());
+}

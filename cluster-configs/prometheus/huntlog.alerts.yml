@@ -573,13 +573,13 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#folds_refused
       - alert: HuntlogNearLimit
-        expr: 'huntlog:limit_used:ratio{what!~".*_bytes"} > 0.8'
+        expr: 'huntlog:limit_used:ratio{what!~"(in_flight|memory)_bytes"} > 0.8'
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
+          summary: "Sessions, idempotency keys, hunts, subscribers, reads, connections or the index of players' events are near their limit"
+          description: "At the limit new ones are refused, or displace idle ones. With a full index, reads of a player's events scan the log. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure
@@ -799,7 +799,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node is near its limit of open files and connections"
-          description: "At the limit it accepts no connection and writes no snapshot. Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the node."
+          description: "At the limit it accepts no connection and writes no snapshot. Raise the limit (systemd's `LimitNOFILE`) to 65,536, and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#descriptors_near_limit
       - alert: HuntlogDescriptorLimitLow
@@ -809,7 +809,7 @@ groups:
           severity: info
         annotations:
           summary: "A node's limit of open files leaves room for few clients"
-          description: "Beyond that number, idle connections are closed and new ones wait. Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the node."
+          description: "Beyond that number, idle connections are closed and new ones wait. Raise the limit (systemd's `LimitNOFILE`) to 65,536, and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#descriptor_limit_low
       - alert: HuntlogErrorsLogged

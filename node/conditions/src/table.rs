@@ -507,9 +507,10 @@ conditions! {
         command: "huntctl top",
     }
     NearLimit = "near_limit", Warning {
-        meaning: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near \
-            their limit",
-        impact: "At the limit new ones are refused, or displace idle ones.",
+        meaning: "Sessions, idempotency keys, hunts, subscribers, reads, connections or the index \
+            of players' events are near their limit",
+        impact: "At the limit new ones are refused, or displace idle ones. With a full index, \
+            reads of a player's events scan the log.",
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Keys \
             last a day: send frequent events, such as positions, with the short window. For room for \
             hunts, delete old ones or add a pool.",
@@ -675,14 +676,14 @@ conditions! {
     DescriptorsNearLimit = "descriptors_near_limit", Warning {
         meaning: "A node is near its limit of open files and connections",
         impact: "At the limit it accepts no connection and writes no snapshot.",
-        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the \
+        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 65,536, and restart the \
             node.",
         command: "prlimit --nofile --pid \"$(pidof -s huntlog-node)\"",
     }
     DescriptorLimitLow = "descriptor_limit_low", Info {
         meaning: "A node's limit of open files leaves room for few clients",
         impact: "Beyond that number, idle connections are closed and new ones wait.",
-        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 16,384, and restart the \
+        next_step: "Raise the limit (systemd's `LimitNOFILE`) to 65,536, and restart the \
             node.",
         command: "prlimit --nofile --pid \"$(pidof -s huntlog-node)\"",
     }

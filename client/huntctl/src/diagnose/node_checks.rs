@@ -270,7 +270,8 @@ pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
     let limits = node.metrics.by_label("huntlog_limit", "what").into_iter();
     joined(
         limits
-            .filter(|(what, _)| !what.ends_with("_bytes"))
+            // These two have conditions of their own.
+            .filter(|(what, _)| !matches!(*what, "in_flight_bytes" | "memory_bytes"))
             .filter_map(|(what, limit)| {
                 let gauge = format!("huntlog_{what}");
                 let each = node.metrics.by_partition(&gauge);

@@ -196,7 +196,9 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         FoldsRefused => ("0m", "increase(huntlog_folds_refused_total[10m]) > 0"),
         NearLimit => (
             "5m",
-            &format!("huntlog:limit_used:ratio{{what!~'.*_bytes'}} > {LIMIT_RATIO}"),
+            &format!(
+                "huntlog:limit_used:ratio{{what!~'(in_flight|memory)_bytes'}} > {LIMIT_RATIO}"
+            ),
         ),
         Insecure | TlsPermissive => ("1h", &reported),
         // The delay allows for files being replaced one by one, and node by node.

@@ -255,6 +255,9 @@ const HUNTS: &[PanelRow] = &[
         graph("Subscribers disconnected", "cps", "{{instance}}",
             "rate(huntlog_subscribers_dropped_total{@}[~])")
             .runbook(SubscribersDropped),
+        graph("Queued reads", "short", "{{instance}}",
+            "huntlog_queued_reads{@}")
+            .runbook(NearLimit),
         graph("Open reads", "short", "{{instance}}",
             "huntlog_reads{@}")
             .runbook(NearLimit),

@@ -1,34 +1,85 @@
-//! Paged reading of a scoreboard.
+//! Paged reading of a hunt's scoreboard and of its players. All pages show one moment.
 
-use huntlog_client::{CallError, Client, proto};
+use huntlog_client::{Client, proto};
+
+use crate::failure::Failure;
+use crate::output;
 
 /// The maximum number of rows to request at once.
 const PAGE: u32 = 10_000;
+const PLAYERS_PAGE: u32 = 1_000;
+/// The number of times that a scoreboard is begun. A change of leader spoils one attempt.
+const ATTEMPTS: usize = 5;
 
-/// Fetches the best `limit` rows (all when 0). Returns the last page with the rows of all pages.
+/// Fetches the best `limit` rows (all when 0), as one page.
 pub(crate) async fn fetch(
     client: &Client,
     hunt: &str,
     limit: u64,
     at: Option<proto::Moment>,
-) -> Result<proto::GetScoreboardResponse, CallError> {
+) -> Result<proto::GetScoreboardResponse, Failure> {
     let wanted = if limit == 0 { u64::MAX } else { limit };
-    let mut rows = Vec::new();
-    loop {
-        let left = wanted - rows.len() as u64;
-        let request = proto::GetScoreboardRequest {
-            partition: client.partition(),
+    let page_after = |skip: u64, view_revision| {
+        client.scoreboard(proto::GetScoreboardRequest {
             hunt: hunt.to_owned(),
-            page_size: u32::try_from(left).unwrap_or(PAGE).min(PAGE),
-            skip: rows.len() as u64,
+            page_size: u32::try_from(wanted - skip).unwrap_or(PAGE).min(PAGE),
+            skip,
             at,
+            view_revision: (wanted > u64::from(PAGE)).then_some(view_revision),
             ..Default::default()
-        };
-        let mut page = client.scoreboard(request).await?;
-        let got = page.rows.len();
-        rows.append(&mut page.rows);
-        if got == 0 || rows.len() as u64 >= wanted.min(page.total) {
-            return Ok(proto::GetScoreboardResponse { rows, ..page });
+        })
+    };
+    'attempts: for _ in 0..ATTEMPTS {
+        let mut board = page_after(0, 0).await?;
+        while (board.rows.len() as u64) < wanted.min(board.total) {
+            let page = page_after(board.rows.len() as u64, revision(board.as_of)).await?;
+            let is_same =
+                revision(page.as_of) == revision(board.as_of) && page.total == board.total;
+            if !is_same || page.rows.is_empty() {
+                continue 'attempts;
+            }
+            board.rows.extend(page.rows);
         }
+        return Ok(board);
     }
+    Err(Failure::Unavailable(format!(
+        "{hunt} changed between two pages in each of {ATTEMPTS} attempts; try again, and upgrade any \
+         node before 0.13.0, which cannot serve several pages from one moment"
+    )))
+}
+
+/// Fetches all players, as one page.
+pub(crate) async fn fetch_players(
+    client: &Client,
+    hunt: &str,
+    at: Option<proto::Moment>,
+) -> Result<proto::ListPlayersResponse, Failure> {
+    let page_at = |page_token, view_revision| {
+        client.players(proto::ListPlayersRequest {
+            hunt: hunt.to_owned(),
+            page_size: PLAYERS_PAGE,
+            page_token,
+            at,
+            view_revision: Some(view_revision),
+            ..Default::default()
+        })
+    };
+    let (mut list, mut is_mixed) = (page_at(String::new(), 0).await?, false);
+    while !list.next_page_token.is_empty() {
+        let page = page_at(list.next_page_token, revision(list.as_of)).await?;
+        is_mixed |= revision(page.as_of) != revision(list.as_of);
+        list.players.extend(page.players);
+        list.next_page_token = page.next_page_token;
+    }
+    // These pages go by id, so even mixed ones omit nobody.
+    if is_mixed {
+        output::warn(&[format!(
+            "{hunt} changed between two pages, so the ranks are from different moments"
+        )]);
+    }
+    Ok(list)
+}
+
+fn revision(as_of: Option<proto::AsOf>) -> u64 {
+    as_of.unwrap_or_default().revision
 }

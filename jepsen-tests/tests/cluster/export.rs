@@ -1,5 +1,7 @@
 //! Exports of events, scoreboards and guesses.
 
+use std::collections::BTreeSet;
+
 use huntlog_client::event;
 use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
@@ -136,4 +138,42 @@ async fn the_recorded_hunt_survives_a_round_trip() {
     run_text(&cluster, "replay recorded.csv --hunt recorded --batch 512").await;
     let messages = round_trip(&cluster, "recorded", " --clock occurred").await;
     assert_eq!(messages, "huntctl: exported 38508 attempts\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_of_several_pages_show_one_moment_during_play() {
+    const PLAYERS: usize = 12_000;
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let client = long_timeout_client(&cluster);
+    let producer = client.session("game").await.expect("opened");
+    let ids: Vec<_> = (0..PLAYERS).map(|number| format!("p{number}")).collect();
+    let mut events = vec![
+        event::hunt_created("h", hunt_of([clue("a", "x", 5), clue("b", "y", 5)])),
+        event::hunt_started("h"),
+    ];
+    events.extend(ids.iter().map(|id| event::player_registered("h", id, "")));
+    for batch in events.chunks(1_000) {
+        append_batch(&producer, batch.to_vec()).await;
+    }
+
+    // Each solve takes a player from the last page to the first.
+    let play = async {
+        for id in ids.iter().rev() {
+            append_batch(&producer, vec![event::clue_attempted("h", id, "a", "x")]).await;
+        }
+        std::future::pending().await
+    };
+    let list = async {
+        let board = run(&cluster, "hunt scoreboard h --limit 0").await.done();
+        let players = run(&cluster, "player list h").await.done();
+        [board["rows"].clone(), players]
+    };
+    let lists = tokio::select! { lists = list => lists, never = play => never };
+    for rows in &lists {
+        for field in ["player", "rank"] {
+            let rows = rows.as_array().expect("rows").iter();
+            let distinct: BTreeSet<_> = rows.map(|row| row[field].to_string()).collect();
+            assert_eq!(distinct.len(), PLAYERS, "{field}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::args::ExportFormat;
 use super::selection::{Selection, read_partition};
 use crate::failure::Failure;
-use crate::{lookup, output, progress, scoreboard};
+use crate::{lookup, output, progress};
 
 const WRITING: &str = "writing to standard output";
 
@@ -58,7 +58,12 @@ impl ExportFile {
 
 /// Checks that a hunt exists, or that it is deleted and still has events.
 async fn check_known(client: &Client, hunt: &str) -> Result<(), Failure> {
-    let Err(error) = scoreboard::fetch(client, hunt, 1, None).await else {
+    let request = proto::GetScoreboardRequest {
+        hunt: hunt.to_owned(),
+        page_size: 1,
+        ..Default::default()
+    };
+    let Err(error) = client.scoreboard(request).await else {
         return Ok(());
     };
     if matches!(&error, CallError::Refused(refusal) if refusal.reason == proto::ErrorReason::NotFound)

@@ -11,6 +11,7 @@ use crate::append::append_one;
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::scoreboard::fetch_players;
 use crate::{lookup, past};
 
 pub(crate) async fn run(
@@ -192,21 +193,8 @@ async fn list(
     hunt: String,
     at: Option<proto::Moment>,
 ) -> Result<(), Failure> {
-    let mut request = proto::ListPlayersRequest {
-        hunt,
-        page_size: 1_000,
-        at,
-        ..Default::default()
-    };
-    let mut players = Vec::new();
-    let as_of = loop {
-        let page = client.players(request.clone()).await?;
-        players.extend(page.players);
-        request.page_token = page.next_page_token;
-        if request.page_token.is_empty() {
-            break page.as_of;
-        }
-    };
+    let proto::ListPlayersResponse { players, as_of, .. } =
+        fetch_players(client, &hunt, at).await?;
     if format == Format::Json {
         return output::json(&players.iter().map(huntlog_json::player).collect());
     }

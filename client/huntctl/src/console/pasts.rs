@@ -155,7 +155,7 @@ async fn read(
         Clock::Occurred => Some(client.timeline(hunt).await?),
     };
     let board = scoreboard::fetch(client, hunt, CHART_PLAYERS, None).await;
-    let leaders = board.map_err(Failure::from)?.rows;
+    let leaders = board?.rows;
     let spacing = Frames::Count(CHART_FRAMES);
     let request = proto::GetScoreboardHistoryRequest {
         hunt: hunt.to_owned(),

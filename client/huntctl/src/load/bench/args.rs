@@ -328,7 +328,7 @@ pub(crate) struct RestartArguments {
 pub(crate) struct ConnectArguments {
     #[command(flatten)]
     pub common: CommonArguments,
-    /// The number of connections. A node holds 8,192 at most.
+    /// The number of connections, at most 8,192.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..=8_192))]
     pub connections: u16,
     /// The most connections that are being opened at one time [default: all].

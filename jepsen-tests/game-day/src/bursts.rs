@@ -102,6 +102,12 @@ pub(crate) async fn run(huntctl: &Path, options: &Options) -> Result<()> {
             }
             let guesses = Summary::of(&outcome.guesses);
             guesses.print("  guess");
+            // The readers then close all their connections at once, which is a burst of its own.
+            let samples = outcome.reads.iter().flat_map(|(_, samples)| samples);
+            let last_read = samples.map(|read| read.ended).max();
+            let ended_earlier = |guess: &&Sample| Some(guess.ended) <= last_read;
+            Summary::of(outcome.guesses.iter().filter(ended_earlier))
+                .print("  guess before the last read");
             longest_ms = longest_ms.max(guesses.max_ms);
         }
         println!(

@@ -144,7 +144,7 @@ async fn appends_go_on_while_every_kind_of_read_waits_for_the_pool() {
             for (kind, read) in &mut reads {
                 assert!(
                     read.now_or_never().is_none(),
-                    "I45: a {kind} ran outside the pool"
+                    "I45: the {kind} ran outside the pool"
                 );
             }
         }

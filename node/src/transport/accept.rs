@@ -4,7 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use huntlog_proto::keepalive::{Activity, Keepalive};
@@ -15,6 +15,7 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 use tonic::transport::server::Connected;
 
 use super::ConnectionInfo;
+use super::movable::poll_move_to_close;
 use crate::admission::{ConnectionAppends, ConnectionSlot, ConnectionSlots};
 use crate::auth::{ConnectionAuth, Handshake};
 use crate::platform::{ByteStream, Listen, Threads};
@@ -336,6 +337,9 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check_wanted(context)?;
+        if self.counted.is_some() {
+            ready!(poll_move_to_close());
+        }
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 

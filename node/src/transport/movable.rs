@@ -65,27 +65,23 @@ async fn run_on(current: Runtime, mut task: Task) -> Option<Task> {
     wants_to_move.await.then_some(task)
 }
 
-/// Asks for the calling task to run on `runtime`, and returns whether it does already. A task that
-/// cannot move, as in a test of a single service, counts as being there.
-fn request(runtime: Runtime) -> bool {
-    let is_there = PLACEMENT.try_with(|own| {
+/// Asks for the calling task to run on `runtime`, and is ready if it does. A task that cannot move, as
+/// in a test of a single service, counts as being there.
+fn poll_move_to(runtime: Runtime) -> Poll<()> {
+    let has_to_move = PLACEMENT.try_with(|own| {
         own.wanted.set(runtime);
-        own.current == runtime
+        own.current != runtime
     });
-    is_there.unwrap_or(true)
+    // No waker is needed, because `run` polls the task again after the move.
+    if has_to_move == Ok(true) {
+        Poll::Pending
+    } else {
+        Poll::Ready(())
+    }
 }
 
-/// Waits until the calling task runs on `runtime`.
 async fn move_to(runtime: Runtime) {
-    // No waker is needed, because `run` polls the task again after the move.
-    poll_fn(|_| {
-        if request(runtime) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
+    poll_fn(|_| poll_move_to(runtime)).await;
 }
 
 /// Continues the calling task in the read pool, after the reads that wait there.
@@ -99,6 +95,12 @@ pub(crate) async fn move_to_read_pool(context: &NodeContext) -> Result<(), ApiEr
         move_to(Runtime::ReadPool).await;
     }
     Ok(())
+}
+
+/// Moves the task of a client's connection to the read pool for its end. Closing a socket is costly,
+/// and thousands of readers can leave at once.
+pub(super) fn poll_move_to_close() -> Poll<()> {
+    poll_move_to(Runtime::ReadPool)
 }
 
 /// One request of an HTTP/1 connection. The next request can be an append, so the connection
@@ -115,6 +117,6 @@ impl Http1Request {
 
 impl Drop for Http1Request {
     fn drop(&mut self) {
-        request(Runtime::Main);
+        let _ = poll_move_to(Runtime::Main);
     }
 }

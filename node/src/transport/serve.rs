@@ -2,6 +2,7 @@
 //! it takes no executor, and reads need [`MovableTasks`].
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use tonic::{Status, TimeoutExpired};
 use tower::Service as _;
 use tower::util::BoxCloneSyncService;
 
-use super::movable::{Http1Request, MovableTasks, move_to_read_pool};
+use super::movable::{Http1Request, MovableTasks, move_to_read_pool, poll_move_to_close};
 use super::{Connection, ConnectionInfo};
 use crate::errors::Operation;
 use crate::routing::{NodeContext, QueuedSince, named_timeout};
@@ -111,6 +112,7 @@ async fn serve_connection(
         info: connection.connect_info(),
         is_http1: connection.is_http1,
     };
+    let is_client = service.info.share.is_some();
     let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
     let ended = match stop.run_until_cancelled(&mut serving).await {
         Some(ended) => ended,
@@ -121,6 +123,10 @@ async fn serve_connection(
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection failed");
+        // A stream's reader usually leaves in this way, without a shutdown.
+        if is_client {
+            poll_fn(|_| poll_move_to_close()).await;
+        }
     }
 }
 

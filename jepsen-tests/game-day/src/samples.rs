@@ -66,7 +66,7 @@ impl Summary {
             count,
             failures: errors.len(),
             first_error: errors.first().copied().cloned(),
-            mean_ms: latencies.iter().sum::<f64>() / count.max(1) as f64,
+            mean_ms: latencies.iter().sum::<f64>().abs() / count.max(1) as f64,
             p50_ms: percentile(50),
             p99_ms: percentile(99),
             max_ms: percentile(100),

@@ -66,11 +66,12 @@ pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations
             format!("node {} (killed)", victim.id),
             usage_of(victim.process),
         )];
-        victim.process.kill()?;
+        // The time is taken first, because requests can fail before this task runs again.
         let kill = Kill {
             time: Instant::now(),
             leader,
         };
+        victim.process.kill()?;
         sleep_until(quarter(4)).await;
         for node in cluster.nodes.iter().filter(|node| node.id != victim.id) {
             usage.push((format!("node {}", node.id), usage_of(node.process)));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use tokio::sync::{Mutex, Semaphore};
 
 use super::Game;
@@ -79,7 +79,7 @@ impl Pool {
         if let Some((_, idle)) = nodes.iter_mut().find(|(node, _)| *node == address) {
             idle.push(connection);
         }
-        result
+        result.context(address)
     }
 
     /// Returns a connection to the node whose turn it is. Forgets a node that no longer listens.

@@ -44,6 +44,8 @@ pub(super) struct Coverage {
     pub(super) forgettings_judged: u64,
     /// The number of times that deleted history was checked against the retention policy.
     pub(super) retention_judged: u64,
+    /// Deletions that were checked in a log whose segments were not in the order of time.
+    pub(super) deletions_out_of_order: u64,
     /// Reads of a node's log from its first retained offset to its end.
     pub(super) kept_read: u64,
     pub(super) batches_of_forgotten: u64,
@@ -216,6 +218,7 @@ impl Coverage {
             ("states_compared", self.states_compared),
             ("forgettings_judged", self.forgettings_judged),
             ("retention_judged", self.retention_judged),
+            ("deletions_out_of_order", self.deletions_out_of_order),
             ("kept_read", self.kept_read),
             ("batches_of_forgotten", self.batches_of_forgotten),
             ("reads", self.reads),

@@ -11,11 +11,11 @@ use huntlog_proto::peer::Membership;
 use huntlog_storage::{
     Crash, LogEntry, OpenReport, Options, PartitionId, SimFiles, SimIndex, Storage,
 };
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::Notify;
 
-use super::invariants::{Held, Kept};
+use super::invariants::{Held, Kept, OldestFirst};
 use super::random::Random;
 
 /// The size at which segments are sealed: small, so that a short run has several.
@@ -55,6 +55,7 @@ struct State {
     searched: Option<BTreeMap<PartitionId, LogId>>,
     /// The memberships that were found since they were last taken.
     memberships: Vec<Logged>,
+    deletions: OldestFirst,
 }
 
 /// A membership entry in a partition's log.
@@ -102,6 +103,7 @@ impl State {
             if let Some((oldest, newest)) = closed.first().zip(closed.last()) {
                 self.segments = oldest.number..newest.number + 1;
             }
+            self.deletions.observe(storage, self.segment_bytes_max);
         }
     }
 
@@ -226,6 +228,7 @@ impl Disk {
                 segments: 0..1,
                 searched: None,
                 memberships: Vec::new(),
+                deletions: OldestFirst::default(),
             })),
         }
     }
@@ -275,6 +278,11 @@ impl Disk {
         let mut state = self.state.lock();
         state.searched.get_or_insert_default();
         std::mem::take(&mut state.memberships)
+    }
+
+    /// Returns the checker of the latest process's deletions.
+    pub(super) fn deletions(&self) -> MappedMutexGuard<'_, OldestFirst> {
+        MutexGuard::map(self.state.lock(), |state| &mut state.deletions)
     }
 
     /// Returns the numbers of the oldest segment and of the open one.

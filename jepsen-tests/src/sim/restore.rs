@@ -22,6 +22,8 @@ use crate::recovery::{Memory, Recovery, RestoredPartition, StepError};
 /// The time-out of the clients, and of each of their steps as a whole.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time that retention gets to begin its work on a restored log.
+const RETENTION_ROUNDS: Duration = Duration::from_secs(5);
 
 /// A restore's partitions, and its time.
 type Restored = (Vec<RestoredPartition>, Option<u64>);
@@ -29,7 +31,7 @@ type Restored = (Vec<RestoredPartition>, Option<u64>);
 /// The clients' request to replace the cluster by one from this backup, at this time.
 type Request = (Arc<Memory>, Option<u64>, oneshot::Sender<Restored>);
 
-/// Judges I22 to I25. The clients run on the machine `number`. The world's own checks have ended.
+/// Judges I22 to I25, and I47. The clients run on the machine `number`. The world's own checks have ended.
 pub(super) fn run(world: &mut World, number: u64, recovery: &Arc<Recovery>, mut random: Random) {
     let members = world.members();
     world.common().members.lock().clone_from(&members);
@@ -60,6 +62,10 @@ pub(super) fn run(world: &mut World, number: u64, recovery: &Arc<Recovery>, mut 
             Err(error) => break Err(error),
         }
     };
+    if world.setup.retention_bytes.is_some() {
+        world.run_until(RETENTION_ROUNDS, |_| false);
+        world.judge_order_of_deletions();
+    }
     world.violations.extend(recovery.violations());
     world
         .violations

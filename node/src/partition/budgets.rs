@@ -9,6 +9,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::activity::Activity;
 use super::read::{Folds, PlayerIndexes, ReadPool, Tails};
+use super::retention::ExpiredEntries;
 use super::snapshot_turns::SnapshotTurns;
 use crate::limits;
 
@@ -32,6 +33,8 @@ pub struct Budgets {
     pub(super) activity: Arc<Activity>,
     pub(super) snapshots: Arc<SnapshotTurns>,
     pub(super) folds: Arc<Folds>,
+    /// The entries that do not fit into `retention.max_bytes`.
+    pub(super) expired: ExpiredEntries,
     /// The origin of the partitions' periodic timers.
     created: Instant,
 }
@@ -72,6 +75,7 @@ impl Default for Budgets {
             activity: Arc::default(),
             snapshots: Arc::default(),
             folds: Arc::default(),
+            expired: Arc::default(),
             created: Instant::now(),
         }
     }

@@ -47,8 +47,8 @@ pub(crate) use read::{
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
 pub(crate) use retention::{
-    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, apply_stored, fill_records,
-    replay_stored, verify_snapshot,
+    RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, advance_watermark, apply_stored,
+    fill_records, replay_stored, verify_snapshot,
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
@@ -274,6 +274,11 @@ impl Partition {
         self.peer_history
             .lock()
             .note(id, earliest_offset, Instant::now());
+    }
+
+    /// Records the members whose history cannot be read now.
+    pub(crate) fn note_absent(&self, ids: impl Iterator<Item = NodeId>) {
+        self.peer_history.lock().absent = ids.collect();
     }
 
     /// Finds another member that keeps the events from `offset` on, when this node does

@@ -251,7 +251,7 @@ pub(crate) fn plant_named_bug() {
     }
 }
 
-pub(super) fn opening(name: &str) -> EncodedCommand {
+pub(crate) fn opening(name: &str) -> EncodedCommand {
     encode_open_session(name, b"a nonce of ours")
 }
 

@@ -42,6 +42,14 @@ metric_set! {
 }
 
 metric_set! {
+    /// Metrics of retention.
+    pub(crate) RetentionMetrics {
+        excess_bytes: Level = "retention_excess" in Unit::Bytes,
+            "Log beyond retention.max_bytes that stays because new events are stored before old ones";
+    }
+}
+
+metric_set! {
     /// Metrics of the node as a whole.
     pub NodeMetrics {
         in_flight_bytes: Level = "in_flight" in Unit::Bytes,
@@ -230,6 +238,7 @@ pub struct Metrics {
     registry: Registry,
     pub node: NodeMetrics,
     pub(crate) readers: ReaderMetrics,
+    pub(crate) retention: RetentionMetrics,
     pub storage: StorageMetrics,
     /// Requests, on both ports.
     pub rpc: RpcMetrics,
@@ -269,6 +278,7 @@ impl Metrics {
         Self {
             node: NodeMetrics::register(registry),
             readers: ReaderMetrics::register(registry),
+            retention: RetentionMetrics::register(registry),
             storage: StorageMetrics::register(registry),
             rpc: RpcMetrics::register(registry),
             security: SecurityMetrics::register(registry),

@@ -94,6 +94,15 @@ pub(crate) struct Engine {
     buffer: BytesMut,
 }
 
+/// The size of a segment, and the entries that were written to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SegmentContents {
+    pub bytes: u64,
+    /// The log indexes by partition, also of entries that are no longer kept.
+    pub entries: BTreeMap<PartitionId, Range<u64>>,
+}
+
 impl Engine {
     /// Starts the engine with a fresh segment, which stays empty until the first
     /// [`Self::write`].
@@ -299,6 +308,30 @@ impl Engine {
         let mut indexes: Vec<_> = newest_first.collect();
         indexes.reverse();
         indexes
+    }
+
+    /// Returns the contents of all segments, oldest first. As in [`Self::last_indexes`], an index that
+    /// was rewritten counts only in the later segment.
+    pub(crate) fn contents(&self) -> Vec<SegmentContents> {
+        let closed = self
+            .closed
+            .iter()
+            .map(|segment| (segment.end, &segment.footer));
+        let all = closed.chain([(self.segment.offset, &self.segment.counts)]);
+        let mut later_firsts = BTreeMap::new();
+        let newest_first = all.rev().map(|(bytes, footer)| {
+            let entries = footer.0.iter().filter_map(|(partition, counts)| {
+                let later_first = later_firsts.entry(*partition).or_insert(u64::MAX);
+                let range = counts.first..(counts.last + 1).min(*later_first);
+                *later_first = counts.first.min(*later_first);
+                (!range.is_empty()).then_some((*partition, range))
+            });
+            let entries = entries.collect();
+            SegmentContents { bytes, entries }
+        });
+        let mut contents: Vec<_> = newest_first.collect();
+        contents.reverse();
+        contents
     }
 
     /// Takes the oldest segment out of the log if no partition keeps any of its entries. The

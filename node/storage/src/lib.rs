@@ -77,6 +77,7 @@ mod tail;
 mod writer;
 
 pub use data_version::FIRST_DATA_VERSION;
+pub use engine::SegmentContents;
 pub use entry::{LogEntry, Vote};
 pub use error::{FatalError, IdentityError, OpenError, ReadError, SnapshotError, WriteError};
 pub use files::DiskSpace;

@@ -1,6 +1,7 @@
 //! The storage of one node, and the handles it gives out.
 
 use crate::data_version::{DataVersion, NAME};
+use crate::engine::SegmentContents;
 use crate::error::{FatalError, IdentityError};
 use crate::files::{DiskSpace, with_descriptor};
 use crate::identity::Identity;
@@ -110,6 +111,11 @@ impl Storage {
     /// Ids of the partitions with a vote or an entry.
     pub fn partitions(&self) -> Vec<PartitionId> {
         self.owner.pipeline.partitions.used()
+    }
+
+    /// All segments, oldest first; the last one is open. Blocks until any write in progress is done.
+    pub fn segment_contents(&self) -> Vec<SegmentContents> {
+        self.owner.pipeline.writer.engine.lock().contents()
     }
 
     pub fn compacted(&self, id: PartitionId) -> Compacted {

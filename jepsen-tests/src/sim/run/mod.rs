@@ -245,6 +245,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         world.judge_bounds();
         world.common().coverage.lock().bounds_judged > 0
     });
+    world.judge_order_of_deletions();
     world.judge_disks();
     world.judge_removed();
     world.judge_sessions();

@@ -277,6 +277,7 @@ impl Stages {
 
     /// Writes until every node with a retention has deleted the segments that it has now (I29).
     fn fill_disks(&mut self) {
+        self.world.judge_order_of_deletions();
         let open = |id| (id, self.world.nodes[&id].disk.segments().end);
         let deletes = |id: &u64| self.world.setup.profile_of(*id).retention_bytes.is_some();
         let members = self.world.members().into_iter();

@@ -26,6 +26,7 @@ use super::disk::Disk;
 use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
+use super::invariants::OldestFirst;
 use super::invariants::{Explained, damage_reported};
 use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
@@ -200,6 +201,7 @@ impl World {
         let changed = machine.next_levels.take();
         machine.levels = changed.unwrap_or(machine.levels);
         let config = config(id, &machine.initial, &self.setup);
+        *machine.disk.deletions() = OldestFirst::new(config.retention.max_bytes);
         let (main, handle) = node_process(
             config,
             &self.setup,
@@ -412,6 +414,7 @@ impl World {
             self.note_leaders();
         }
         self.judge_errors();
+        self.note_deletions();
         self.note_failed_syncs();
         self.darken_broken();
         self.bury_ended();

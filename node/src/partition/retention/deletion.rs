@@ -21,17 +21,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use huntlog_machine::{EntryRef, RecordHeader};
-use huntlog_raft::{MachineRules, RaftGroup, entry_data};
-use huntlog_storage::{ClosedSegment, PartitionLog, SnapshotInfo, SnapshotStore, Storage};
+use huntlog_machine::RecordHeader;
+use huntlog_raft::{MachineRules, RaftGroup};
+use huntlog_storage::{ClosedSegment, SnapshotInfo, SnapshotStore, Storage};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::dormant_tail::copy_dormant_tail;
-use super::policy::{Base, Retention, next_base};
+use super::policy::{Base, Due, Retention, next_base};
 use super::rebuild_records;
 use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::snapshot_through;
+use super::stamps::read_stamp;
 use crate::limits;
 use crate::partition::PartitionTotal;
 use crate::partition::error::AdminError;
@@ -94,11 +95,7 @@ impl RetentionTask {
         let Some(kept_start) = kept_start else {
             return Ok(());
         };
-        let Survey {
-            segments,
-            last,
-            is_overdue,
-        } = self.survey_segments(kept_start).await?;
+        let (segments, Due { last, is_overdue }) = self.survey_segments(kept_start).await?;
         if self.replica.is_dormant() && !planted!(DormantTailPins) {
             copy_dormant_tail(&self.storage, &self.replica, &segments).await;
         }
@@ -106,7 +103,8 @@ impl RetentionTask {
             self.take_snapshot().await?;
         }
         // A segment's last index may belong to an entry that has since been truncated.
-        let Some(last) = last.min(log.last().map(|id| id.index)) else {
+        let last = last.min(log.last().map(|id| id.index));
+        let Some(last) = last.filter(|last| *last >= kept_start) else {
             return Ok(());
         };
         if (kept_start..log.history_start()).contains(&last) {
@@ -270,7 +268,11 @@ impl RetentionTask {
         whole.map_err(RoundError::Unreadable)
     }
 
-    async fn survey_segments(&self, kept_start: u64) -> Result<Survey, RoundError> {
+    /// Returns the closed segments from the first with a kept entry on, and the entries to be deleted.
+    async fn survey_segments(
+        &self,
+        kept_start: u64,
+    ) -> Result<(Vec<ClosedSegment>, Due), RoundError> {
         let replica = self.replica.clone();
         let (retention, shared) = (self.retention, self.total.is_several());
         let found = huntlog_raft::blocking::spawn_blocking(move || {
@@ -282,7 +284,7 @@ impl RetentionTask {
                 .collect();
             let time_of = |index| match shared {
                 true => log_time_at(&replica, index),
-                false => stamp_of(log, index),
+                false => read_stamp(log, index).ok()?,
             };
             // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
             // If the log is ahead instead, the clocks count, so that its lead deletes nothing early.
@@ -291,15 +293,10 @@ impl RetentionTask {
             let now_ms = replica
                 .now_ms()
                 .map_or(0, |now_ms| now_ms.saturating_sub(lead_ms));
-            let last_within =
-                |limits: Retention| limits.last_to_go(&kept, open_bytes, now_ms, time_of);
-            let last = last_within(retention);
-            Survey {
-                last,
-                is_overdue: last.is_some()
-                    && last_within(retention.with_tolerance(&kept)).is_some(),
-                segments: kept,
-            }
+            let expired = replica.budgets.expired.lock().get(&log.id()).copied();
+            let by_age = retention.due_by_age(&kept, now_ms, time_of);
+            let by_size = retention.due_by_size(&kept, open_bytes, expired);
+            (kept, by_age.union(&by_size))
         });
         found.await.map_err(|_| RoundError::Ending)
     }
@@ -336,16 +333,6 @@ impl RetentionTask {
     }
 }
 
-/// The segments, compared with the limits.
-struct Survey {
-    /// The closed segments, starting at the first that holds a kept entry.
-    segments: Vec<ClosedSegment>,
-    /// The last log index to be deleted.
-    last: Option<u64>,
-    /// Whether a limit is exceeded by more than its tolerance.
-    is_overdue: bool,
-}
-
 /// The wait for followers and backups that are being sent the base. They need the entries after it
 /// next.
 struct TransferDelay {
@@ -376,14 +363,6 @@ enum RoundError {
     Unreadable(rebuild_records::RebuildRecordsError),
     /// The partition is stopping, so the retention task ends too.
     Ending,
-}
-
-/// Returns the time with which the entry at `index` was stamped. `None` if the entry is
-/// Raft's own or cannot be read.
-fn stamp_of(log: &PartitionLog, index: u64) -> Option<u64> {
-    let entries = log.read_history(index..index + 1, usize::MAX).ok()?;
-    let data = entry_data(&entries.first()?.payload).ok()??.clone();
-    Some(EntryRef::decode(&data).ok()?.stamp_ms())
 }
 
 /// Returns the log's time after the entry at `index`. Unlike a stamp, this time is also known for

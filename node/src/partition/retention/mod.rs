@@ -7,6 +7,11 @@ mod policy;
 mod rebuild_records;
 mod rebuild_snapshot;
 mod snapshots;
+mod stamps;
+mod watermark;
+#[cfg(test)]
+mod watermark_tests;
+mod unloadable_snapshots;
 
 pub(super) use deletion::RetentionTask;
 pub(crate) use policy::Retention;
@@ -19,3 +24,6 @@ pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_asi
 pub(super) use rebuild_snapshot::rebuild_snapshot;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
 pub(super) use snapshots::{take_snapshot, take_snapshots};
+pub(super) use watermark::ExpiredEntries;
+pub(crate) use watermark::advance_watermark;
+pub(super) use unloadable_snapshots::set_unloadable_snapshots_aside;

@@ -5,9 +5,10 @@ use std::time::Duration;
 use huntlog_storage::ClosedSegment;
 
 use super::snapshots::SnapshotEvery;
+use super::watermark::Expired;
 use crate::limits;
 
-/// Limits of the history; `None` means no limit. The oldest segment is deleted once either
+/// Limits of the history; `None` means no limit. The oldest entries are deleted once either
 /// limit is exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
@@ -30,56 +31,83 @@ impl Retention {
         SnapshotEvery { bytes, ..every }
     }
 
-    /// Returns the limits beyond which deletion no longer waits for a snapshot to become old enough.
-    pub(super) fn with_tolerance(&self, segments: &[ClosedSegment]) -> Self {
-        let segment_bytes = segments
-            .iter()
-            .map(|segment| segment.bytes)
-            .max()
-            .unwrap_or(0);
-        Self {
-            max_age: self.max_age.map(|age| age.saturating_add(age / 10)),
-            max_bytes: self
-                .max_bytes
-                .map(|bytes| bytes.saturating_add(bytes / 10 + 2 * segment_bytes)),
-        }
+    /// Returns the entries that are too old. `time_of` gives the log's time of an entry, if it is known.
+    pub(super) fn due_by_age(
+        &self,
+        segments: &[ClosedSegment],
+        now_ms: u64,
+        time_of: impl Fn(u64) -> Option<u64>,
+    ) -> Due {
+        // Raft's internal entries have no time stamp, so a segment that ends with one has no known
+        // age. It is deleted once a later segment is too old.
+        let last_older_than = |age: Duration| {
+            let ends = segments.iter().filter_map(|segment| segment.last_index);
+            ends.filter_map(|index| Some((index, now_ms.saturating_sub(time_of(index)?))))
+                .take_while(|(_, age_ms)| Duration::from_millis(*age_ms) > age)
+                .map(|(index, _)| index)
+                .last()
+        };
+        self.max_age.map_or_else(Due::default, |age| Due {
+            last: last_older_than(age),
+            is_overdue: last_older_than(age.saturating_add(age / 10)).is_some(),
+        })
     }
 
-    /// Returns the last log index to be deleted, if any. `time_of` gives the log's time of
-    /// an entry, if it is known.
-    pub(super) fn last_to_go(
+    /// Returns the entries that exceed the size limit.
+    pub(super) fn due_by_size(
         &self,
         segments: &[ClosedSegment],
         open_bytes: u64,
-        now_ms: u64,
-        time_of: impl Fn(u64) -> Option<u64>,
-    ) -> Option<u64> {
-        let closed: u64 = segments.iter().map(|segment| segment.bytes).sum();
-        let mut bytes = closed + open_bytes;
-        let mut last_to_go = None;
-        for segment in segments {
-            let too_large = self.max_bytes.is_some_and(|max| bytes > max);
-            let Some(last) = segment.last_index else {
-                // The segment has no entries of this partition. It is deleted with those
-                // around it.
-                bytes -= segment.bytes;
-                continue;
-            };
-            let too_old = || {
-                let max_age_ms = u64::try_from(self.max_age?.as_millis()).ok()?;
-                Some(time_of(last)?.saturating_add(max_age_ms) < now_ms)
-            };
-            let goes = if too_large { Some(true) } else { too_old() };
-            match goes {
-                Some(true) => last_to_go = Some(last),
-                Some(false) => break,
-                // Raft's internal entries have no time stamp, so a segment that ends with one
-                // has no known age. It is deleted once a later segment is too old.
-                None => {}
-            }
-            bytes -= segment.bytes;
+        expired: Option<Expired>,
+    ) -> Due {
+        let Some((max_bytes, expired)) = self.max_bytes.zip(expired) else {
+            return Due::default();
+        };
+        let last_beyond = |limit: u64| {
+            let mut bytes = open_bytes;
+            segments.iter().rev().find_map(|segment| {
+                bytes += segment.bytes;
+                segment.last_index.filter(|_| bytes > limit)
+            })
+        };
+        let largest = segments
+            .iter()
+            .map(|segment| segment.bytes)
+            .fold(0, u64::max);
+        let beyond_limit = last_beyond(max_bytes);
+        let beyond_tolerance = last_beyond(tolerated_bytes(max_bytes, largest));
+        let (last, is_overdue_in_time) = match expired {
+            Expired::BySegments => (beyond_limit, false),
+            Expired::Below { end, is_overdue } => (end.checked_sub(1), is_overdue),
+        };
+        let is_overdue_in_size = beyond_tolerance.is_some() && beyond_tolerance <= last;
+        // In a log that is out of order, the size does not tell how far the deletion is behind.
+        let is_in_order = (beyond_tolerance..=beyond_limit).contains(&last);
+        let is_overdue = is_overdue_in_size || (is_overdue_in_time && !is_in_order);
+        Due { last, is_overdue }
+    }
+}
+
+/// Returns the size that the log may reach while deletion waits for a snapshot to become old enough.
+pub(super) fn tolerated_bytes(max_bytes: u64, segment_bytes: u64) -> u64 {
+    max_bytes.saturating_add(max_bytes / 10 + 2 * segment_bytes)
+}
+
+/// The entries of one partition that are to be deleted.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Due {
+    /// The log index of the last of them.
+    pub(super) last: Option<u64>,
+    /// Whether a limit is exceeded by more than its tolerance.
+    pub(super) is_overdue: bool,
+}
+
+impl Due {
+    pub(super) fn union(&self, other: &Self) -> Self {
+        Self {
+            last: self.last.max(other.last),
+            is_overdue: self.is_overdue || other.is_overdue,
         }
-        last_to_go
     }
 }
 
@@ -147,7 +175,28 @@ mod tests {
             max_age: max_age_seconds.map(Duration::from_secs),
             max_bytes,
         };
-        retention.last_to_go(&segments(), 50, 60_000, |index| Some(index * 1_000))
+        let by_age = retention.due_by_age(&segments(), 60_000, |index| Some(index * 1_000));
+        let by_size = retention.due_by_size(&segments(), 50, Some(Expired::BySegments));
+        by_age.union(&by_size).last
+    }
+
+    #[test]
+    fn the_watermark_overrules_the_order_of_the_segments() {
+        let due = |max_bytes, end, is_overdue| {
+            let retention = Retention {
+                max_age: None,
+                max_bytes: Some(max_bytes),
+            };
+            let due =
+                retention.due_by_size(&segments(), 50, Some(Expired::Below { end, is_overdue }));
+            (due.last, due.is_overdue)
+        };
+        // In order, the size decides when a snapshot is derived.
+        assert_eq!(due(350, 21, true), (Some(20), false));
+        assert_eq!(due(150, 41, false), (Some(40), true));
+        // The first segments have young entries, or the last have old ones.
+        assert_eq!(due(150, 5, false), (Some(4), false));
+        assert_eq!(due(350, 51, true), (Some(50), true));
     }
 
     #[test]
@@ -210,14 +259,14 @@ mod tests {
             max_age: Some(Duration::from_secs(1)),
             max_bytes: None,
         };
-        let found = retention.last_to_go(&segments(), 0, 60_000, |_| None);
+        let found = retention.due_by_age(&segments(), 60_000, |_| None).last;
         assert_eq!(found, None);
         // A segment of unknown age is at least as old as any later segment.
         for (known, expected) in [(20, Some(20)), (50, Some(50))] {
-            let found = retention.last_to_go(&segments(), 0, 60_000, |index| {
+            let found = retention.due_by_age(&segments(), 60_000, |index| {
                 (index == known).then_some(index * 1_000)
             });
-            assert_eq!(found, expected);
+            assert_eq!(found.last, expected);
         }
     }
 }

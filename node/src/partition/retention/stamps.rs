@@ -1,0 +1,83 @@
+//! Look-ups of the stamps in one partition's log. Raft's own entries have no stamp.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use huntlog_machine::{EntryRef, RecordHeader};
+use huntlog_raft::entry_data;
+use huntlog_storage::{PartitionLog, ReadError};
+
+/// Returns the time with which the entry at `index` was stamped. Blocks.
+pub(super) fn read_stamp(log: &PartitionLog, index: u64) -> Result<Option<u64>, ReadError> {
+    match log.read_history(index..index + 1, usize::MAX) {
+        Ok(entries) => Ok(entries.first().and_then(|entry| {
+            let data = entry_data(&entry.payload).ok()??;
+            Some(EntryRef::decode(data).ok()?.stamp_ms())
+        })),
+        // Damage must not stop retention, and the entry's record has the time too.
+        Err(ReadError::Damaged { .. }) => Ok(log
+            .record(index)?
+            .and_then(|record| Some(RecordHeader::decode(&record).ok()?.time_ms))),
+        Err(error) => Err(error),
+    }
+}
+
+/// A log with a cache of its stamps, because each round of retention asks for the same entries.
+pub(super) struct Stamps {
+    log: PartitionLog,
+    /// The stamps by log index. Only committed entries are cached, since others can be replaced.
+    cache: BTreeMap<u64, Option<u64>>,
+}
+
+impl Stamps {
+    pub(super) fn new(log: PartitionLog) -> Self {
+        let cache = BTreeMap::new();
+        Self { log, cache }
+    }
+
+    /// Returns the log indexes from the first kept entry to the last committed one.
+    pub(super) fn committed(&self) -> Range<u64> {
+        let start = self.log.history().first().map(|range| range.start);
+        let end = self.log.committed().map_or(0, |id| id.index + 1);
+        start.unwrap_or(self.log.history_start())..end
+    }
+
+    pub(super) fn forget_deleted(&mut self) {
+        self.cache = self.cache.split_off(&self.committed().start);
+    }
+
+    /// Returns the log index and the stamp of the first stamped entry in `range`.
+    pub(super) fn first_in(&mut self, range: Range<u64>) -> Result<Option<(u64, u64)>, ReadError> {
+        let committed = self.committed();
+        let history = self.log.history().into_iter();
+        for index in history.flat_map(|kept| kept.start.max(range.start)..kept.end.min(range.end)) {
+            let stamp = match self.cache.get(&index) {
+                Some(stamp) => *stamp,
+                None => read_stamp(&self.log, index)?,
+            };
+            if committed.contains(&index) {
+                self.cache.insert(index, stamp);
+            }
+            if let Some(stamp_ms) = stamp {
+                return Ok(Some((index, stamp_ms)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the log index after the last committed entry that was stamped before `time_ms`.
+    pub(super) fn end_before(&mut self, time_ms: u64) -> Result<u64, ReadError> {
+        let committed = self.committed();
+        // This binary search decides one bit at a time, so a growing log does not move its probes.
+        let mut end = 0;
+        for bit in (0..u64::BITS).rev() {
+            let probe = end + ((1 << bit) - 1);
+            let is_older = |(_, stamp_ms)| stamp_ms < time_ms;
+            if probe < committed.start || self.first_in(probe..committed.end)?.is_some_and(is_older)
+            {
+                end = probe + 1;
+            }
+        }
+        Ok(end)
+    }
+}

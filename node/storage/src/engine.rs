@@ -98,6 +98,7 @@ pub(crate) struct Engine {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SegmentContents {
+    pub number: u64,
     pub bytes: u64,
     /// The log indexes by partition, also of entries that are no longer kept.
     pub entries: BTreeMap<PartitionId, Range<u64>>,
@@ -310,28 +311,29 @@ impl Engine {
         indexes
     }
 
-    /// Returns the contents of all segments, oldest first. As in [`Self::last_indexes`], an index that
-    /// was rewritten counts only in the later segment.
-    pub(crate) fn contents(&self) -> Vec<SegmentContents> {
-        let closed = self
-            .closed
+    /// Returns the newest segment whose number is below `end`.
+    pub(crate) fn contents_before(&self, end: u64) -> Option<SegmentContents> {
+        let (number, bytes, footer) = if self.segment.number < end {
+            (
+                self.segment.number,
+                self.segment.offset,
+                &self.segment.counts,
+            )
+        } else {
+            let earlier = self.closed.partition_point(|segment| segment.number < end);
+            let segment = &self.closed[earlier.checked_sub(1)?];
+            (segment.number, segment.end, &segment.footer)
+        };
+        let entries = footer
+            .0
             .iter()
-            .map(|segment| (segment.end, &segment.footer));
-        let all = closed.chain([(self.segment.offset, &self.segment.counts)]);
-        let mut later_firsts = BTreeMap::new();
-        let newest_first = all.rev().map(|(bytes, footer)| {
-            let entries = footer.0.iter().filter_map(|(partition, counts)| {
-                let later_first = later_firsts.entry(*partition).or_insert(u64::MAX);
-                let range = counts.first..(counts.last + 1).min(*later_first);
-                *later_first = counts.first.min(*later_first);
-                (!range.is_empty()).then_some((*partition, range))
-            });
-            let entries = entries.collect();
-            SegmentContents { bytes, entries }
-        });
-        let mut contents: Vec<_> = newest_first.collect();
-        contents.reverse();
-        contents
+            .map(|(id, counts)| (*id, counts.first..counts.last + 1))
+            .collect();
+        Some(SegmentContents {
+            number,
+            bytes,
+            entries,
+        })
     }
 
     /// Takes the oldest segment out of the log if no partition keeps any of its entries. The

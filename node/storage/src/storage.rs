@@ -11,6 +11,7 @@ use crate::replacement::{Compacted, Markers};
 use crate::snapshot::SnapshotStore;
 use huntlog_ids::PartitionId;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,9 +114,27 @@ impl Storage {
         self.owner.pipeline.partitions.used()
     }
 
-    /// All segments, oldest first; the last one is open. Blocks until any write in progress is done.
-    pub fn segment_contents(&self) -> Vec<SegmentContents> {
-        self.owner.pipeline.writer.engine.lock().contents()
+    /// All segments, beginning with the open one. A log index that was truncated and rewritten counts
+    /// only in the later segment. Each step blocks until any write in progress is done.
+    pub fn segments_newest_first(&self) -> impl Iterator<Item = SegmentContents> {
+        let (mut end, mut later_starts) = (u64::MAX, BTreeMap::new());
+        std::iter::from_fn(move || {
+            let mut segment = self
+                .owner
+                .pipeline
+                .writer
+                .engine
+                .lock()
+                .contents_before(end)?;
+            end = segment.number;
+            segment.entries.retain(|id, range| {
+                let later_start = later_starts.entry(*id).or_insert(u64::MAX);
+                range.end = range.end.min(*later_start);
+                *later_start = range.start.min(*later_start);
+                range.start < range.end
+            });
+            Some(segment)
+        })
     }
 
     pub fn compacted(&self, id: PartitionId) -> Compacted {

@@ -120,7 +120,8 @@ impl OldestFirst {
 
 /// Returns the committed entries in the order of their segments.
 fn read_entries(storage: &Storage) -> Vec<Entry> {
-    let segments = storage.segment_contents();
+    let mut segments: Vec<_> = storage.segments_newest_first().collect();
+    segments.reverse();
     // The open segment counts as full, because this list is not renewed while it fills.
     let closed = &segments[..segments.len() - 1];
     let largest = segments

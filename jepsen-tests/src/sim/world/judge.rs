@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Group, World};
 use crate::sim::disk::Remains;
 use crate::sim::invariants::{
-    Explained, Known, REFUSAL_COUNTS, bounded, damage_reported, lease_kept, not_needed,
+    Explained, Known, OldestFirst, REFUSAL_COUNTS, bounded, damage_reported, lease_kept, not_needed,
 };
 use crate::sim::node::Counted;
 use crate::sim::request_faults::RequestFaultInjector;
@@ -86,8 +86,16 @@ impl World {
 
     /// Collects the disks' verdicts on the entries that retention has deleted.
     pub(super) fn note_deletions(&mut self) {
+        let wrong = self
+            .nodes
+            .values()
+            .filter(|node| !node.clock_faults.is_empty());
+        self.had_wrong_clocks |= wrong.count() > 1;
         for (id, node) in &self.nodes {
             let mut deletions = node.disk.deletions();
+            if self.had_wrong_clocks {
+                *deletions = OldestFirst::default();
+            }
             let found = deletions.violations.drain(..);
             self.violations
                 .extend(found.map(|text| format!("{text}, on node {id}")));

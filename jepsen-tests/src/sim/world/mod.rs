@@ -67,6 +67,8 @@ pub(super) struct World {
     judged: (u64, Duration),
     /// Nodes that were told that they are no longer members.
     reported_removed: BTreeSet<u64>,
+    /// Whether several clocks were ever wrong at once, so that stamps may not tell the entries' ages.
+    had_wrong_clocks: bool,
     pub(super) violations: Vec<String>,
 }
 
@@ -136,6 +138,7 @@ impl World {
             clock,
             judged: (0, Duration::ZERO),
             reported_removed: BTreeSet::new(),
+            had_wrong_clocks: false,
             violations: Vec::new(),
         }
     }

@@ -278,6 +278,7 @@ impl RetentionTask {
         let found = huntlog_raft::blocking::spawn_blocking(move || {
             let log = replica.log();
             let (segments, open_bytes) = log.segments();
+            let first_segment_end = segments.first().and_then(|segment| segment.last_index);
             let kept: Vec<_> = segments
                 .into_iter()
                 .skip_while(|segment| segment.last_index < Some(kept_start))
@@ -294,7 +295,16 @@ impl RetentionTask {
                 .now_ms()
                 .map_or(0, |now_ms| now_ms.saturating_sub(lead_ms));
             let expired = replica.budgets.expired.lock().get(&log.id()).copied();
-            let by_age = retention.due_by_age(&kept, now_ms, time_of);
+            let mut by_age = retention.due_by_age(&kept, now_ms, time_of);
+            if shared && retention.max_bytes.is_some() && by_age.last.is_some() {
+                // A blank entry of an idle partition looks old even in a new segment. Without it,
+                // that segment would no longer count towards the size limit.
+                let is_stamped = |index| read_stamp(log, index).is_ok_and(|stamp| stamp.is_some());
+                let ends = kept.iter().rev().filter_map(|segment| segment.last_index);
+                by_age.last = ends
+                    .filter(|end| Some(*end) <= by_age.last)
+                    .find(|end| Some(*end) == first_segment_end || is_stamped(*end));
+            }
             let by_size = retention.due_by_size(&kept, open_bytes, expired);
             (kept, by_age.union(&by_size))
         });

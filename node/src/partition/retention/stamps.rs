@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_raft::entry_data;
-use huntlog_storage::{PartitionLog, ReadError};
+use huntlog_storage::{PartitionId, PartitionLog, ReadError, SnapshotStore, Storage};
 
 /// Returns the time with which the entry at `index` was stamped. Blocks.
 pub(super) fn read_stamp(log: &PartitionLog, index: u64) -> Result<Option<u64>, ReadError> {
@@ -15,9 +15,12 @@ pub(super) fn read_stamp(log: &PartitionLog, index: u64) -> Result<Option<u64>, 
             Some(EntryRef::decode(data).ok()?.stamp_ms())
         })),
         // Damage must not stop retention, and the entry's record has the time too.
-        Err(ReadError::Damaged { .. }) => Ok(log
-            .record(index)?
-            .and_then(|record| Some(RecordHeader::decode(&record).ok()?.time_ms))),
+        Err(error @ (ReadError::Damaged { .. } | ReadError::Io { .. })) => {
+            let record = log.record(index)?.ok_or(error)?;
+            Ok(RecordHeader::decode(&record)
+                .ok()
+                .map(|header| header.time_ms))
+        }
         Err(error) => Err(error),
     }
 }
@@ -25,20 +28,27 @@ pub(super) fn read_stamp(log: &PartitionLog, index: u64) -> Result<Option<u64>, 
 /// A log with a cache of its stamps, because each round of retention asks for the same entries.
 pub(super) struct Stamps {
     log: PartitionLog,
+    snapshots: SnapshotStore,
     /// The stamps by log index. Only committed entries are cached, since others can be replaced.
     cache: BTreeMap<u64, Option<u64>>,
 }
 
 impl Stamps {
-    pub(super) fn new(log: PartitionLog) -> Self {
-        let cache = BTreeMap::new();
-        Self { log, cache }
+    pub(super) fn new(storage: &Storage, id: PartitionId) -> Self {
+        Self {
+            log: storage.partition(id),
+            snapshots: storage.snapshots(),
+            cache: BTreeMap::new(),
+        }
     }
 
     /// Returns the log indexes from the first kept entry to the last committed one.
     pub(super) fn committed(&self) -> Range<u64> {
         let start = self.log.history().first().map(|range| range.start);
-        let end = self.log.committed().map_or(0, |id| id.index + 1);
+        // A rebuilt index lacks the committed id, and a dormant replica never learns it again.
+        let snapshot = self.snapshots.newest(self.log.id()).map(|info| info.log_id);
+        let known = self.log.committed().into_iter().chain(snapshot);
+        let end = known.map(|id| id.index + 1).fold(0, u64::max);
         start.unwrap_or(self.log.history_start())..end
     }
 
@@ -70,7 +80,7 @@ impl Stamps {
         let committed = self.committed();
         // This binary search decides one bit at a time, so a growing log does not move its probes.
         let mut end = 0;
-        for bit in (0..u64::BITS).rev() {
+        for bit in (0..u64::BITS - committed.end.leading_zeros()).rev() {
             let probe = end + ((1 << bit) - 1);
             let is_older = |(_, stamp_ms)| stamp_ms < time_ms;
             if probe < committed.start || self.first_in(probe..committed.end)?.is_some_and(is_older)

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 use super::watermark::{Expired, Search};
 use crate::server::tests::opening;
 
+const NOW_MS: u64 = 1_000_000;
 const SEGMENT_BYTES: u64 = 4096;
 const MAX_BYTES: u64 = 8 * SEGMENT_BYTES;
 /// A segment is closed after the write that fills it.
@@ -64,7 +65,7 @@ impl Log {
 
     /// Deletes all that has expired, and returns the reported excess.
     fn delete(&mut self) -> u64 {
-        let found = self.search.run(None).expect("readable");
+        let found = self.search.run(NOW_MS, None).expect("readable");
         for (id, expired) in found.expired {
             let Expired::Below { end, .. } = expired else {
                 panic!("I47: the stamps are not compared");
@@ -90,8 +91,7 @@ impl Log {
 
     fn bytes(&self) -> u64 {
         self.storage
-            .segment_contents()
-            .iter()
+            .segments_newest_first()
             .map(|segment| segment.bytes)
             .sum()
     }
@@ -118,13 +118,15 @@ fn new_entries_in_the_first_segment_outlive_older_ones_and_the_excess_is_reporte
 fn an_old_replica_that_arrives_expires_first_and_holds_nothing_up() {
     let mut log = Log::new();
     log.write_all(0, 1_000..1_200);
+    log.write(2, None);
+    log.delete();
     log.write_all(1, 1..4);
     let overdue = Expired::Below {
         end: 3,
         is_overdue: true,
     };
     assert_eq!(
-        log.search.run(None).expect("readable").expired[&PartitionId(1)],
+        log.search.run(NOW_MS, None).expect("readable").expired[&PartitionId(1)],
         overdue
     );
     assert_eq!(log.delete(), 0);
@@ -138,9 +140,41 @@ fn stamps_are_not_compared_while_a_log_is_far_ahead_of_the_clocks() {
     log.write_all(1, 1..4);
     let found = log
         .search
-        .run(Some(Duration::from_hours(24)))
+        .run(NOW_MS, Some(Duration::from_hours(24)))
         .expect("readable");
     assert_eq!(found.expired[&PartitionId(1)], Expired::BySegments);
+    // Without a quorum, the lead is unknown.
+    log.delete();
+    assert_eq!(log.stamps(false), [0_u64; 0]);
+}
+
+#[test]
+fn the_indexes_of_truncated_entries_do_not_expire_before_they_are_used_again() {
+    let mut log = Log::new();
+    (0..10).for_each(|_| log.write(1, None));
+    let quiet = log.storage.partition(PartitionId(1));
+    quiet.save_committed(quiet.id_at(1));
+    quiet.truncate_after(quiet.id_at(1), Box::new(drop));
+    log.write_all(0, 1..300);
+    let found = log.search.run(NOW_MS, None).expect("readable");
+    assert_eq!(
+        found.expired[&quiet.id()],
+        Expired::Below {
+            end: 2,
+            is_overdue: false
+        }
+    );
+}
+
+#[test]
+fn a_large_limit_is_kept_within_a_few_percent() {
+    let mut log = Log::new();
+    let max_bytes = 220 * SEGMENT_BYTES;
+    log.search = Search::new(log.storage.clone(), max_bytes);
+    (1..5_000).for_each(|stamp_ms| log.write(stamp_ms % 3, Some(stamp_ms.into())));
+    assert!(log.bytes() > max_bytes * 11 / 10);
+    assert_eq!(log.delete(), 0);
+    assert!(log.bytes().abs_diff(max_bytes) < max_bytes / 50);
 }
 
 proptest! {

@@ -112,7 +112,7 @@ async fn serve_connection(
         info: connection.connect_info(),
         is_http1: connection.is_http1,
     };
-    let is_client = service.info.share.is_some();
+    let (is_client, usage) = (service.info.share.is_some(), service.info.usage.clone());
     let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
     let ended = match stop.run_until_cancelled(&mut serving).await {
         Some(ended) => ended,
@@ -123,8 +123,12 @@ async fn serve_connection(
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "a connection failed");
-        // A stream's reader usually leaves in this way, without a shutdown.
-        if is_client {
+        // A stream's reader usually leaves in this way, without a shutdown. An evicted connection
+        // closes at once, because a writer may be waiting for its slot.
+        let is_evicted = poll_fn(|context| usage.poll_unwanted(context))
+            .now_or_never()
+            .is_some();
+        if is_client && !is_evicted {
             poll_fn(|_| poll_move_to_close()).await;
         }
     }

@@ -1,4 +1,7 @@
 //! openraft's log storage over `huntlog-storage`.
+//!
+//! It refuses to truncate committed entries and to lower a term. A bug in Raft then stops the node,
+//! and loses no data.
 
 use std::fmt::Debug;
 use std::io;
@@ -24,12 +27,15 @@ use crate::limits;
 #[derive(Clone)]
 pub(crate) struct LogStore {
     log: PartitionLog,
+    /// The index of the last committed entry. The log reports that only once the entry is durable.
+    committed: Option<u64>,
     pub(crate) backoff: Arc<ElectionBackoff>,
 }
 
 impl LogStore {
     pub(crate) fn new(log: PartitionLog) -> Self {
         Self {
+            committed: log.committed().map(|id| id.index),
             log,
             backoff: Arc::default(),
         }
@@ -86,6 +92,24 @@ impl LogStore {
                 read => return read.map_err(io::Error::other),
             }
         }
+    }
+
+    fn refusal(&self, operation: &str) -> io::Error {
+        let partition = self.log.id();
+        io::Error::other(format!(
+            "the log of partition {partition} refuses to {operation}, which would break Raft's rules; keep the data directory, and report the bug"
+        ))
+    }
+
+    fn check_terms(&self, entries: &[LogEntry]) -> io::Result<()> {
+        let mut term = self.log.last().map_or(0, |last| last.term);
+        for LogEntry { id, .. } in entries {
+            if id.term < term {
+                return Err(self.refusal(&format!("append entry {id} after one of term {term}")));
+            }
+            term = id.term;
+        }
+        Ok(())
     }
 
     /// Returns the part of `range` that the log contains.
@@ -231,6 +255,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        let term = self.log.vote().map_or(0, |saved| saved.term);
+        if vote.leader_id.term < term {
+            return Err(self.refusal(&format!("save the vote {vote} after one of term {term}")));
+        }
         let (done, saved) = completion();
         let vote = huntlog_storage::Vote {
             term: vote.leader_id.term,
@@ -244,6 +272,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         if let Some(id) = committed {
             self.backoff.note_commit(id.leader_id.term);
+            self.committed = self.committed.max(Some(id.index));
         }
         self.log
             .save_committed(committed.as_ref().map(plain_log_id));
@@ -269,13 +298,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let _ = room.send(());
         }));
         has_room.await.map_err(io::Error::other)?;
-        let entries = entries
+        let entries: Vec<_> = entries
             .into_iter()
             .map(|entry| LogEntry {
                 id: plain_log_id(&entry.log_id),
                 payload: encode_payload(&entry.payload),
             })
             .collect();
+        self.check_terms(&entries)?;
         let (backoff, started) = (self.backoff.clone(), Instant::now());
         let done: Done = Box::new(move |result| {
             backoff.note_sync(started.elapsed());
@@ -288,6 +318,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// Truncates the log, and waits until that is on disk. Otherwise a crash could bring
     /// back truncated entries that contradict a snapshot installed in the meantime.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
+        let purged = self.log.last_purged().map(|id| id.index);
+        let last_kept = last_log_id.map(|id| id.index).or(purged);
+        if let Some(index) = self.committed.filter(|index| Some(*index) > last_kept) {
+            return Err(self.refusal(&format!("truncate the committed entry {index}")));
+        }
         tracing::info!(
             partition = self.log.id().0,
             after = ?last_log_id.as_ref().map(|id| id.index),

@@ -1,4 +1,5 @@
-//! openraft's own test suite for log stores, run on this crate's log store with real files.
+//! openraft's own test suite for log stores, run on this crate's log store with real files, and
+//! the tests of what the store refuses.
 //!
 //! The suite applies entries out of order, which huntlog's state machine refuses. It
 //! therefore runs with a minimal state machine that is defined here.
@@ -7,16 +8,21 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use futures::{Stream, TryStreamExt as _};
-use huntlog_ids::PartitionId;
+use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{Options, Storage};
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{
+    EntryResponder, RaftLogStorage as _, RaftLogStorageExt as _, RaftSnapshotBuilder,
+    RaftStateMachine,
+};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{OptionalSend, StorageError};
 use tempfile::TempDir;
 
 use super::log_store::LogStore;
-use super::types::{LogId, Payload, Response, SnapshotMeta, StoredMembership, TypeConfig};
+use super::types::{
+    Entry, LogId, Payload, Response, SnapshotMeta, StoredMembership, TypeConfig, Vote, raft_log_id,
+};
 
 #[derive(Clone, Default)]
 struct Positions(Arc<Mutex<State>>);
@@ -126,4 +132,66 @@ impl StoreBuilder<TypeConfig, LogStore, Positions, Guard> for Files {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_store_passes_openrafts_suite() {
     Suite::test_all(Files).await.expect("the suite passes");
+}
+
+fn id(term: u64, index: u64) -> LogId {
+    let node_id = NodeId(1);
+    raft_log_id(huntlog_ids::LogId {
+        term,
+        node_id,
+        index,
+    })
+}
+
+/// Appends an entry for each of `terms`, and returns whether the store took them.
+async fn append(store: &mut LogStore, first: u64, terms: &[u64]) -> bool {
+    let entries = terms.iter().zip(first..).map(|(term, index)| Entry {
+        log_id: id(*term, index),
+        payload: Payload::Blank,
+    });
+    store.blocking_append(Vec::from_iter(entries)).await.is_ok()
+}
+
+#[tokio::test]
+async fn committed_entries_are_not_truncated() {
+    let (guard, mut store, _) = Files.build().await.unwrap();
+    let log = guard.storage.as_ref().unwrap().partition(PartitionId(0));
+    assert!(append(&mut store, 0, &[1; 4]).await);
+    store.save_committed(Some(id(1, 1))).await.unwrap();
+    let mut restarted = LogStore::new(log.clone());
+    for after in [None, Some(id(1, 0))] {
+        assert!(store.truncate_after(after).await.is_err());
+        assert!(restarted.truncate_after(after).await.is_err());
+    }
+    assert_eq!(log.last().unwrap().index, 3);
+    store.truncate_after(Some(id(1, 1))).await.unwrap();
+    store.purge(id(1, 1)).await.unwrap();
+    store.truncate_after(None).await.unwrap();
+    assert_eq!(log.last().unwrap().index, 1);
+}
+
+#[tokio::test]
+async fn the_term_of_the_vote_never_falls() {
+    let (guard, mut store, _) = Files.build().await.unwrap();
+    store.save_vote(&Vote::new(5, NodeId(1))).await.unwrap();
+    store.save_vote(&Vote::new(5, NodeId(2))).await.unwrap();
+    assert!(store.save_vote(&Vote::new(4, NodeId(3))).await.is_err());
+    let log = guard.storage.as_ref().unwrap().partition(PartitionId(0));
+    assert_eq!(log.vote().unwrap().term, 5);
+}
+
+#[tokio::test]
+async fn no_entry_follows_one_of_a_higher_term() {
+    let (_guard, mut store, _) = Files.build().await.unwrap();
+    assert!(append(&mut store, 0, &[1, 5]).await);
+    assert!(!append(&mut store, 2, &[4]).await);
+    assert!(!append(&mut store, 2, &[6, 5]).await);
+    assert!(append(&mut store, 2, &[5]).await);
+
+    // Entries that a truncation or a snapshot has replaced no longer count.
+    store.truncate_after(Some(id(1, 0))).await.unwrap();
+    assert!(append(&mut store, 1, &[2, 7]).await);
+    store.purge(id(3, 9)).await.unwrap();
+    assert!(!append(&mut store, 10, &[2]).await);
+    assert!(append(&mut store, 10, &[3]).await);
 }

@@ -152,8 +152,14 @@ fn cut_down(file: &fs::File, from: &Path) -> io::Result<()> {
         return Ok(());
     }
     // Make the rename durable first, or a power cut could bring back the truncated file under
-    // its old name.
-    fs::File::open(from)?.sync_all()?;
+    // its old name. If its directory has been removed since, that removal is made durable.
+    let dir = match (fs::File::open(from), from.parent()) {
+        (Err(error), Some(parent)) if error.kind() == io::ErrorKind::NotFound => {
+            fs::File::open(parent)
+        }
+        (opened, _) => opened,
+    };
+    dir?.sync_all()?;
     let mut size = found.size();
     while size > STEP_BYTES {
         size -= STEP_BYTES;
@@ -219,6 +225,16 @@ mod tests {
         assert_eq!(size(&unlocked), FILE_BYTES - 2 * STEP_BYTES);
         let again = world.files.remove_gradually(NAME);
         assert_eq!(again.unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn a_file_is_truncated_in_steps_even_if_its_directory_is_gone() {
+        let world = World::new();
+        let unlocked = world.open_unlocked();
+        world.files.remove_gradually(NAME).unwrap();
+        fs::remove_dir(world.files.path("segments")).unwrap();
+        world.run();
+        assert_eq!(size(&unlocked), FILE_BYTES - 2 * STEP_BYTES);
     }
 
     #[test]

@@ -8,15 +8,21 @@ use super::{Changes, Index, IndexError, IndexWriter, Shrinking};
 use crate::limits::{BLOCK_ENTRIES, BLOCK_RECORD_BYTES_MAX};
 use huntlog_ids::PartitionId;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 /// The log indexes that one step converts.
 const CONVERSION_STEP: u64 = 4 * BLOCK_ENTRIES;
+/// Bounds on the pause after a failed copy of the index. It doubles with each failure.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Maintenance {
     /// For each partition, the log index below which keys may remain to be removed.
     released: BTreeMap<PartitionId, u64>,
     is_converting: bool,
     shrinking: Shrinking,
+    /// The time of the last failure to shrink, and the pause after it.
+    failure: Option<(Instant, Duration)>,
 }
 
 impl Maintenance {
@@ -27,6 +33,7 @@ impl Maintenance {
             released,
             is_converting: false,
             shrinking: Shrinking::Done,
+            failure: None,
         }
     }
 
@@ -39,6 +46,12 @@ impl Maintenance {
         if let Some(before) = self.released.get_mut(&partition) {
             *before = index.min(*before);
         }
+    }
+
+    /// Whether the pause after a failure to shrink is over.
+    pub(crate) fn is_retry_due(&self) -> bool {
+        self.failure
+            .is_some_and(|(at, pause)| at.elapsed() >= pause)
     }
 
     /// Does one step, and returns whether there is more to do. `entries` counts those that are kept.
@@ -63,16 +76,20 @@ impl Maintenance {
             return Ok(true);
         }
         // sled reuses free space, so a log that stays near its limit needs no shrinking.
-        let is_wanted = match self.shrinking {
-            Shrinking::InProgress => true,
-            Shrinking::Done => entries < index.peak()? / 2,
-            // The peak stays, so the next start tries again.
-            Shrinking::Failed => false,
-        };
-        if is_wanted {
+        if self.shrinking != Shrinking::InProgress && entries >= index.peak()? / 2 {
+            self.failure = None;
+        } else if self.failure.is_none() || self.is_retry_due() {
             self.shrinking = index.store.shrink()?;
-            if self.shrinking == Shrinking::Done {
-                index.set_peak(entries)?;
+            match self.shrinking {
+                Shrinking::InProgress => {}
+                Shrinking::Done => {
+                    self.failure = None;
+                    index.set_peak(entries)?;
+                }
+                Shrinking::Failed => {
+                    let pause = self.failure.map_or(RETRY_PAUSE_MIN, |(_, pause)| pause * 2);
+                    self.failure = Some((Instant::now(), pause.min(RETRY_PAUSE_MAX)));
+                }
             }
         }
         Ok(self.shrinking == Shrinking::InProgress)

@@ -8,6 +8,7 @@
 //! sled's memory follows its number of keys. So from data version 12 on, locations and small
 //! records are stored in blocks. Large records have their own keys, as all items had before.
 
+mod eviction;
 pub(crate) mod keys;
 mod lookup;
 mod maintenance;

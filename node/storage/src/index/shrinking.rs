@@ -15,8 +15,11 @@ use std::sync::Arc;
 use std::{fs, io};
 
 const COPY_DIR: &str = "index-copy";
-/// Free disk space below which a copy is given up, before the node warns of a full disk.
-const ROOM_LEFT_BYTES: u64 = 1_280 << 20;
+/// The disk space that a copy leaves free, as a multiple of its size, and bounds on that space. The
+/// lower one is two segments. The upper one ends a large copy before the node warns of a full disk.
+const ROOM_LEFT_FACTOR: u64 = 8;
+const ROOM_LEFT_BYTES_MIN: u64 = 128 << 20;
+const ROOM_LEFT_BYTES_MAX: u64 = 1_280 << 20;
 
 pub(crate) struct ShrinkingStore {
     files: Arc<dyn Files>,
@@ -52,10 +55,13 @@ impl ShrinkingStore {
 
     /// Copies some keys. After the last one, it exchanges the directories and returns `true`.
     fn copy_some(&self, copy: &mut Option<PartialCopy>) -> Result<bool, IndexError> {
-        if self.files.space().map_err(disk("copy"))?.free_bytes < ROOM_LEFT_BYTES {
+        let (index_dir, copy_dir) = (self.files.path(DIR), self.files.path(COPY_DIR));
+        let copied_bytes = copy_dir.join("db").metadata().map_or(0, |file| file.len());
+        let room_left =
+            (ROOM_LEFT_FACTOR * copied_bytes).clamp(ROOM_LEFT_BYTES_MIN, ROOM_LEFT_BYTES_MAX);
+        if self.files.space().map_err(disk("copy"))?.free_bytes < room_left {
             return Err(disk("copy")(io::ErrorKind::StorageFull.into()));
         }
-        let (index_dir, copy_dir) = (self.files.path(DIR), self.files.path(COPY_DIR));
         let PartialCopy { store, next_key } = match copy {
             Some(copy) => copy,
             None if index_dir.is_symlink() => {
@@ -148,7 +154,7 @@ impl KeyValue for ShrinkingStore {
             Err(fault) => {
                 tracing::warn!(
                     reason = fault.reason(),
-                    "the index keeps its free space for new entries; the next start tries again to give it back"
+                    "the index keeps its free space for new entries; the node tries again later to give it back"
                 );
                 Shrinking::Failed
             }

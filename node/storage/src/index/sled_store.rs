@@ -5,6 +5,7 @@
 //! message goes into the fault and is not printed, so a panic that a node does print is
 //! always an unexpected one.
 
+use super::eviction::{self, Eviction};
 use super::{Changes, IndexError, KeyValue};
 use std::cell::Cell;
 use std::fs;
@@ -16,6 +17,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 const SEGMENT_BYTES: usize = 4 << 20;
+/// The number of values above which sled splits a page.
+const PAGE_VALUES: usize = 16;
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -29,6 +32,7 @@ pub(crate) struct SledStore {
     /// Whether the disk has failed. The database is then not touched again, and never
     /// dropped.
     forgotten: AtomicBool,
+    eviction: Eviction,
 }
 
 impl SledStore {
@@ -59,6 +63,7 @@ impl SledStore {
             synced: [opened(&dir.join("db"))?, opened(dir)?],
             dir: dir.to_owned(),
             forgotten: AtomicBool::new(false),
+            eviction: Eviction::default(),
         })
     }
 
@@ -160,7 +165,12 @@ fn guarded<T>(
 
 impl KeyValue for SledStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
-        self.guarded("read", |db| Ok(db.get(key)?.map(|value| value.to_vec())))
+        self.guarded("read", |db| {
+            let value = db.get(key)?.map(|value| value.to_vec());
+            let bytes = value.as_ref().map_or(0, Vec::len);
+            self.eviction.after_lookup(db, key, bytes)?;
+            Ok(value)
+        })
     }
 
     fn scan(
@@ -169,8 +179,11 @@ impl KeyValue for SledStore {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), IndexError> {
         self.guarded("read", |db| {
-            for item in db.range(range) {
+            for (position, item) in db.range(range).enumerate() {
                 let (key, value) = item?;
+                // Even the shortest scan loads a whole page.
+                let values = if position == 0 { PAGE_VALUES } else { 1 };
+                eviction::charge(db, &key, values * value.len())?;
                 if !visit(&key, &value) {
                     break;
                 }
@@ -181,15 +194,20 @@ impl KeyValue for SledStore {
 
     fn apply(&self, changes: Changes) -> Result<(), IndexError> {
         let mut batch = sled::Batch::default();
-        for (key, value) in changes.0 {
+        for (key, value) in &changes.0 {
             match value {
-                Some(value) => batch.insert(key, value),
-                None => batch.remove(key),
+                Some(value) => batch.insert(&key[..], &value[..]),
+                None => batch.remove(&key[..]),
             }
         }
         // Errors say "update" rather than "write": applying a batch also reads pages, and sled
         // does not report whether a read or a write failed.
-        self.guarded("update", |db| db.apply_batch(batch))
+        self.guarded("update", |db| {
+            db.apply_batch(batch)?;
+            changes.0.iter().try_for_each(|(key, value)| {
+                eviction::charge(db, key, value.as_ref().map_or(0, Vec::len))
+            })
+        })
     }
 
     fn sync(&self) -> Result<(), IndexError> {

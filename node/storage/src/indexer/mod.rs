@@ -79,7 +79,7 @@ impl Indexer {
                 partitions.evict(last.stamp);
             }
         }
-        if self.queue.take_maintenance_request() {
+        if self.queue.take_maintenance_request() || self.maintenance.lock().is_retry_due() {
             let entries = count_entries(&self.claimed.lock());
             if self.maintenance.lock().step(&index, entries)? {
                 self.queue.request_maintenance();

@@ -22,6 +22,8 @@ const GATHER_BYTES: usize = 2 << 20;
 const HELD_ITEMS: u64 = 4 * BLOCK_ENTRIES;
 /// Pause between two steps of the index's maintenance, which leaves the CPU and the index to others.
 const MAINTENANCE_PAUSE: Duration = Duration::from_millis(10);
+/// Time after which an idle indexer does a step, in case failed maintenance is due again.
+const IDLE_PAUSE: Duration = Duration::from_secs(10);
 /// Largest number of pending records that one read returns.
 const PENDING_RECORDS_READ: usize = 1024;
 
@@ -250,10 +252,9 @@ impl IndexQueue {
             if !state.attended {
                 return false;
             }
-            if state.needs_maintenance {
+            if state.needs_maintenance || self.work.wait_for(&mut state, IDLE_PAUSE).timed_out() {
                 break;
             }
-            self.work.wait(&mut state);
         }
         let pause = if state.needs_maintenance {
             MAINTENANCE_PAUSE

@@ -1,6 +1,8 @@
 //! Power cuts of one node, of two, or of all three at once, which lose all unsynced
 //! data.
 
+mod index_copy;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

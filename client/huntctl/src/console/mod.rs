@@ -1,4 +1,4 @@
-//! `huntctl console`: a read-only web console on loopback.
+//! `huntctl console`: a read-only web console, by default on loopback.
 //!
 //! Every view is a URL that the server renders whole. The page's script fetches its own URL again
 //! and patches the document, so live updates and the slider need no second kind of response.
@@ -19,7 +19,7 @@ mod routes;
 mod server;
 mod views;
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -35,24 +35,36 @@ pub(crate) struct ConsoleArguments {
     /// The port on 127.0.0.1; 0 means any free one.
     #[arg(long, default_value_t = 7640)]
     pub port: u16,
+    /// Another IP address and port, such as 0.0.0.0:7640 in a container. Browsers still have to
+    /// reach it as 127.0.0.1 or localhost, through a published or forwarded port.
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "port")]
+    pub listen: Option<SocketAddr>,
 }
 
 pub(crate) async fn run(
     destination: &Destination,
     commands: Commands,
     format: Format,
-    ConsoleArguments { port }: ConsoleArguments,
+    ConsoleArguments { port, listen }: ConsoleArguments,
 ) -> Result<(), Failure> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
+    let listen = listen.unwrap_or((Ipv4Addr::LOCALHOST, port).into());
+    let listener = TcpListener::bind(listen).await;
     let listener = listener.map_err(|error| {
         Failure::Usage(format!(
-            "cannot listen on 127.0.0.1:{port}: {error}; give another --port, or 0 for any free one"
+            "cannot listen on {listen}: {error}; give another --port or --listen, or port 0 for any free one"
         ))
     })?;
-    let address = listener.local_addr().map_err(Failure::io("listening"))?;
+    let mut address = listener.local_addr().map_err(Failure::io("listening"))?;
     let views = views::Views::start(destination, commands).await?;
     let gate = gate::Gate::new(address.port());
 
+    // The gate admits only these two addresses as hosts.
+    if address.ip() != Ipv4Addr::LOCALHOST && address.ip() != Ipv6Addr::LOCALHOST {
+        output::warn(&[format!(
+            "the console listens on {address} without TLS, so its token and pages are not encrypted; it answers only as 127.0.0.1 or localhost, so publish or forward the port there"
+        )]);
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
     let url = format!("http://{address}/?token={}", gate.token());
     match format {
         Format::Json => output::json_line(&json!({"url": url}))?,

@@ -12,7 +12,9 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
-use crate::support::{LONG_TIMERS, append, clue, hunt_of, huntctl, prepare, start_nodes, succeed};
+use crate::support::{
+    LONG_TIMERS, append, assert_contains, clue, hunt_of, huntctl, prepare, start_nodes, succeed,
+};
 
 /// Text that would run a script if a page took it for markup, and its escaped form.
 const MARKUP: &str = "\"><img src=x onerror=alert(1)>";
@@ -87,7 +89,7 @@ struct Console {
     url: String,
     address: String,
     token: String,
-    _process: Child,
+    process: Child,
 }
 
 impl Console {
@@ -105,7 +107,7 @@ impl Console {
             address: address.to_owned(),
             token: token.to_owned(),
             url,
-            _process: process,
+            process,
         }
     }
 
@@ -126,6 +128,32 @@ impl Console {
         let headers = self.headers();
         self.send(&format!("GET {path} HTTP/1.1\r\n{headers}"))
             .await
+    }
+}
+
+#[tokio::test]
+async fn another_listen_address_gives_a_warning_and_keeps_the_checks() {
+    let mut cluster = prepare(1, 1, LONG_TIMERS);
+    start_nodes(&mut cluster).await;
+    let mut command = huntctl(&cluster.endpoints());
+    command.args(["console", "--listen", "127.0.0.2:0"]);
+    command.stderr(Stdio::piped());
+    let mut console = Console::spawn(command).await;
+    let mut errors = BufReader::new(console.process.stderr.take().expect("piped")).lines();
+    let warning = errors.next_line().await.expect("text").expect("a line");
+    assert_contains!(warning, "warning: the console listens on 127.0.0.2:");
+
+    // A published port takes requests for the printed address to the one that listens.
+    let published = console.headers();
+    console.address = console.address.replace("127.0.0.1", "127.0.0.2");
+    for (headers, status) in [
+        (published, "HTTP/1.1 200"),
+        ("Host: localhost:7640".to_owned(), "HTTP/1.1 401"),
+        (console.headers(), "HTTP/1.1 421"),
+    ] {
+        let request = format!("GET /hunts HTTP/1.1\r\n{headers}");
+        let response = console.send(&request).await;
+        assert!(response.starts_with(status), "{response}");
     }
 }
 

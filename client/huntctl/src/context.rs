@@ -130,7 +130,7 @@ impl ContextsFile {
             {
                 String::new()
             }
-            read => read.map_err(Failure::input(path.display()))?,
+            read => read.map_err(Failure::input(&path))?,
         };
         let file: Self = toml::from_str(&text).map_err(|error| {
             let (path, place) = (path.display(), LineColumn::of(&text, offset_of(&error)));

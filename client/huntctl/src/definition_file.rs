@@ -21,7 +21,7 @@ impl DefinitionFile {
     /// Reads a file, or standard input where `path` is `-`.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let name = path.display().to_string();
-        let bytes = input::read(path).map_err(Failure::input(&name))?;
+        let bytes = input::read(path).map_err(Failure::input(path))?;
         Self::parse(name, &bytes)
     }
 

@@ -11,6 +11,7 @@ use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
 use huntlog_json::input;
+use huntlog_json::path::absolute;
 use huntlog_tls::{Authorities, Chain, in_utc};
 
 use crate::context::{Context, find_context};
@@ -145,7 +146,8 @@ fn read_token(path: &Path) -> Result<String, Failure> {
     let mut bytes = Vec::new();
     let read =
         File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
-    let path = path.to_string_lossy();
+    let is_token = path.to_string_lossy().starts_with(TOKEN_PREFIX);
+    let path = absolute(path).display().to_string();
     Err(Failure::Usage(match read.map(|_| input::text(&bytes)) {
         Ok(Err(fault)) => format!("{path}: {fault}"),
         Ok(Ok(text)) => match Token::new(text) {
@@ -154,7 +156,7 @@ fn read_token(path: &Path) -> Result<String, Failure> {
                 "{path}: it has to hold a token and nothing else, as `huntctl token new --out` writes it"
             ),
         },
-        Err(_) if path.starts_with(TOKEN_PREFIX) => {
+        Err(_) if is_token => {
             "--token-file takes a file that holds the token, not the token itself".to_owned()
         }
         Err(error) => {

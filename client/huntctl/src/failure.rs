@@ -1,6 +1,7 @@
 //! The failures of a command, and their exit codes.
 
 use std::io;
+use std::path::Path;
 use std::process::ExitCode;
 
 use huntlog_client::{
@@ -8,6 +9,7 @@ use huntlog_client::{
     proto::ErrorReason,
 };
 use huntlog_json::ParseError;
+use huntlog_json::path::absolute;
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
@@ -72,8 +74,11 @@ impl Failure {
     }
 
     /// Converts an error in reading input. Nothing has been sent at that point.
-    pub(crate) fn input(name: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Self {
-        let context = format!("reading {name}");
+    pub(crate) fn input(path: &Path) -> impl FnOnce(io::Error) -> Self + use<> {
+        let context = match path == Path::new("-") {
+            true => "reading standard input".to_owned(),
+            false => format!("reading {}", absolute(path).display()),
+        };
         move |source| Self::Usage(format!("{context}: {source}; nothing was sent"))
     }
 

@@ -64,6 +64,36 @@ fn config_show_reads_back_what_config_init_wrote() {
 }
 
 #[test]
+fn a_node_without_any_configuration_names_the_next_step() {
+    let (status, _, errors) = run("huntlog-node", &["run", "--config=/dev/null"], &[]);
+    assert_eq!(status, 2);
+    assert_contains!(errors, "node.id is not set", "`huntlog-node config init`");
+}
+
+#[test]
+fn errors_show_the_absolute_path_of_an_unreadable_file() {
+    let tried = std::path::absolute("gone").expect("a working directory");
+    for line in [
+        "huntlog-node run --config gone",
+        "huntlog-node inspect gone",
+        "huntlog-node compact --node-id 1 --cluster-name a --node-data-dir gone",
+        "huntlog-node restore --dry-run --from gone",
+        "huntlog-notifier --config gone check",
+        "huntctl cert show gone",
+        "huntctl access check gone",
+        "huntctl hunt list --token-file gone",
+        "huntctl hunt create a --file gone",
+        "huntctl verify --ledger gone",
+        "huntctl plan gone",
+    ] {
+        let words = Vec::from_iter(line.split(' '));
+        let (status, _, errors) = run(words[0], &words[1..], &[]);
+        let is_shown = errors.contains(&tried.display().to_string());
+        assert!(status != 0 && is_shown, "{line}: {errors}");
+    }
+}
+
+#[test]
 fn flags_and_variables_need_no_file() {
     let show = ["config", "show", "--node-id=4", "--node-data-dir=data"];
     let (status, _, errors) = run("huntlog-node", &show, &[]);

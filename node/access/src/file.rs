@@ -11,6 +11,7 @@ use std::time::SystemTime;
 use huntlog_ids::ID_BYTES_MAX;
 use huntlog_json::diagnostics::describe_toml_error;
 use huntlog_json::input::LineColumn;
+use huntlog_json::path::absolute;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::Spanned;
@@ -123,6 +124,7 @@ impl Access {
                 format!("it cannot be read ({error}); check the path and its permissions")
             }
         };
+        let path = absolute(path);
         Err(AccessError(vec![format!("{}: {fault}", path.display())]))
     }
 

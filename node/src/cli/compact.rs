@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use huntlog_json::path::absolute;
 use huntlog_json::text::printable;
 use huntlog_machine::{LATEST_LEVEL, LevelRange};
 use huntlog_raft::{MachineRules, NodeId, PartitionId, Peers};
@@ -93,7 +94,7 @@ fn open(config: &Config) -> Result<Storage, NodeError> {
 impl CompactArgs {
     /// Compacts the data directory of `config`, and tells `report` of it.
     pub fn compact(&self, config: &Config, report: &mut impl Write) -> Result<(), CompactFailure> {
-        let dir = &config.node.data_dir;
+        let dir = &absolute(&config.node.data_dir);
         if Identity::read(dir).map_err(NodeError::from)?.is_none() {
             return Err(CompactFailure::NoDirectory(dir.display().to_string()));
         }

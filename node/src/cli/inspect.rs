@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
+use huntlog_json::path::absolute;
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_storage::{
     FrameCounts, IndexInspection, InspectError, InspectOptions, Inspection, PartitionInspection,
@@ -77,9 +78,11 @@ impl InspectArgs {
                 shown.set_position(done);
             })),
         };
-        let found = inspect(&self.dir, &options);
+        let found = inspect(&absolute(&self.dir), &options);
         progress.finish_and_clear();
-        let found = found?;
+        let mut found = found?;
+        // Only errors show the absolute path.
+        found.dir.clone_from(&self.dir);
         match self.output {
             Output::Json => {
                 serde_json::to_writer_pretty(&mut *report, &found).map_err(io::Error::from)?;

@@ -75,6 +75,9 @@ impl Config {
             validate::check_timers(&settings, &mut findings);
             validate::check_membership(&settings, &mut findings);
             validate::check_security(&settings, &mut findings);
+            if sources.file.as_os_str() == NO_FILE && !origins.contains_key("node.id") {
+                findings.error(fault::Location::END_OF_FILE, sources::no_file_advice());
+            }
             settings.config()
         });
         let mut findings = findings.0;

@@ -3,11 +3,12 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use huntlog_json::diagnostics::offset_of;
 use huntlog_json::environment::is_service_link;
 use huntlog_json::input::LineColumn;
+use huntlog_json::path::absolute;
 use toml::de::{DeTable, DeValue};
 
 use super::fault::{Findings, Location, hint};
@@ -37,6 +38,17 @@ pub(crate) fn default_file() -> &'static str {
     match fs::symlink_metadata(SYSTEM_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => NO_FILE,
         _ => SYSTEM_FILE,
+    }
+}
+
+/// Returns the next step for a user who has configured no node.
+pub(super) fn no_file_advice() -> String {
+    // Only the container images have this file.
+    const SAMPLE: &str = "/etc/huntlog/insecure.toml";
+    let advice = "there is no configuration file; name one with --config, or write one with `huntlog-node config init`";
+    match Path::new(SAMPLE).exists() {
+        true => format!("{advice}; to try a single node without TLS, use `run --config {SAMPLE}`"),
+        false => advice.to_owned(),
     }
 }
 
@@ -76,7 +88,7 @@ impl Sources {
     pub(super) fn origin(&self, text: &str, place: Location) -> String {
         match place {
             Location::File(_) if self.file.as_os_str() == NO_FILE => NO_FILE_ORIGIN.to_owned(),
-            Location::WholeFile => self.file.display().to_string(),
+            Location::WholeFile => absolute(&self.file).display().to_string(),
             Location::File(offset) => {
                 let LineColumn { line, column } = LineColumn::of(text, offset);
                 format!("{}:{line}:{column}", self.file.display())

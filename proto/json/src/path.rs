@@ -1,16 +1,25 @@
-//! The paths that commands write to.
+//! The paths that commands read and write.
 
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+/// Returns the path to show for a file that cannot be read. The user of a service or a container
+/// may not know the working directory, in which a relative path starts.
+pub fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
 /// Returns the absolute form of a destination that a user has named.
 ///
 /// # Errors
 /// When it starts with `SCHEME://` or `USER@HOST:`. Writing there would make a local directory of
-/// that name, which its user would take for a remote copy.
+/// that name, which its user would take for a remote copy. Also when it is `-`.
 pub fn destination(path: PathBuf) -> Result<PathBuf, String> {
     let text = path.to_string_lossy();
+    if text == "-" {
+        return Err("this command does not write to standard output; name a path, or ./- for a file of that name".to_owned());
+    }
     let is_remote = text.split_once(':').is_some_and(|(start, rest)| {
         !start.contains('/') && (rest.starts_with("//") || start.contains('@'))
     });
@@ -51,6 +60,12 @@ pub fn create_dir(path: &Path, mode: u32) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dash_is_not_taken_for_a_file_name() {
+        assert!(destination("-".into()).is_err());
+        assert!(destination("./-".into()).is_ok());
+    }
 
     #[test]
     fn destination_refuses_only_what_looks_remote() {

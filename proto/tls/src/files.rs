@@ -72,7 +72,9 @@ fn read_pem(path: &Path) -> Result<String, FileError> {
             return Ok(Vec::from_iter(text.split(['\n', '\r']).map(str::trim)).join("\n"));
         }
     };
-    Err(FileError::new(path, fault))
+    // The user of a service or a container may not know the working directory.
+    let tried = std::path::absolute(path);
+    Err(FileError::new(tried.as_deref().unwrap_or(path), fault))
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {

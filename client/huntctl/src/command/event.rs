@@ -8,7 +8,7 @@ use huntlog_json::{input, parse_events};
 use serde_json::json;
 
 use super::args::{EventCommand, Position};
-use super::selection::{Selection, read_partition, skip_to_earliest};
+use super::selection::{Selection, note_skipped, read_partition};
 use super::{export, partitions};
 use crate::append::{append_keyed, check_none_rejected, describe_effect, open, print_outcomes};
 use crate::destination::Destination;
@@ -129,8 +129,10 @@ async fn tail(
             let mut offsets = cursor.offsets().to_vec();
             for (partition, offset) in (0..).zip(&mut offsets).filter(|(_, offset)| **offset == 0) {
                 let client = client.at(partition);
-                let first = lookup::first_event(&client, 0, None).await;
-                *offset = skip_to_earliest(&client, &first, 0, count).unwrap_or(0);
+                let mut reader = lookup::earliest_event(&client, None);
+                // The subscription meets any error again, if it needs this partition.
+                let _ = reader.next_page().await;
+                *offset = note_skipped(&client, &reader, count).unwrap_or(0);
             }
             StartAll::Cursor(offsets.into())
         }
@@ -246,7 +248,7 @@ async fn append(
 
 /// Reads the events of a file, one per line.
 fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
-    let bytes = input::read(path).map_err(Failure::input(path.display()))?;
+    let bytes = input::read(path).map_err(Failure::input(path))?;
     Ok(parse_events(&bytes)?)
 }
 

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 
 use huntlog_client::proto::{self, event_outcome::Outcome};
+use huntlog_json::path::absolute;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -94,7 +95,7 @@ impl LedgerWriter {
 }
 
 pub(super) fn read(path: &Path) -> Result<Vec<Record>, Failure> {
-    let name = path.display();
+    let name = absolute(path).display().to_string();
     let file = File::open(path).map_err(Failure::io(format!("opening {name}")))?;
     let mut records = Vec::new();
     for (index, line) in BufReader::new(file).lines().enumerate() {

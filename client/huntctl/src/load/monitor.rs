@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use huntlog_client::Appended;
+use huntlog_json::path::absolute;
 use huntlog_json::time::wall_ns;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
@@ -186,7 +187,7 @@ fn longest_gap(acks: &[(u64, u64)]) -> Value {
 /// Reads the wall times just before and just after a fault. None while the file does not
 /// exist.
 fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, Failure> {
-    let name = path.display();
+    let name = absolute(path).display().to_string();
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),

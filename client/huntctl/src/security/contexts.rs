@@ -75,7 +75,7 @@ fn prepare_context(flags: &Context) -> Result<Context, Failure> {
         &mut context.token_file,
     ];
     for path in files.into_iter().flatten() {
-        *path = std::path::absolute(&path).map_err(Failure::input("the current directory"))?;
+        *path = std::path::absolute(&path).map_err(Failure::input(path))?;
     }
     Ok(context)
 }

@@ -77,7 +77,7 @@ async fn bad_input_is_refused_before_anything_runs() {
             "plan load.toml",
             "load.toml: line 4: events.rate: expected a rate for each player",
         ),
-        ("plan none.toml", "reading none.toml"),
+        ("plan none.toml", "/none.toml: No such file"),
         (
             "plan city.toml --profile load.toml",
             "expected a file from `huntctl bench profile`",

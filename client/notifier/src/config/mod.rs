@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use huntlog_json::input;
+use huntlog_json::path::absolute;
 use huntlog_json::table::{self, Table};
 
 pub(crate) use cluster::{Cluster, Identity};
@@ -45,8 +46,9 @@ pub(crate) struct View {
 impl Config {
     /// Reads the file, and the files that it names. The error has one line for each fault.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
-        let text = read_text(path).map_err(Failure::Usage)?;
-        Self::parse(&text, path.parent().unwrap_or(path)).map_err(|errors| {
+        let file = absolute(path);
+        let text = read_text(&file).map_err(Failure::Usage)?;
+        Self::parse(&text, file.parent().unwrap_or(&file)).map_err(|errors| {
             let lines = errors.iter().map(|it| format!("{}: {it}", path.display()));
             Failure::Usage(Vec::from_iter(lines).join("\n"))
         })

@@ -120,7 +120,7 @@ impl Recording {
     /// Reads a file, or standard input where `path` is `-`, and passes the notes on as notices.
     pub(super) fn read(path: &Path, layout: &Layout) -> Result<Self, Failure> {
         let name = path.display();
-        let bytes = input::read(path).map_err(Failure::input(&name))?;
+        let bytes = input::read(path).map_err(Failure::input(path))?;
         let recording = Self::parse(&bytes, layout)
             .map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
         for note in &recording.notes {

@@ -19,7 +19,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node belongs to no cluster yet"
-          description: "It serves no requests until the cluster is formed, or until it is added to one. Start all initial members, or name them with `huntctl cluster init`. Add a node to an existing cluster with `huntctl member add`."
+          description: "It serves no requests until the cluster is formed, or until it is added to one. Start all initial members, or name them with `huntctl cluster init`. If `cluster.initial_members` has a node that is gone, correct it on all nodes. Add a node to an existing cluster with `huntctl member add`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#forming
       - alert: HuntlogNoLeader
@@ -293,7 +293,7 @@ groups:
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#digests_ignored
       - alert: HuntlogNodeDown
-        expr: 'huntlog:up == 0'
+        expr: 'huntlog:up == 0 or huntlog:nodes_unseen > 0'
         for: 2m
         labels:
           severity: warning
@@ -329,7 +329,7 @@ groups:
           severity: warning
         annotations:
           summary: "Nodes of different clusters are listed together"
-          description: "Clients with this list are refused by some nodes, and figures mix both clusters. Correct the list of endpoints. In Prometheus, give each cluster a job of its own."
+          description: "Clients with this list are refused by some nodes, and figures mix both clusters. Correct the list of endpoints. In Prometheus, give each cluster a job of its own. But if a member has lost its disk and formed a second cluster, stop that node and replace it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#other_cluster
       - alert: HuntlogLeadersDisagree
@@ -438,8 +438,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nodes differ in Raft's timers or in their retention"
-          description: "Different timers cause needless elections, and a different retention leaves history with fewer copies. Compare the nodes' files, environments and flags, and restart the nodes that you correct."
+          summary: "Nodes differ in Raft's timers or their retention, or one lists only itself in `cluster.initial_members`"
+          description: "Different timers cause needless elections, and a different retention leaves history with fewer copies. A node that lists only itself can form a second cluster if it loses its disk. Compare the nodes' files, environments and flags, and restart the nodes that you correct."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#settings_differ
       - alert: HuntlogHistoryDiffers

@@ -6,6 +6,11 @@ groups:
       # The nodes: targets of a job with such a name, and any that answered as a node today.
       - record: huntlog:up
         expr: up{job=~"huntlog(-cluster.*)?"} or up and on (job, instance) last_over_time(huntlog_build_info[1d])
+      # Members that are not even targets. Pod discovery, for one, leaves out a pending pod.
+      - record: huntlog:nodes_unseen
+        expr: >-
+          clamp_min(max by (job) (huntlog_voters + huntlog_learners) - count by (job) (huntlog:up), 0)
+          or 0 * count by (job) (huntlog:up)
 
       # A leader that is cut off goes on calling itself the leader.
       - record: huntlog:leads

@@ -77,7 +77,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
             "min by (job) \
              (huntlog:failure_tolerance == 0 and max by (job, partition) (huntlog_voters) > 1)",
         ),
-        NodeDown => ("2m", "huntlog:up == 0"),
+        NodeDown => ("2m", "huntlog:up == 0 or huntlog:nodes_unseen > 0"),
         NodeRestarts => (
             "0m",
             "changes(process_start_time_seconds[15m]) > 2 and on (job, instance) huntlog:up",

@@ -13,7 +13,7 @@ pub(crate) const DASHBOARDS: [(&str, &[PanelRow]); 3] =
 const CLUSTER: &[PanelRow] = &[
     ("Now", &[
         stat("Nodes up", "percentunit",
-            "avg(huntlog:up{@})")
+            "sum(huntlog:up{@}) / (count(huntlog:up{@}) + sum(huntlog:nodes_unseen{@}))")
             .below(1.0).runbook(NodeDown),
         stat("Failures that it survives", "none",
             "min(huntlog:failure_tolerance{@} or clamp_min(-(huntlog:partitions_unseen{@} > 0), -1))")

@@ -79,9 +79,12 @@ class Container:
         assert children.exists() and children.read_text(), "the container is not running"
         return int(children.read_text())
 
-    def exec(self, *command):
+    def inside(self, *command):
         namespaces = ["nsenter", f"--target={self.pid()}", "--net", "--mount", "--pid"]
-        return run(*namespaces, *self.enter, *command)
+        return [*namespaces, *self.enter, *command]
+
+    def exec(self, *command):
+        return run(*self.inside(*command))
 
     def stop(self, how=signal.SIGTERM):
         """Returns the exit status."""

@@ -57,11 +57,14 @@ kind: StatefulSet
 metadata: { name: huntlog, namespace: huntlog }
 spec:
   serviceName: huntlog
+  # A further pod needs a file above and a certificate, and has to be added as a member.
   replicas: 3
   ordinals: { start: 1 }
   # No pod becomes ready alone, so all have to start together.
   podManagementPolicy: Parallel
-  minReadySeconds: 10
+  # A rolling update ignores the disruption budget, and stops a pod even while another is down. Evict
+  # the pods instead. The null clears the default of a StatefulSet that has had rolling updates.
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector:
     matchLabels: { app: huntlog }
   template:

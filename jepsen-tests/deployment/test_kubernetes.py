@@ -23,7 +23,9 @@ COMMANDS = "".join(samples("kubernetes.md", "console")).replace("\\\n", "")
 
 
 def documented(pattern):
-    variables = dict(re.findall(r"^(\w+)=(.*)", COMMANDS, re.MULTILINE))
+    variables = {}
+    for name, value in re.findall(r"^(\w+)=(.*)", COMMANDS, re.MULTILINE):
+        variables[name] = string.Template(value).safe_substitute(variables)
     return string.Template(re.search(pattern, COMMANDS)[1]).substitute(variables).split()
 
 
@@ -98,7 +100,7 @@ class Kubernetes:
         until(attempt)
 
     def ctl(self, *arguments):
-        pod, _, *command = documented(r'exec (.*) "\$@"')
+        pod, _, *command = documented(r'exec \S+ (.*) "\$@"')
         return until(lambda: self.pods[pod].exec(*command, *arguments))
 
     def await_health(self):
@@ -123,7 +125,7 @@ def test_the_cluster_survives_new_addresses_and_a_lost_volume(image, tmp_path):
     cluster.await_health()
     cluster.ctl("play", "--hunt", "pier", "--ledger", "/tmp/ledger")
 
-    # A rolling update, and then a crash of all pods.
+    # A rollout, and then a crash of all pods.
     for name in reversed(NAMES):
         assert cluster.pods[name].stop() == 0
         cluster.start(name)
@@ -142,7 +144,7 @@ def test_the_cluster_survives_new_addresses_and_a_lost_volume(image, tmp_path):
 
     run(*documented("(huntctl cert issue.*)"), cwd=tmp_path)
     cluster.upload_certs()
-    cluster.volume("config", yaml.safe_load(samples("kubernetes.md", "yaml")[0]))
+    cluster.volume("config", yaml.safe_load(samples("kubernetes.md", "yaml")[-1]))
     shutil.rmtree(cluster.volume("data-huntlog-2"))
     cluster.start("huntlog-2")
     cluster.ctl(*documented("ctl (member replace.*);"))

@@ -13,6 +13,26 @@ use crate::support::{
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all placement"]
+async fn a_shorter_retention_is_accepted_of_a_returning_dedicated_node_but_not_a_new_one() {
+    let dedicated: Settings<'_> = &[(POOLS, "pos"), (MAX_AGE, "86400")];
+    let mut cluster = start_placed(6, 1, &[&[], &[], &[], dedicated, dedicated, dedicated]).await;
+    let added = long_timeout_client(&cluster)
+        .add_pool("pos", 1, false)
+        .await;
+    added.expect("added");
+    settled_so(&cluster, |shown| voters(shown) == [[1, 2, 3], [4, 5, 6]]).await;
+    place(&cluster, Some(HEAL_AFTER)).await;
+    cluster.node(6).kill().await.expect("killed");
+    settled_so(&cluster, |shown| !voters(shown)[1].contains(&6)).await;
+
+    add_node(&mut cluster, 7, dedicated).await;
+    blocked_by(&cluster, 1, "node 7 keeps less history").await;
+    cluster.node(6).start().expect("started again");
+    settled_so(&cluster, |shown| voters(shown)[1] == [4, 5, 6]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all placement"]
 async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing() {
     let dedicated: Settings<'_> = &[(POOLS, "pos"), (MAX_AGE, "86400")];
     let mut cluster = start_placed(4, 2, &[&[], &[], &[], dedicated]).await;

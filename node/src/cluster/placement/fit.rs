@@ -57,13 +57,16 @@ impl Survey {
         }
     }
 
-    /// Whether `to` is dedicated to the partition's pool while `from` is not, and keeps as much as
-    /// another dedicated voter.
+    /// Whether `to` has had the replica before, is dedicated to the partition's pool while `from` is
+    /// not, and keeps as much as another dedicated voter.
     fn rejoins_pool(&self, partition: PartitionId, to: NodeId, from: NodeId) -> bool {
         let is_dedicated = |id| self.rank(partition, id) == Rank::Dedicated;
         let is_matched = |id| id != to && is_dedicated(id) && self.retains(partition, to, id);
         let is_outside = matches!(self.rank(partition, from), Rank::General | Rank::Foreign);
-        is_dedicated(to) && is_outside && self.voters_of(partition).into_iter().any(is_matched)
+        let (voters, stored) = (self.voters_of(partition), self.stored(partition, to));
+        let has_copy = voters.contains(&to)
+            || stored.is_some_and(|copy| copy.log_bytes + copy.snapshot_bytes > 0);
+        has_copy && is_dedicated(to) && is_outside && voters.into_iter().any(is_matched)
     }
 
     fn can_lead(&self, partition: PartitionId, node: NodeId) -> bool {

@@ -267,6 +267,10 @@ fn a_shorter_retention_blocks_a_pools_first_move_but_not_a_return() {
     model.set(6, Standing::Dead);
     assert_eq!(model.settle(), [Reason::Heal]);
     model.set(6, Standing::Ready);
+    // A node without a dormant replica is new to the partition.
+    assert_eq!(model.settle(), []);
+    model.assert_outlook(1, Blocked, "less history");
+    model.disk(6).replicas[1].log_bytes = 1;
     model.retain(6, 59, 0);
     model.assert_outlook(1, Blocked, "less history");
     model.retain(6, 60, 0);

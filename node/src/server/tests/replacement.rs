@@ -1,5 +1,6 @@
 //! New members get the whole retained history, not only what follows the newest snapshot.
 
+use huntlog_machine::past::Archive as _;
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
@@ -93,6 +94,12 @@ async fn the_retained_history_outlives_the_replacement_of_every_node() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+
+    // A fold that retention overtakes asks for a deleted record. No restart is needed.
+    let mut archive = nodes.partition(NodeId(1)).archive("h", false);
+    let error = archive.record(1, 2).expect_err("it is deleted");
+    assert!(error.to_string().contains("has deleted"), "{error}");
+    drop(archive);
 
     let mut retained_from = 0;
     for old in (1..=3).map(NodeId) {

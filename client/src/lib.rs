@@ -86,7 +86,8 @@ pub use huntlog_ids::{Layout, Pool};
 pub use huntlog_proto::v1 as proto;
 pub use options::{ClientOptions, SessionOptions};
 pub use read::{
-    InvalidCursor, LogStream, Reader, Start, StartAll, Subscription, SubscriptionAll, VectorCursor,
+    InvalidCursor, LogStream, Reader, Skipped, Start, StartAll, Subscription, SubscriptionAll,
+    VectorCursor,
 };
 pub use routing::{layout_of, narrow_filter, narrow_filter_in, partition_of};
 pub use timeline::{Timeline, TimelineError};

@@ -1,6 +1,6 @@
 //! Reading one hunt, one player or one event.
 
-use huntlog_client::{CallError, Client, proto};
+use huntlog_client::{CallError, Client, Reader, proto};
 
 /// Returns a hunt's present state.
 pub(crate) async fn hunt(client: &Client, hunt: &str) -> Result<proto::Hunt, CallError> {
@@ -24,6 +24,16 @@ pub(crate) async fn player(
         ..Default::default()
     };
     client.player(request).await
+}
+
+/// Returns a reader of the earliest matching event that can be read.
+pub(crate) fn earliest_event(client: &Client, filter: Option<proto::Filter>) -> Reader {
+    let request = proto::ReadRequest {
+        max_events: 1,
+        filter,
+        ..Default::default()
+    };
+    client.read(request).or_earliest()
 }
 
 /// Returns the first matching event at `from_offset` or later.

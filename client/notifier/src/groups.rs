@@ -137,7 +137,14 @@ async fn create(
         let created = client.create_group(request).await;
         // An operator may have changed the group's lease.
         if !is_refused_as(&created, ErrorReason::GroupExists) {
-            is_created |= created?.partitions.iter().any(|it| it.changed > 0);
+            let changes = created?.partitions;
+            is_created |= changes.iter().any(|change| change.changed > 0);
+            if changes.iter().any(|change| change.estimated) {
+                print_message(&format!(
+                    "warning: a node that was not reached may have older events of partition \
+                     {partition}, which a new group skips"
+                ));
+            }
         }
     }
     Ok(is_created)

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from itertools import islice
 
 import pytest
-from nodes import REPOSITORY, until
+from nodes import REPOSITORY, Nodes, until
 
 import huntlog
 from huntlog import Moment, Stale, _limits, events
@@ -148,3 +148,29 @@ def test_cancelled_wait_loses_nothing_and_close_ends_one(nodes, hunt):
             assert [it async for it in subscription] == []
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_read_without_a_start_gets_what_the_live_nodes_have(tmp_path):
+    with (
+        Nodes(tmp_path, 3, flags=["--retention-max-bytes", str(128 << 20)]) as nodes,
+        huntlog.Client(nodes.endpoints, timeout=60) as client,
+        huntlog.Client(nodes.endpoints, timeout=2) as hasty,
+    ):
+        producer = client.producer()
+        definition = {"clues": [{"id": "c", "answers": ["a"]}]}
+        producer.append(events.hunt_created("h", definition), events.hunt_started("h"))
+        nodes.kill(3)
+        with pytest.raises(huntlog.Error, match="cannot be read now, but offset"):
+            while True:
+                producer.append(*[events.custom("h", "large", bytes(1_000_000))] * 3)
+                hasty.read(start="0:0", max_events=1).close()
+        producer.append(events.player_registered("h", "ada"))
+
+        with pytest.warns(match="may have the older events"):
+            assert [it.event.player for it in client.read(kinds="player_registered")] == ["ada"]
+        with pytest.warns(match="may have the older events"):
+            subscription = client.subscribe(kinds="player_registered", start="earliest")
+        assert next(subscription).event.player == "ada"
+        with pytest.warns(match="a new group skips"):
+            client.create_group("g", start="beginning")

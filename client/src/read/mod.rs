@@ -10,6 +10,6 @@ mod subscription_all;
 pub use huntlog_ids::{InvalidCursor, VectorCursor};
 pub use log_stream::LogStream;
 pub(crate) use pages::Pages;
-pub use reader::Reader;
+pub use reader::{Reader, Skipped};
 pub use subscription::{Start, Subscription};
 pub use subscription_all::{StartAll, SubscriptionAll};

@@ -58,6 +58,8 @@ pub(crate) struct Pages<M> {
     attempts: u32,
     /// Whether the node leaves out events that this client has no right to see.
     pub(crate) filtered: bool,
+    /// Whether a refusal that names a readable offset is returned at once.
+    pub(super) may_skip: bool,
 }
 
 impl<M> Pages<M> {
@@ -74,6 +76,7 @@ impl<M> Pages<M> {
             stream: None,
             attempts: 0,
             filtered: false,
+            may_skip: false,
         }
     }
 
@@ -140,6 +143,7 @@ impl<M> Pages<M> {
     {
         let deadline = self.cluster.now() + self.cluster.options.timeout;
         let mut wait = self.cluster.options.answer_timeout;
+        let mut unreadable = None;
         loop {
             let began = self.cluster.now();
             match self.step(&make, wait).await {
@@ -148,7 +152,16 @@ impl<M> Pages<M> {
                     self.backoff.reset();
                     return Ok(page);
                 }
-                Err(refusal) => self.recover(refusal, deadline).await?,
+                Err(refusal) => {
+                    if refusal.number("readable").is_some() {
+                        if self.may_skip {
+                            self.stream = None;
+                            return Err(CallError::Refused(refusal.into()));
+                        }
+                        unreadable = Some(refusal.clone());
+                    }
+                    self.recover(refusal, unreadable.as_ref(), deadline).await?;
+                }
             }
             wait = self.cluster.next_attempt_timeout(wait, began);
         }
@@ -207,7 +220,13 @@ impl<M> Pages<M> {
         ))
     }
 
-    async fn recover(&mut self, refusal: Refusal, deadline: Duration) -> Result<(), CallError> {
+    /// A time-out reports `unreadable`, since the last attempt may have gone to the node that is down.
+    async fn recover(
+        &mut self,
+        refusal: Refusal,
+        unreadable: Option<&Refusal>,
+        deadline: Duration,
+    ) -> Result<(), CallError> {
         self.stream = None;
         self.cluster
             .judge_failure(self.partition, &self.address, &refusal);
@@ -219,7 +238,9 @@ impl<M> Pages<M> {
             return Err(CallError::Unavailable {
                 timeout: self.cluster.options.timeout,
                 attempts: self.attempts,
-                last: self.cluster.last_word(refusal),
+                last: self
+                    .cluster
+                    .last_word(unreadable.cloned().unwrap_or(refusal)),
             });
         }
         tracing::debug!(node = %self.address, %refusal, ?delay, "the event stream was interrupted");

@@ -19,7 +19,18 @@ pub struct Reader {
     buffer: VecDeque<CommittedEvent>,
     end_offset: Option<u64>,
     staleness: Option<v1::Staleness>,
+    skipped: Option<Skipped>,
     done: bool,
+}
+
+/// The events that [`Reader::or_earliest`] has left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Skipped {
+    /// The offset at which the read has started instead.
+    pub to_offset: u64,
+    /// Whether a node that was not reached may have some of them. Otherwise all are deleted.
+    pub older_elsewhere: bool,
 }
 
 impl Reader {
@@ -31,8 +42,23 @@ impl Reader {
             buffer: VecDeque::new(),
             end_offset: None,
             staleness: None,
+            skipped: None,
             done: false,
         }
+    }
+
+    /// Starts at the earliest offset that a responding node has, if the requested one is older.
+    /// Nothing is skipped after the first page.
+    #[must_use]
+    pub fn or_earliest(mut self) -> Self {
+        self.pages.may_skip = self.end_offset.is_none();
+        self
+    }
+
+    /// Returns what [`Self::or_earliest`] has left out, once the first page has come.
+    #[must_use]
+    pub fn skipped(&self) -> Option<Skipped> {
+        self.skipped
     }
 
     /// Returns the next event; `None` after the last.
@@ -59,6 +85,24 @@ impl Reader {
     /// # Errors
     /// As [`Self::next`].
     pub async fn next_page(&mut self) -> Result<Option<Vec<CommittedEvent>>, CallError> {
+        loop {
+            let refusal = match self.fetch_page().await {
+                Err(CallError::Refused(refusal)) if self.pages.may_skip => refusal,
+                page => return page,
+            };
+            let readable = refusal.number("readable");
+            let later = readable.or(refusal.number("earliest"));
+            let later = later.filter(|offset| *offset > self.request.from_offset);
+            let offset = later.ok_or(CallError::Refused(refusal))?;
+            let skipped = self.skipped.get_or_insert_default();
+            skipped.to_offset = offset;
+            skipped.older_elsewhere |= readable.is_some();
+            self.request.from_offset = offset;
+            self.cursor = Cursor::new(offset, is_filter(self.request.filter.as_ref()));
+        }
+    }
+
+    async fn fetch_page(&mut self) -> Result<Option<Vec<CommittedEvent>>, CallError> {
         if self.done {
             return Ok(None);
         }
@@ -76,6 +120,7 @@ impl Reader {
                 async move { attempt.events().read(request).await }
             })
             .await?;
+        self.pages.may_skip = false;
         let Page::Message(mut page) = page else {
             self.done = true;
             return Ok(None);

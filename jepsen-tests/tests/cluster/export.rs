@@ -118,8 +118,14 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
     assert_contains!(copy, &json!(like_a_row).to_string());
 
     run_text(&cluster, "player adjust h ada 1").await;
+    // The export does not read the hunt's last event, and is complete all the same.
+    append_batch(
+        &producer,
+        vec![event::custom("h", "ada", "position", vec![0])],
+    )
+    .await;
     let (_, messages) = run_text(&cluster, "hunt export h").await;
-    assert_contains!(messages, "lacks the effects of: points_adjusted");
+    assert_contains!(messages, "lacks the effects of: points_adjusted\n");
     run(&cluster, "hunt export h --clock occurred")
         .await
         .refused("use --clock log");

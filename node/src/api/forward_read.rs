@@ -48,6 +48,7 @@ pub(super) fn client(channel: Channel) -> EventServiceClient<Channel> {
 ///   has.
 /// - UNAVAILABLE when another node has the events, but the request was already forwarded
 ///   once, or asks for this node's `own_copy`.
+/// - UNAVAILABLE with the first readable offset, when only unreachable nodes may have the events.
 /// - UNAVAILABLE when it is not known yet whether another node has the events.
 pub(super) fn holder(
     context: &NodeContext,
@@ -59,6 +60,8 @@ pub(super) fn holder(
     let ReadEventsError::BeforeHistory { asked, earliest } = error else {
         return Err(error.into());
     };
+    let staleness = partition.lead().staleness();
+    let is_cut_off = staleness.is_none_or(|since| since > limits::LEADER_SILENCE_MAX);
     match partition.history_elsewhere(asked) {
         HistoryElsewhere::At { id, node } if call.may_seek_history() && !own_copy => Ok(
             Hop::to_history(context.peers(), partition, RemoteNode { id, node }),
@@ -68,6 +71,17 @@ pub(super) fn holder(
             earliest: others.map_or(earliest, |others| others.min(earliest)),
         }
         .into()),
+        // Without a quorum no member counts as absent, but stale reads must go on.
+        _ if own_copy && is_cut_off => Err(ApiError::OlderElsewhere {
+            asked,
+            readable: earliest,
+        }),
+        HistoryElsewhere::Unreachable { earliest: others } => Err(ApiError::OlderElsewhere {
+            asked,
+            readable: others
+                .filter(|_| !own_copy)
+                .map_or(earliest, |others| others.min(earliest)),
+        }),
         HistoryElsewhere::At { .. } | HistoryElsewhere::Unknown => {
             Err(ApiError::KeptElsewhere { asked, earliest })
         }

@@ -19,6 +19,7 @@ use super::reading::{read_view, respond};
 use super::work_stream::{WorkStream, start_work};
 use crate::consumer::{
     Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
+    unreachable_offsets,
 };
 use crate::errors::{ApiError, partly_done, refused};
 use crate::limits;
@@ -200,7 +201,16 @@ impl GroupApi {
     ) -> Result<v1::PartitionChange, ApiError> {
         partition.check_level(order.request.level())?;
         let (id, group) = (partition.id(), order.group.clone());
+        let mut estimated = false;
         let change = match order.request.clone() {
+            // A reset must not do this, because it could pass events that the group still needs.
+            GroupRequest::Create(policy, Position::Beginning) => {
+                read_view(&self.context, id, None, call).await?;
+                let skipped = unreachable_offsets(partition).await?;
+                estimated = !skipped.is_empty();
+                let start = Some(skipped.end);
+                GroupChange::Create { policy, start }
+            }
             GroupRequest::Create(policy, start) => GroupChange::Create {
                 policy,
                 start: self.look_up(partition, start, call).await?,
@@ -245,7 +255,7 @@ impl GroupApi {
             CommandResult::Group(Ok(changed)) => Ok(v1::PartitionChange {
                 partition: id.0,
                 changed,
-                estimated: false,
+                estimated,
             }),
             CommandResult::Group(Err(refusal)) => Err(ApiError::Group { group, refusal }),
             _ => unreachable!("a group's command is answered as such"),
@@ -272,7 +282,14 @@ impl GroupApi {
             }
             Position::Offset(offset) => offset,
             Position::Time(time_ms) => offset_at_time(&self.context, partition, time_ms).await?,
-            Position::Beginning | Position::End => earliest_anywhere(partition).await?,
+            Position::Beginning | Position::End => {
+                let skipped = unreachable_offsets(partition).await?;
+                let (asked, readable) = (skipped.start, skipped.end);
+                if asked < readable {
+                    return Err(ApiError::OlderElsewhere { asked, readable });
+                }
+                readable
+            }
         }))
     }
 }

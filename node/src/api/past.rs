@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
 use super::reading::{check_not_pooled, read_view};
+use crate::consumer::unreachable_offsets;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
@@ -248,6 +249,16 @@ impl Question {
                     .await?
                     .map_or(error.into(), QueryError::Elsewhere))
             }
+            // The sender has chosen this node only among those that respond.
+            Err(error @ ApiError::Past(PastError::NotKept { .. })) => {
+                let is_final = unreachable_offsets(&self.partition).await?.is_empty();
+                Err(if is_final {
+                    error
+                } else {
+                    ApiError::PastElsewhere
+                }
+                .into())
+            }
             folded => Ok(folded?),
         }
     }
@@ -281,24 +292,22 @@ impl Question {
             .map_err(|_| ApiError::Dropped)?
     }
 
-    /// Chooses a member with the whole history, or else one with more than this node has.
+    /// Chooses the responding member with the longest history, if this node has less.
     /// `None` if no member has more.
     pub(super) async fn find_holder(&self) -> Result<Option<Hop>, ApiError> {
         let own = self.partition.earliest_offset().await?;
-        let found = match self.partition.history_elsewhere(0) {
-            HistoryElsewhere::Nowhere {
-                earliest: Some(earliest),
-            } if earliest < own => self.partition.history_elsewhere(earliest),
-            HistoryElsewhere::Unknown => self.partition.history_elsewhere(own.saturating_sub(1)),
-            found => found,
-        };
-        match found {
+        let skipped = unreachable_offsets(&self.partition).await;
+        let readable = skipped.map_or(own, |skipped| skipped.end);
+        match self
+            .partition
+            .history_elsewhere(readable.min(own.saturating_sub(1)))
+        {
             HistoryElsewhere::At { id, node } if !self.is_stale => {
                 let holder = RemoteNode { id, node };
                 Ok(Some(Hop::to_history(&self.peers, &self.partition, holder)))
             }
-            HistoryElsewhere::At { .. } | HistoryElsewhere::Unknown => Err(ApiError::PastElsewhere),
             HistoryElsewhere::Nowhere { .. } => Ok(None),
+            _ => Err(ApiError::PastElsewhere),
         }
     }
 }

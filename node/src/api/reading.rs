@@ -143,7 +143,7 @@ pub(super) async fn start_read(
     let staleness = staleness(&partition, level);
     let replica = partition.replica().clone();
     let filter = look_up_ids(filter, &partition)?;
-    let reader = match EventReader::new(replica, request.from_offset, filter).await {
+    let reader = match EventReader::for_client(replica, request.from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
             let own_copy = level != ReadLevel::Linearizable;
@@ -196,7 +196,7 @@ pub(super) async fn start_subscribe(
     let from_offset = first_offset(&partition, start, call).await?;
     let replica = partition.replica().clone();
     let filter = look_up_ids(filter, &partition)?;
-    let reader = match EventReader::new(replica, from_offset, filter).await {
+    let reader = match EventReader::for_client(replica, from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
             let hop = holder(context, &partition, call, false, error)?;

@@ -28,4 +28,4 @@ pub(crate) use coordinator::Coordinator;
 pub(crate) use coordinators::{Coordinators, watch_groups};
 pub(crate) use dispatch::StreamHandle;
 pub(crate) use lag::{earliest_for_parked, measure_stats};
-pub(crate) use source::{earliest_anywhere, may_have_events, offset_at_time};
+pub(crate) use source::{earliest_anywhere, may_have_events, offset_at_time, unreachable_offsets};

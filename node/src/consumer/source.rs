@@ -110,6 +110,13 @@ impl Source {
             HistoryElsewhere::Nowhere { earliest: others } => Err(SourceError::Deleted {
                 earliest: others.map_or(earliest, |others| others.min(earliest)),
             }),
+            HistoryElsewhere::Unreachable { earliest: others } => {
+                let readable = others.map_or(earliest, |others| others.min(earliest));
+                Err(SourceError::Failed(ApiError::OlderElsewhere {
+                    asked,
+                    readable,
+                }))
+            }
             HistoryElsewhere::Unknown => Err(SourceError::Failed(ApiError::KeptElsewhere {
                 asked,
                 earliest,
@@ -248,17 +255,28 @@ impl Source {
     }
 }
 
-/// Returns the first offset that any node keeps.
+/// Returns the first offset that any node may keep.
 pub(crate) async fn earliest_anywhere(partition: &Partition) -> Result<u64, ApiError> {
     let earliest = partition.earliest_offset().await?;
     match partition.history_elsewhere(0) {
         _ if earliest == 0 => Ok(0),
-        HistoryElsewhere::At { .. } => Ok(0),
+        HistoryElsewhere::At { .. } | HistoryElsewhere::Unreachable { .. } => Ok(0),
         HistoryElsewhere::Nowhere { earliest: others } => {
             Ok(earliest.min(others.unwrap_or(earliest)))
         }
         HistoryElsewhere::Unknown => Err(ApiError::KeptElsewhere { asked: 0, earliest }),
     }
+}
+
+/// Returns the offsets that only unreachable nodes may keep. Its end is the first readable offset.
+pub(crate) async fn unreachable_offsets(partition: &Partition) -> Result<Range<u64>, ApiError> {
+    let first = earliest_anywhere(partition).await?;
+    let HistoryElsewhere::Unreachable { earliest: others } = partition.history_elsewhere(first)
+    else {
+        return Ok(first..first);
+    };
+    let own = partition.earliest_offset().await?;
+    Ok(first..others.map_or(own, |others| others.min(own)))
 }
 
 /// Returns the offset of the first kept event that was committed at log time `time_ms` or later.
@@ -271,7 +289,11 @@ pub(crate) async fn offset_at_time(
         Source::new(context.clone(), partition.clone(), false),
         Policy::default(),
     );
-    let mut low = earliest_anywhere(partition).await?;
+    let Range {
+        start: asked,
+        end: readable,
+    } = unreachable_offsets(partition).await?;
+    let mut low = readable;
     let mut high = partition.replica().tail().mark().end_offset;
     while low < high {
         let middle = low + (high - low) / 2;
@@ -285,6 +307,9 @@ pub(crate) async fn offset_at_time(
             Err(SourceError::Deleted { earliest }) => low = earliest.max(middle + 1),
             Err(SourceError::Failed(error)) => return Err(error),
         }
+    }
+    if low == readable && asked < readable {
+        return Err(ApiError::OlderElsewhere { asked, readable });
     }
     Ok(low)
 }

@@ -101,6 +101,10 @@ pub(crate) enum ApiError {
         /// The first offset kept here.
         earliest: u64,
     },
+    #[error(
+        "offset {asked} cannot be read now, but offset {readable} can; a node that was not reached may have the older events"
+    )]
+    OlderElsewhere { asked: u64, readable: u64 },
     #[error("node {holder}, which has the requested events, was not reached: {cause}")]
     HolderLost { holder: NodeId, cause: String },
     #[error("the deadline has passed")]

@@ -171,6 +171,9 @@ impl ErrorMapping {
             ApiError::KeptElsewhere { .. } | ApiError::PastElsewhere => {
                 table::KEPT_ELSEWHERE.into()
             }
+            ApiError::OlderElsewhere { asked, readable } => table::KEPT_ELSEWHERE
+                .with("asked", asked)
+                .with("readable", readable),
             ApiError::Past(error) => Self::past(error),
             ApiError::MomentNotHere {
                 hunt,
@@ -325,6 +328,7 @@ impl ErrorMapping {
             ReadEventsError::BeforeHistory { asked, earliest } => table::BEFORE_HISTORY
                 .with("asked", asked)
                 .with("earliest", earliest),
+            ReadEventsError::JustDeleted { .. } => table::KEPT_ELSEWHERE.into(),
             ReadEventsError::NoRecord { .. } | ReadEventsError::Storage(_) => {
                 table::NOT_READABLE.into()
             }

@@ -175,7 +175,7 @@ pub(crate) fn partly_done<T>(
     }
     let can_finish = |status: &Status| status.get_details_retry_info().is_some();
     let advice = match failures.iter().all(can_finish) {
-        true => "repeat the request to finish the rest",
+        true => "; repeat the request to finish the rest",
         false => "",
     };
     let message = format!(

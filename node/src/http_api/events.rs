@@ -1,5 +1,6 @@
 //! `GET /v1/events`: pages of events.
 
+use huntlog_ids::PartitionId;
 use huntlog_json::events_response;
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -12,6 +13,14 @@ use super::selection::{EARLIEST, LATEST, Selection, open, read_request};
 use crate::errors::ApiError;
 use crate::limits;
 use crate::wire::page_size_within;
+
+#[derive(serde::Serialize)]
+struct Page<E> {
+    #[serde(flatten)]
+    events: E,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    older_elsewhere: bool,
+}
 
 /// Responds with a page of events, from one partition after the other.
 pub(super) async fn read_events(exchange: Exchange) -> Responded {
@@ -31,6 +40,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
     // A filter can match nothing for minutes, so time also ends a page.
     let deadline = Instant::now() + limits::HTTP_PAGE_TIME_MAX;
     let (mut page, mut bytes, mut is_full) = (v1::ReadResponse::default(), 0, false);
+    let mut older_elsewhere = false;
     for (partition, filter) in filters {
         // The first page finds the earliest offset of every partition, for the later ones.
         if is_full && from.is_some() {
@@ -52,11 +62,16 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             async move { exchange.events().read(request).await }
         };
         let offset = &mut cursor.offsets[partition as usize];
-        let mut parts = open(offset, from.is_none(), read).await?;
+        // Finding the end must not depend on the node that has the oldest events.
+        if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
+            *offset = here.replica().tail().mark().end_offset;
+        }
+        let (mut parts, has_skipped) = open(offset, from.is_none(), read).await?;
         if is_latest {
             *offset = parts.message().await?.ok_or(ApiError::Dropped)?.end_offset;
             continue;
         }
+        older_elsewhere |= has_skipped;
         while !is_full && let Some(mut part) = parts.message().await? {
             *offset = part.next_offset.max(*offset);
             bytes += part.encoded_len();
@@ -66,7 +81,10 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         }
     }
     let to_json = move |page: v1::ReadResponse| {
-        line(&events_response(&page.events, &cursor.text(), !is_full))
+        line(&Page {
+            events: events_response(&page.events, &cursor.text(), !is_full),
+            older_elsewhere,
+        })
     };
     exchange.json(page, to_json).await
 }

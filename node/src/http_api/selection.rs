@@ -215,19 +215,23 @@ fn check_cluster(exchange: &Exchange, cursor: &VectorCursor) -> Result<(), ApiEr
     }
 }
 
-/// Opens a stream at `offset`. With `may_skip`, first moves `offset` past deleted events.
+/// Opens a stream at `offset`. With `may_skip`, first moves `offset` past the events that cannot be
+/// read. Also returns whether another node may still have some of them.
 pub(super) async fn open<T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
     offset: &mut u64,
     may_skip: bool,
     open_at: impl Fn(u64) -> F,
-) -> Result<T, Status> {
+) -> Result<(T, bool), Status> {
+    let mut older_elsewhere = false;
     loop {
         let status = match open_at(*offset).await {
-            Ok(opened) => return Ok(opened.into_inner()),
+            Ok(opened) => return Ok((opened.into_inner(), older_elsewhere)),
             Err(status) => status,
         };
         let info = status.get_details_error_info().filter(|_| may_skip);
-        let earliest = info.and_then(|it| it.metadata.get("earliest")?.parse().ok());
+        let number = |key| info.as_ref()?.metadata.get(key)?.parse().ok();
+        older_elsewhere |= number("readable").is_some();
+        let earliest = number("readable").or(number("earliest"));
         *offset = earliest.filter(|it| *it > *offset).ok_or(status)?;
     }
 }

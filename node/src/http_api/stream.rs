@@ -46,6 +46,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         is_public,
     } = Selection::of(&exchange, field, from).await?;
     let mut subscriptions = Vec::<Pages>::new();
+    let mut first_fields = position_fields;
     for (partition, filter) in &filters {
         let subscribe = |offset| {
             let request = read_request(
@@ -61,7 +62,10 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
             async move { events.subscribe(request).await }
         };
         let offset = &mut cursor.offsets[*partition as usize];
-        let mut pages = open(offset, from == Some(EARLIEST), subscribe).await?;
+        let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
+        if has_skipped {
+            first_fields = "event: position\ndata: {\"older_elsewhere\":true}\n";
+        }
         let mut first = None;
         if from.is_none() {
             // Only the first page tells where the end was.
@@ -87,7 +91,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
     let grown = async move { drop(layouts.wait_for(|it| it.total() as usize > total).await) };
     let retry_ms = limits::RETRY_DELAY_UNAVAILABLE.as_millis();
     let head = Bytes::from(format!(
-        "retry: {retry_ms}\nid: {}\n{position_fields}\n",
+        "retry: {retry_ms}\nid: {}\n{first_fields}\n",
         cursor.text()
     ));
     let live = Live {

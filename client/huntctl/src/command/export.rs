@@ -73,7 +73,7 @@ async fn check_known(client: &Client, hunt: &str) -> Result<(), Failure> {
             ..Default::default()
         };
         let client = client.at(client.locate(hunt).await?);
-        if let Ok(Some(_)) = lookup::first_event(&client, 0, Some(filter)).await {
+        if let Ok(Some(_)) = lookup::earliest_event(&client, Some(filter)).next().await {
             return Ok(());
         }
     }

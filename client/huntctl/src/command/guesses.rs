@@ -3,19 +3,34 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use huntlog_client::Client;
-use huntlog_client::proto::{self, effect::Effect, event::Kind};
+use huntlog_client::proto::{self, EventType, effect::Effect, event::Kind};
 use huntlog_json::csv::Text;
 use huntlog_json::time::{format_time, ns_of};
 use prost_types::Timestamp;
 
 use super::export::ExportFile;
-use super::selection::{Selection, read_partition};
 use crate::failure::Failure;
-use crate::flags::FilterArguments;
 use crate::load::EXPORT_HEADER;
 use crate::output::{self, counted};
 use crate::past::moment::Clock;
 use crate::scoreboard;
+
+/// The events that make the file, and the others that change scores. The node leaves out the rest,
+/// above all positions.
+const TYPES: [EventType; 11] = [
+    EventType::HuntCreated,
+    EventType::PlayerRegistered,
+    EventType::ClueAttempted,
+    EventType::HintTaken,
+    EventType::TreasureClaimed,
+    EventType::TreasureCorrected,
+    EventType::AnswersChanged,
+    EventType::ClueChanged,
+    EventType::ClueCredited,
+    EventType::ClueRevoked,
+    EventType::PointsAdjusted,
+];
+const NEEDS_ANSWERS: &str = "exporting guesses needs an identity with `answers = true`";
 
 struct Guesses {
     file: ExportFile,
@@ -37,11 +52,18 @@ struct Guesses {
 pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<(), Failure> {
     let board = scoreboard::fetch(client, hunt, 0, None).await?;
     let as_of = board.as_of.unwrap_or_default();
-    let filter = FilterArguments {
-        hunt: vec![hunt.to_owned()],
+    if as_of.public_view {
+        return Err(Failure::Refused(NEEDS_ANSWERS.to_owned()));
+    }
+    let request = proto::ReadRequest {
+        filter: Some(proto::Filter {
+            hunts: vec![hunt.to_owned()],
+            types: TYPES.map(i32::from).into(),
+            ..Default::default()
+        }),
         ..Default::default()
     };
-    let selection = Selection::resolve(client, filter, None, false).await?;
+    let mut reader = client.at(as_of.partition).read(request).or_earliest();
     let mut guesses = Guesses {
         file: ExportFile::new(),
         clock,
@@ -63,24 +85,37 @@ pub(super) async fn export(client: &Client, hunt: &str, clock: Clock) -> Result<
 
     let (bar, mut has_creation, mut revision) = (guesses.file.bar(), false, 0);
     bar.set_length(as_of.revision);
-    let each = |event: proto::CommittedEvent, _| {
+    let incomplete = |failure: Failure| failure.during("the export is incomplete");
+    while let Some(event) = reader
+        .next()
+        .await
+        .map_err(|error| incomplete(error.into()))?
+    {
         revision = event.revision;
         bar.set_position(revision);
-        has_creation |= event.revision == 1;
-        match has_creation && event.revision <= as_of.revision {
-            true => guesses.add(event),
-            false => Ok(()),
+        has_creation |= revision == 1;
+        if !has_creation || revision > as_of.revision {
+            break;
         }
-    };
-    let read = read_partition(&client.at(as_of.partition), &selection, 0, each).await;
+        guesses.add(event).map_err(incomplete)?;
+    }
     drop(bar);
-    read.map_err(|failure| failure.during("the export is incomplete"))?;
+    if !has_creation
+        && reader
+            .skipped()
+            .is_some_and(|skipped| skipped.older_elsewhere)
+    {
+        return Err(Failure::Unavailable(format!(
+            "only a node that was not reached may have the start of {hunt}; `event export --hunt` writes the rest"
+        )));
+    }
     if !has_creation {
         return Err(Failure::Refused(format!(
             "retention has deleted the start of {hunt}; `event export --hunt` writes what is left"
         )));
     }
-    if revision < as_of.revision {
+    // The filter may leave out the last revision.
+    if revision < as_of.revision && reader.next_offset() < as_of.offset {
         let why = "the export is incomplete: the node is behind; try again, or without --stale";
         return Err(Failure::Unavailable(why.to_owned()));
     }
@@ -102,8 +137,7 @@ impl Guesses {
                 self.unwritten.push_back(player);
             }
             Some(Kind::ClueAttempted(_)) if committed.redacted => {
-                let why = "exporting guesses needs an identity with `answers = true`";
-                return Err(Failure::Refused(why.to_owned()));
+                return Err(Failure::Refused(NEEDS_ANSWERS.to_owned()));
             }
             Some(Kind::ClueAttempted(attempt)) => {
                 let time = match self.clock {
@@ -122,17 +156,8 @@ impl Guesses {
                 self.erased += u64::from(committed.erased);
                 self.write_guess(time, &player, &attempt, points)?;
             }
-            Some(
-                Kind::HintTaken(_)
-                | Kind::TreasureClaimed(_)
-                | Kind::TreasureCorrected(_)
-                | Kind::AnswersChanged(_)
-                | Kind::ClueChanged(_)
-                | Kind::ClueCredited(_)
-                | Kind::ClueRevoked(_)
-                | Kind::PointsAdjusted(_),
-            ) => drop(self.other_kinds.insert(kind_name)),
-            _ => {}
+            Some(Kind::HuntCreated(_)) => {}
+            _ => drop(self.other_kinds.insert(kind_name)),
         }
         Ok(())
     }

@@ -119,22 +119,9 @@ pub(crate) async fn end_offsets(client: &Client) -> Result<Vec<Option<u64>>, Cal
             let own = node.partitions.iter().find(|it| it.partition == partition);
             return Ok(own.map(|it| it.end_offset));
         }
-        let mut from_offset = 0;
-        loop {
-            let mut reader = client.at(partition).read(proto::ReadRequest {
-                from_offset,
-                max_events: 1,
-                ..Default::default()
-            });
-            let Err(error) = reader.next_page().await else {
-                return Ok(Some(reader.end_offset().unwrap_or(from_offset)));
-            };
-            let earliest = match &error {
-                CallError::Refused(refusal) => refusal.number("earliest"),
-                _ => None,
-            };
-            from_offset = earliest.filter(|it| *it > from_offset).ok_or(error)?;
-        }
+        let mut reader = crate::lookup::earliest_event(&client.at(partition), None);
+        reader.next_page().await?;
+        Ok(reader.end_offset().or(Some(reader.next_offset())))
     };
     futures::future::try_join_all((0..count).map(end_of)).await
 }

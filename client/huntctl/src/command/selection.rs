@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use huntlog_backup::name_partitions;
-use huntlog_client::{CallError, Client, VectorCursor, proto};
+use huntlog_client::{Client, Reader, VectorCursor, proto};
 use huntlog_ids::pool_named_by;
 
 use super::args::Position;
@@ -128,14 +128,14 @@ impl Selection {
 
 /// Calls `each` with the events of the client's partition, and with the offset of the log's end.
 /// Returns their number, the next offset, and whether that is the end. By default it starts at the
-/// earliest offset that is kept, with a notice if that is not 0.
+/// earliest offset that can be read, with a notice if that is not 0.
 pub(super) async fn read_partition(
     client: &Client,
     selection: &Selection,
     max_events: u64,
     mut each: impl FnMut(proto::CommittedEvent, u64) -> Result<(), Failure>,
 ) -> Result<(u64, u64, bool), Failure> {
-    let mut request = proto::ReadRequest {
+    let request = proto::ReadRequest {
         from_offset: selection.first_offset(client.partition()).unwrap_or(0),
         filter: Some(selection.filter_of(client.partition())),
         max_events,
@@ -144,16 +144,12 @@ pub(super) async fn read_partition(
     // A cursor has offset 0 for each partition that the earlier read did not reach.
     let from_earliest =
         request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
-    let mut reader = client.read(request.clone());
-    let mut next = reader.next().await;
-    while from_earliest
-        && let Some(earliest) =
-            skip_to_earliest(client, &next, request.from_offset, selection.count)
-    {
-        request.from_offset = earliest;
-        reader = client.read(request.clone());
-        next = reader.next().await;
+    let mut reader = client.read(request);
+    if from_earliest {
+        reader = reader.or_earliest();
     }
+    let mut next = reader.next().await;
+    note_skipped(client, &reader, selection.count);
     let mut events = 0;
     while let Some(event) = next? {
         each(event, reader.end_offset().unwrap_or_default())?;
@@ -168,23 +164,17 @@ pub(super) async fn read_partition(
     ))
 }
 
-/// If `response` refuses a read because `from` is before the earliest retained offset, prints a
-/// notice and returns that offset.
-pub(super) fn skip_to_earliest<T>(
-    client: &Client,
-    response: &Result<T, CallError>,
-    from: u64,
-    partitions: u32,
-) -> Option<u64> {
-    let Err(CallError::Refused(refusal)) = response else {
-        return None;
+/// If `reader` has left out old events, prints a notice and returns its first offset.
+pub(super) fn note_skipped(client: &Client, reader: &Reader, partitions: u32) -> Option<u64> {
+    let skipped = reader.skipped()?;
+    let which = match skipped.older_elsewhere {
+        true => "can be read now; a node that was not reached may have older events",
+        false => "is kept",
     };
-    let earliest = refusal
-        .number("earliest")
-        .filter(|earliest| *earliest > from)?;
     output::print_message(&format!(
-        "{}reading from offset {earliest}, the earliest that is kept",
-        output::partition_label(client.partition(), partitions)
+        "{}reading from offset {}, the earliest that {which}",
+        output::partition_label(client.partition(), partitions),
+        skipped.to_offset
     ));
-    Some(earliest)
+    Some(skipped.to_offset)
 }

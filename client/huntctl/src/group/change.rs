@@ -73,6 +73,12 @@ impl Change<'_> {
             request.partitions = Vec::from_iter((0..count).filter(|it| Some(*it) != home));
             changes.extend(self.client.create_group(request).await?.partitions);
         }
+        for change in changes.iter().filter(|change| change.estimated) {
+            output::warn(&[format!(
+                "{}a node that was not reached may have older events, which a new group skips; once it is back, `group reset --beginning` includes them",
+                output::partition_label(change.partition, count)
+            )]);
+        }
         let unchanged = "the group exists, and keeps its position; `group reset` moves that";
         print_changes(self.format, Report("created in", unchanged), &changes)
     }

@@ -5,7 +5,7 @@ use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, proto};
 use huntlog_json::text::fitted;
-use huntlog_json::time::format_time_if;
+use huntlog_json::time::{format_time_if, ns_of};
 use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
@@ -20,6 +20,17 @@ use crate::output::{self, Format};
 /// The widths of a name and of a line of places in the table, in columns.
 const NAME_WIDTH: usize = 24;
 const PLACES_WIDTH: usize = 76;
+
+/// Says so if the `first` frame is after the hunt's start.
+async fn note_late_start(client: &Client, hunt: &str, first: proto::AsOf) -> Result<(), Failure> {
+    let started = lookup::hunt(client, hunt).await?.started_at.map(ns_of);
+    if first.revision > 1 && started < first.time.map(ns_of) {
+        output::print_message(
+            "the hunt's start is left out: it is deleted, or on a node that was not reached",
+        );
+    }
+    Ok(())
+}
 
 pub(crate) async fn history(
     client: &Client,
@@ -64,6 +75,9 @@ pub(crate) async fn history(
     };
     let fetch = async |request| {
         let mut frames = client.scoreboard_history(request).await?;
+        if let (None, Some(frame)) = (first, frames.first()) {
+            note_late_start(client, hunt, frame.as_of.unwrap_or_default()).await?;
+        }
         // The last frame is at the end of the range, also if that is the last change.
         if arguments.changes && arguments.to.is_none() {
             frames.pop_if(|it| !it.whole && it.rows.len() + it.gone.len() + it.marks.len() == 0);

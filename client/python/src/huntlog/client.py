@@ -1,5 +1,6 @@
 """The asyncio client."""
 
+import warnings
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, Self, TypeVar, Unpack, cast
@@ -104,7 +105,7 @@ class AsyncClient:
         max_events: int | None = None,
         stale: bool | Stale = False,
     ) -> AsyncReader:
-        """Returns the matching events from "beginning" or a cursor to the end of the log."""
+        """Returns the matching events from "earliest", "beginning" or a cursor to the log's end."""
         filter = build_filter(hunts, players, kinds, effects)
         read = ReadRequest(
             max_events=_positive("max_events", max_events), consistency=_consistency(stale)
@@ -121,7 +122,7 @@ class AsyncClient:
         effects: Names | None = None,
         start: str = "end",
     ) -> AsyncReader:
-        """Follows the matching events from "end", "beginning" or a cursor, until it is closed."""
+        """Follows the matching events from "end", or any start of `read`, until it is closed."""
         filter = build_filter(hunts, players, kinds, effects)
         return await AsyncReader._open(self._cluster, filter, start, None)
 
@@ -331,7 +332,11 @@ class AsyncClient:
             **convert(groups.CreateGroupRequest.DESCRIPTOR, fields),
         )
         method, timeout = "GroupService/CreateGroup", self._cluster.timeout_or(timeout)
-        return await self._cluster.call(method, request, groups.CreateGroupResponse, timeout)
+        created = await self._cluster.call(method, request, groups.CreateGroupResponse, timeout)
+        if any(change.estimated for change in created.partitions):
+            why = "a node that was not reached may have older events, which a new group skips"
+            warnings.warn(f"huntlog: group {group}: {why}", stacklevel=1)
+        return created
 
     async def close(self) -> None:
         """Closes the client's producers, which flushes them, and then its connections."""

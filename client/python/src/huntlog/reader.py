@@ -20,6 +20,7 @@ from .v1.event_pb2 import CommittedEvent
 T = TypeVar("T")
 Names = str | Iterable[str]
 _Page = pb.ReadResponse | pb.SubscribeResponse
+_SKIPS = {"beginning": ("readable",), "earliest": ("readable", "earliest")}
 
 
 def selection(argument: str, values: Iterable[T] | None) -> list[T]:
@@ -60,6 +61,9 @@ class _Source:
         self._cluster, self._partition = cluster, partition
         self._filter, self._offset, self._read = filter, offset, read
         self._stream: Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse] | None = None
+        # The metadata of a refusal that may move the start, until the first page has come.
+        self.skips: tuple[str, ...] = ()
+        self.skipped: Error | None = None
         self.fetching: asyncio.Task[_Page | None] | None = None
 
     def fetch(self) -> asyncio.Task[_Page | None]:
@@ -91,8 +95,13 @@ class _Source:
                 # A new pool has taken over the id of a hunt in the filter.
                 await self._cluster.refresh()
                 error.transient = True
+            if isinstance(error, Error) and self.skips:
+                earliest = max(int(error.metadata.get(key, "0")) for key in self.skips)
+                if earliest > (self._offset or 0):
+                    self._offset, self.skipped = earliest, error
+                    return await self._attempt(timeout)
             raise
-        self._stream = stream
+        self._stream, self.skips = stream, ()
         if page is not None:
             self._offset = max(self._offset or 0, page.next_offset)
         return page
@@ -147,8 +156,8 @@ class AsyncReader:
     ) -> Self:
         follow = read is None
         is_cursor = re.fullmatch(r"[0-9]+:[0-9]+(,[0-9]+:[0-9]+)*(@[0-9A-Za-z]+)?", start)
-        if not (is_cursor or start == "beginning" or (follow and start == "end")):
-            words = '"beginning", "end"' if follow else '"beginning"'
+        if not (is_cursor or start in ("earliest", "beginning") or (follow and start == "end")):
+            words = '"earliest", "beginning"' + (', "end"' if follow else "")
             raise ValueError(f'start must be {words} or a cursor like "0:12,1:7", not {start!r}')
         given = {int(it[0]): int(it[1]) for it in re.findall(r"([0-9]+):([0-9]+)", start)}
         if len(given) != start.count(":"):
@@ -170,16 +179,21 @@ class AsyncReader:
             if given and partition not in given and partition < cluster.original:
                 raise ValueError(f"the cursor {start} lacks partition {partition}")
             reader._add(partition, own, None if start == "end" else given.get(partition, 0))
+            reader._sources[partition].skips = _SKIPS.get(start, ())
         await cluster.prefer_replicas(filters)
 
         # The first pages fix where "end" is, and reveal a refusal now instead of later.
         try:
             pages = await asyncio.gather(*(it.fetch() for it in reader._sources.values()))
+            for partition, source in reader._sources.items():
+                if source.skipped:
+                    why = f"skipping the start of partition {partition}: {source.skipped}"
+                    warnings.warn(f"huntlog: {why}", stacklevel=1)
         except BaseException:
             reader.close()
             raise
         for page in pages:
-            if page is not None and start == "end":
+            if page is not None and (start == "end" or reader._sources[page.partition].skipped):
                 first = page.events[0].offset if page.events else page.next_offset
                 reader._offsets[page.partition] = first
         return reader

@@ -117,6 +117,9 @@ pub async fn probe_members(
                 .filter(|response| runs_partition(response, partition.id()))
                 .map(|response| NodeId(response.node_id))
                 .chain(delayed.iter().copied());
+            // A node that is cut off must not offer its own history as all that can be read.
+            let is_absent = |id: &NodeId| has_quorum && running.clone().all(|other| other != *id);
+            partition.note_absent(members.keys().copied().filter(is_absent));
             let up = 1 + running.filter(|id| voters.contains(id)).count();
             // Only voters report this metric. A learner's count could mislead, since it may
             // reach voters that cannot reach each other.

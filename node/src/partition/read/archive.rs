@@ -12,7 +12,7 @@ use huntlog_raft::entry_data;
 use huntlog_storage::SnapshotStore;
 use tokio_util::sync::CancellationToken;
 
-use super::disk::{ReadEventsError, cut_record, earliest_index};
+use super::disk::{ReadEventsError, cut_record, earliest_index, missing_record};
 use super::folds::HuntKey;
 use crate::limits;
 use crate::partition::replica::Replica;
@@ -78,6 +78,7 @@ impl<R: io::Read> io::Read for WhileWanted<'_, R> {
 
 /// Returns the item at `index` of a consecutive run. If it is not there, `read` replaces the run.
 fn read_ahead(
+    replica: &Replica,
     run: &mut VecDeque<(u64, Bytes)>,
     index: u64,
     read: impl FnOnce() -> Result<VecDeque<(u64, Bytes)>, ReadEventsError>,
@@ -89,7 +90,7 @@ fn read_ahead(
     let found = run.front().filter(|(first, _)| *first == index);
     found
         .map(|(_, bytes)| bytes.clone())
-        .ok_or(ReadEventsError::NoRecord { index })
+        .ok_or_else(|| missing_record(replica, index))
 }
 
 impl Archive for LogArchive {
@@ -110,12 +111,12 @@ impl Archive for LogArchive {
         cut_record(
             &self.replica,
             index,
-            read_ahead(&mut self.records, index, read)?,
+            read_ahead(&self.replica, &mut self.records, index, read)?,
         )
     }
 
     fn entry(&mut self, index: u64, wanted_end: u64) -> Result<Bytes, ReadEventsError> {
-        read_ahead(&mut self.entries, index, || {
+        read_ahead(&self.replica, &mut self.entries, index, || {
             let entries = self
                 .replica
                 .log()

@@ -26,12 +26,22 @@ pub enum ReadEventsError {
     Storage(#[from] ReadError),
     #[error("this node has no apply result for log index {index} until it is restarted")]
     NoRecord { index: u64 },
+    #[error("this node has deleted log index {index} during the read")]
+    JustDeleted { index: u64 },
     #[error("log index {index} does not decode: {source}")]
     Decode { index: u64, source: DecodeError },
     #[error(transparent)]
     Format(#[from] EntryFormatError),
     #[error("the read was interrupted: {0}; retry")]
     Interrupted(#[from] tokio::task::JoinError),
+}
+
+/// Returns the error for a record that was not found. Retention can overtake a read.
+pub(super) fn missing_record(replica: &Replica, index: u64) -> ReadEventsError {
+    match index < replica.log().history_start() {
+        true => ReadEventsError::JustDeleted { index },
+        false => ReadEventsError::NoRecord { index },
+    }
 }
 
 /// An entry and its record, which holds the results of applying the entry.
@@ -116,7 +126,7 @@ fn read_entries(
     let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
     if records.len() < entries.len() && bytes < limits::RECORDS_READ_BYTES_MAX {
         let index = start + records.len() as u64;
-        return Err(ReadEventsError::NoRecord { index });
+        return Err(missing_record(replica, index));
     }
     entries
         .into_iter()
@@ -197,7 +207,7 @@ fn record_header(replica: &Replica, index: u64) -> Result<RecordHeader, ReadEven
     let record = replica
         .log()
         .record(index)?
-        .ok_or(ReadEventsError::NoRecord { index })?;
+        .ok_or_else(|| missing_record(replica, index))?;
     let record = cut_record(replica, index, record)?;
     RecordHeader::decode(&record).map_err(|source| ReadEventsError::Decode { index, source })
 }

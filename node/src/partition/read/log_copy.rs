@@ -10,6 +10,7 @@ use huntlog_raft::blocking::spawn_blocking;
 use huntlog_storage::{LogEntry, ReadError, SnapshotReader, SnapshotStore};
 
 use super::ReadEventsError;
+use super::disk::missing_record;
 use super::tail::TailLookup;
 use crate::limits;
 use crate::partition::Replica;
@@ -137,7 +138,7 @@ fn blank(replica: &Replica, view: &View, entry: LogEntry) -> Result<LogEntry, Re
         TailLookup::Entry(applied) => Some(applied.record.clone()),
         TailLookup::Older | TailLookup::NotYet => replica.log().record(index)?,
     };
-    let record = record.ok_or(ReadEventsError::NoRecord { index })?;
+    let record = record.ok_or_else(|| missing_record(replica, index))?;
     let blanked = view.blank_entry(&entry.payload, &record);
     let blanked = blanked.map_err(|source| ReadEventsError::Decode { index, source })?;
     Ok(blanked.map_or(entry, |payload| LogEntry { id, payload }))

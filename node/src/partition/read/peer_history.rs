@@ -4,7 +4,7 @@
 //! or its retention may have deleted more. So nodes tell each other the earliest offset that
 //! they can read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use huntlog_raft::{MemberNode, NodeId};
@@ -23,6 +23,8 @@ struct LastResponse {
 #[derive(Debug, Default)]
 pub(in crate::partition) struct PeerHistory {
     known: BTreeMap<NodeId, LastResponse>,
+    /// The members that have missed the last round of hellos.
+    pub(in crate::partition) absent: BTreeSet<NodeId>,
 }
 
 /// The result of looking for a member that has events which this node lacks.
@@ -33,6 +35,11 @@ pub enum HistoryElsewhere {
     /// No member has the events.
     Nowhere {
         /// The earliest offset that any other member has; `None` when there are no others.
+        earliest: Option<u64>,
+    },
+    /// Only members that do not respond may have the events.
+    Unreachable {
+        /// The earliest offset that any other responding member has.
         earliest: Option<u64>,
     },
     /// Not every member has responded yet.
@@ -47,6 +54,7 @@ impl PeerHistory {
             at,
         };
         self.known.insert(id, known);
+        self.absent.remove(&id);
     }
 
     /// Whether `id` has not responded lately.
@@ -62,8 +70,9 @@ impl PeerHistory {
         offset: u64,
         others: &BTreeMap<NodeId, MemberNode>,
     ) -> HistoryElsewhere {
-        let holder = others
-            .iter()
+        let responding = others.iter().filter(|(id, _)| !self.absent.contains(id));
+        let holder = responding
+            .clone()
             .filter_map(|(id, node)| Some((id, node, self.known.get(id)?)))
             .filter(|(_, _, known)| known.earliest_offset <= offset)
             .max_by_key(|(_, _, known)| known.at);
@@ -73,15 +82,18 @@ impl PeerHistory {
                 node: node.clone(),
             };
         }
-        let offsets: Option<Vec<u64>> = others
-            .keys()
-            .map(|id| self.known.get(id).map(|known| known.earliest_offset))
-            .collect();
-        offsets.map_or(HistoryElsewhere::Unknown, |offsets| {
-            HistoryElsewhere::Nowhere {
-                earliest: offsets.into_iter().min(),
-            }
-        })
+        // `None` sorts first, so one member that has never reported makes a minimum unknown.
+        let earliest_of = |id| self.known.get(id).map(|known| known.earliest_offset);
+        let of_responding = responding.map(|(id, _)| earliest_of(id)).min();
+        match others.keys().map(earliest_of).min() {
+            _ if of_responding == Some(None) => HistoryElsewhere::Unknown,
+            Some(of_all) if of_all <= Some(offset) => HistoryElsewhere::Unreachable {
+                earliest: of_responding.flatten(),
+            },
+            of_all => HistoryElsewhere::Nowhere {
+                earliest: of_all.flatten(),
+            },
+        }
     }
 }
 
@@ -120,6 +132,26 @@ mod tests {
         let left = others(&[NodeId(2), NodeId(3)]);
         let nowhere = HistoryElsewhere::Nowhere { earliest: Some(50) };
         assert_eq!(peer_history.find_holder(10, &left), nowhere);
+    }
+
+    #[test]
+    fn an_absent_member_is_no_holder_but_its_events_are_not_lost() {
+        let (mut history, members) = (PeerHistory::default(), others(&[NodeId(2), NodeId(3)]));
+        history.absent = [NodeId(3)].into();
+        assert_eq!(history.find_holder(0, &members), HistoryElsewhere::Unknown);
+        history.note(NodeId(2), 100, Instant::now());
+        let unreachable = HistoryElsewhere::Unreachable {
+            earliest: Some(100),
+        };
+        assert_eq!(history.find_holder(0, &members), unreachable);
+
+        history.note(NodeId(3), 50, Instant::now());
+        assert_eq!(history.find_holder(50, &members), at(NodeId(3)));
+        history.absent = [NodeId(3)].into();
+        let nowhere = HistoryElsewhere::Nowhere { earliest: Some(50) };
+        assert_eq!(history.find_holder(49, &members), nowhere);
+        assert_eq!(history.find_holder(50, &members), unreachable);
+        assert_eq!(history.find_holder(100, &members), at(NodeId(2)));
     }
 
     #[test]

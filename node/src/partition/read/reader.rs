@@ -9,7 +9,8 @@ use huntlog_machine::{Blanker, RecordHeader, View};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::disk::{
-    ReadEntry, ReadEventsError, index_on_disk, known_earliest, read_disk, read_wanted,
+    ReadEntry, ReadEventsError, earliest_index, index_on_disk, known_earliest, read_disk,
+    read_wanted,
 };
 use super::fan_out::Subscription;
 use super::matches::Matches;
@@ -57,6 +58,30 @@ pub(crate) struct EventReader {
 }
 
 impl EventReader {
+    /// Like [`Self::new`], but a read of hunts from offset 0 needs no history from before they were
+    /// created.
+    pub(crate) async fn for_client(
+        replica: Arc<Replica>,
+        offset: u64,
+        filter: Filter,
+    ) -> Result<Self, ReadEventsError> {
+        let opened = Self::new(replica.clone(), offset, filter.clone()).await;
+        if let Err(ReadEventsError::BeforeHistory { asked: 0, earliest }) = opened
+            && !filter.hunts.is_empty()
+        {
+            let hunts = Filter {
+                hunts: filter.hunts.clone(),
+                ..Filter::default()
+            };
+            let view = replica.machine().view().clone();
+            let first_kept = earliest_index(&replica, replica.tail().mark());
+            if view.next_concerned(&hunts, 0) >= Some(first_kept) {
+                return Self::new(replica, earliest, filter).await;
+            }
+        }
+        opened
+    }
+
     /// Creates a reader of the events that match `filter`, from `offset` on.
     ///
     /// # Errors

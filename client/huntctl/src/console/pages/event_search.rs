@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use huntlog_client::proto::{self, CommittedEvent};
-use huntlog_client::{CallError, Client};
+use huntlog_client::{CallError, Client, Skipped};
 use prost::Message as _;
 use tokio::time::Instant;
 
@@ -20,8 +20,10 @@ pub(super) struct Found {
     /// All matching events from `from` on, the newest first.
     pub events: Vec<CommittedEvent>,
     pub from: u64,
-    /// The earliest retained offset if the search has met it, or else 0.
+    /// The earliest readable offset if the search has met it, or else 0.
     pub earliest: u64,
+    /// Whether a node that was not reached may have events below `earliest`.
+    pub older_elsewhere: bool,
 }
 
 fn rows(event: &CommittedEvent) -> usize {
@@ -45,27 +47,25 @@ pub(super) async fn search_before(
         events: Vec::new(),
         from: before,
         earliest: 0,
+        older_elsewhere: false,
     };
     while found.from > found.earliest
         && found.events.iter().map(rows).sum::<usize>() < PAGE_ROWS as usize
         && (found.from == before || Instant::now() < deadline)
     {
         let start = found.from.saturating_sub(width).max(found.earliest);
-        match read(&client, filter.clone(), start..found.from).await {
-            Ok(Window::Whole(events)) => {
+        match read(&client, filter.clone(), start..found.from).await? {
+            Window::Whole(events) => {
                 found.events.extend(events.into_iter().rev());
                 (found.from, width) = (start, width.saturating_mul(8).min(width_max));
             }
-            Ok(Window::OverflowsAt(offset)) => {
+            Window::OverflowsAt(offset) => {
                 width = (found.from - offset).div_ceil(2);
                 width_max = width;
             }
-            Err(error) => {
-                let earliest = match &error {
-                    CallError::Refused(refusal) => refusal.number("earliest"),
-                    _ => None,
-                };
-                found.earliest = earliest.filter(|it| *it > start).ok_or(error)?;
+            Window::StartsLater(skipped) => {
+                found.earliest = skipped.to_offset;
+                found.older_elsewhere |= skipped.older_elsewhere;
             }
         }
     }
@@ -76,6 +76,7 @@ enum Window {
     Whole(Vec<CommittedEvent>),
     /// The offset of the first event that does not fit. It is never the window's first event.
     OverflowsAt(u64),
+    StartsLater(Skipped),
 }
 
 async fn read(
@@ -83,16 +84,20 @@ async fn read(
     filter: Option<proto::Filter>,
     offsets: Range<u64>,
 ) -> Result<Window, CallError> {
-    let mut reader = client.read(proto::ReadRequest {
+    let request = proto::ReadRequest {
         from_offset: offsets.start,
         max_events: (offsets.end - offsets.start).min(WINDOW_ROWS_MAX as u64 + 1),
         filter,
         ..Default::default()
-    });
+    };
+    let mut reader = client.read(request).or_earliest();
     let (mut events, mut size) = (Vec::new(), 0);
     while reader.next_offset() < offsets.end
         && let Some(page) = reader.next_page().await?
     {
+        if let Some(skipped) = reader.skipped() {
+            return Ok(Window::StartsLater(skipped));
+        }
         for event in page.into_iter().filter(|it| it.offset < offsets.end) {
             if size >= WINDOW_ROWS_MAX {
                 return Ok(Window::OverflowsAt(event.offset));

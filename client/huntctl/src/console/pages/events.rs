@@ -141,7 +141,10 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
             .pager {
                 @if has_older {
                     (link(&before(older), "Older"))
-                } @else if found.iter().any(|it| it.earliest > 0) {
+                }
+                @if found.iter().any(|partition| partition.older_elsewhere) {
+                    span { "A node that was not reached may have older events." }
+                } @else if !has_older && found.iter().any(|it| it.earliest > 0) {
                     span { "Retention has deleted older events." }
                 }
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _};
 use huntlog_machine::{Cut, Layout, Pool};
 use huntlog_raft::{MemberNode, Members, NodeId, PartitionId};
 use tokio::sync::watch;
@@ -17,6 +17,8 @@ pub(crate) type Running = BTreeMap<PartitionId, Arc<Partition>>;
 
 /// The cut of each partition, by a restore.
 pub(crate) type Cuts = Vec<(PartitionId, Cut)>;
+
+type Started = Result<Arc<Partition>, PartitionStartError>;
 
 /// The partitions of this node. The original ones appear at once, when the last has started, and so
 /// do those of a pool. A partition leaves the list when it is quarantined.
@@ -48,21 +50,33 @@ pub enum Absent {
 }
 
 /// Loads a `partition` that has just started, unless the `cluster` has placed it on other nodes.
-async fn load_if_kept(
-    partition: &Partition,
-    cluster: Option<&Members>,
-) -> Result<(), PartitionStartError> {
+/// Stops the partition if that fails.
+async fn load_if_kept(partition: Arc<Partition>, cluster: Option<&Members>) -> Started {
     let (id, raft) = (partition.id(), partition.raft());
     if cluster.is_none_or(|it| it.keeps(raft.node_id(), id)) {
-        let loaded = raft.loader().load().await;
-        drop(loaded.map_err(|source| PartitionStartError::Load {
-            partition: id,
-            source,
-        })?);
+        if let Err(source) = raft.loader().load().await.map(drop) {
+            partition.stop_at_once().await;
+            return Err(PartitionStartError::Load {
+                partition: id,
+                source,
+            });
+        }
     } else if !raft.loader().is_loaded() {
         partition.set_elsewhere(Some(Elsewhere::default()));
     }
-    Ok(())
+    Ok(partition)
+}
+
+/// Does the same, and starts the partition again from its `parts` if its snapshot does not load.
+async fn load_or_repair(
+    partition: Arc<Partition>,
+    parts: PartitionParts,
+    cluster: Option<&Members>,
+) -> Started {
+    match load_if_kept(partition, cluster).await {
+        Err(error) => load_if_kept(Partition::start_again(parts, error).await?, cluster).await,
+        loaded => loaded,
+    }
 }
 
 impl Partitions {
@@ -143,7 +157,8 @@ impl Partitions {
         &self,
         parts: impl IntoIterator<Item = PartitionParts>,
     ) -> Result<(), PartitionStartError> {
-        let mut waiting = parts.into_iter();
+        let parts = BTreeMap::from_iter(parts.into_iter().map(|parts| (parts.id, parts)));
+        let mut waiting = parts.clone().into_values();
         let mut starting = JoinSet::new();
         let mut list = List::default();
         loop {
@@ -156,16 +171,8 @@ impl Partitions {
             let Some(joined) = starting.join_next().await else {
                 break;
             };
-            let is_last =
-                self.all().is_empty() && list.quarantined.len() + 1 == self.count as usize;
             match joined.map_err(JoinError::try_into_panic) {
-                Ok((id, Ok(partition))) => {
-                    Arc::make_mut(&mut list.running).insert(id, partition);
-                }
-                Ok((id, Err(error))) if error.is_of_one_replica() && !is_last => {
-                    list.quarantined.insert(id, error.to_string());
-                }
-                Ok((_, Err(error))) => return Err(error),
+                Ok((id, started)) => self.add_to(&mut list, id, started)?,
                 Err(Ok(panic)) => std::panic::resume_unwind(panic),
                 // The runtime is shutting down, and cancels this task next.
                 Err(Err(_)) => std::future::pending().await,
@@ -174,14 +181,40 @@ impl Partitions {
         let first = list.running.get(&PartitionId(0)).cloned();
         let first = first.or_else(|| self.get(PartitionId(0)).ok());
         let cluster = first.map(|it| it.raft().state().committed_members());
-        let loads = list.running.values();
-        let loads = Vec::from_iter(loads.map(|it| load_if_kept(it, cluster.as_ref())));
-        let loads = futures::stream::iter(loads).buffer_unordered(limits::PARTITIONS_STARTING_MAX);
-        loads.try_collect::<()>().await?;
+        let running = Arc::unwrap_or_clone(std::mem::take(&mut list.running));
+        let loads = Vec::from_iter(running.into_iter().map(|(id, partition)| {
+            load_or_repair(partition, parts[&id].clone(), cluster.as_ref())
+                .map(move |loaded| (id, loaded))
+        }));
+        let mut loads =
+            futures::stream::iter(loads).buffer_unordered(limits::PARTITIONS_STARTING_MAX);
+        while let Some((id, loaded)) = loads.next().await {
+            self.add_to(&mut list, id, loaded)?;
+        }
         self.list.send_modify(|known| {
             Arc::make_mut(&mut known.running).append(Arc::make_mut(&mut list.running));
             known.quarantined.append(&mut list.quarantined);
         });
+        Ok(())
+    }
+
+    /// Adds a partition to `list` as running or quarantined, unless its error has to stop the node.
+    fn add_to(
+        &self,
+        list: &mut List,
+        id: PartitionId,
+        started: Started,
+    ) -> Result<(), PartitionStartError> {
+        let is_last = self.all().is_empty() && list.quarantined.len() + 1 == self.count as usize;
+        match started {
+            Ok(partition) => {
+                Arc::make_mut(&mut list.running).insert(id, partition);
+            }
+            Err(error) if error.is_of_one_replica() && !is_last => {
+                list.quarantined.insert(id, error.to_string());
+            }
+            Err(error) => return Err(error),
+        }
         Ok(())
     }
 

@@ -23,6 +23,7 @@ use super::{
 };
 use crate::telemetry::{Job, Metrics};
 
+#[derive(Clone)]
 pub struct PartitionParts {
     pub id: PartitionId,
     /// The number of partitions that the cluster was formed with.
@@ -103,6 +104,30 @@ impl Partition {
     /// # Errors
     /// When the stored state cannot be restored.
     pub async fn start(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
+        match Self::start_once(parts.clone()).await {
+            Err(error) => Self::start_again(parts, error).await,
+            started => started,
+        }
+    }
+
+    /// Starts the partition without the snapshots that do not load. If there are none, returns the
+    /// `error` of the first attempt.
+    pub(super) async fn start_again(
+        parts: PartitionParts,
+        error: PartitionStartError,
+    ) -> Result<Arc<Self>, PartitionStartError> {
+        let (log, snapshots) = (parts.storage.partition(parts.id), parts.storage.snapshots());
+        let rules = parts.rules.clone();
+        let search = huntlog_raft::blocking::spawn_blocking(move || {
+            retention::set_unloadable_snapshots_aside(&log, &snapshots, &rules)
+        });
+        match search.await.map_err(RebuildRecordsError::from)?? {
+            true => Self::start_once(parts).await,
+            false => Err(error),
+        }
+    }
+
+    async fn start_once(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
         let metrics = parts.metrics.partition(parts.id);
         let log = parts.storage.partition(parts.id);
         let snapshots = parts.storage.snapshots();

@@ -2,6 +2,7 @@
 //! the others have purged, so it receives a snapshot.
 
 use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
 
 use huntlog_proto::v1;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
@@ -411,6 +412,69 @@ async fn without_snapshot_and_history_a_node_refuses_its_directory() {
             "rejoin the cluster under a new node id",
         ] {
             assert!(error.to_string().contains(output), "{output:?}: {error}");
+        }
+    }
+}
+
+/// Restarts a node of two partitions after `spoil` has changed the state in the only snapshot of
+/// `id`. The file's checksums are right. Returns the nodes and the file.
+async fn restart_with_spoiled_snapshot(
+    id: PartitionId,
+    keeps_history: bool,
+    spoil: fn(&mut Vec<u8>),
+) -> (Nodes, std::path::PathBuf) {
+    let mut nodes = Nodes::start_with(1, |config| config.cluster.partitions = 2).await;
+    nodes.have_lead(id.0, NodeId(1)).await;
+    let node = &nodes.running[&NodeId(1)];
+    let partition = node.cluster.partitions().get(id).expect("it runs");
+    let opened = partition.submit(opening("s")).expect("it leads");
+    opened.await.expect("a response").expect("it is applied");
+    partition.take_snapshot(TIMEOUT).await.expect("taken");
+
+    let (log, store) = (node.storage.partition(id), node.storage.snapshots());
+    let info = store.newest(id).expect("there is one");
+    let (mut reader, mut state) = (store.open(&info).expect("opened"), Vec::new());
+    reader.read_to_end(&mut state).expect("read");
+    spoil(&mut state);
+    let writer = store.create(id, info.log_id, reader.meta().clone());
+    let mut writer = writer.expect("created");
+    writer.write_all(&state).expect("written");
+    writer.finish().expect("finished");
+    log.purge(info.log_id, Box::new(drop));
+    if !keeps_history {
+        log.release_history(info.log_id.index + 1, Box::new(drop));
+    }
+    drop((partition, log, store, reader));
+    nodes.stop(NodeId(1)).await;
+    nodes.start_node(NodeId(1), 1).await;
+    (nodes, info.path)
+}
+
+/// Partition 0 is loaded while Raft starts. Of the others, Raft's start loads only the head.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_that_does_not_load_is_rebuilt_or_stops_only_its_partition() {
+    let in_head: fn(&mut Vec<u8>) = |state| state[0] ^= 1;
+    let at_end: fn(&mut Vec<u8>) = |state| state.truncate(state.len() - 1);
+    for (id, spoil) in [(0, at_end), (1, in_head), (1, at_end)] {
+        for keeps_history in [true, false] {
+            let id = PartitionId(id);
+            let (nodes, file) = restart_with_spoiled_snapshot(id, keeps_history, spoil).await;
+            let partitions = nodes.running[&NodeId(1)].cluster.partitions().clone();
+            let started = tokio::time::timeout(TIMEOUT, partitions.started()).await;
+            for partition in started.expect("the node starts").values() {
+                nodes.have_lead(partition.id().0, NodeId(1)).await;
+                let opened = partition.submit(opening("t")).expect("it leads");
+                opened.await.expect("a response").expect("it is applied");
+            }
+            assert_eq!(
+                file.with_extension("snapshot.damaged").exists(),
+                keeps_history
+            );
+            match partitions.quarantined().get(&id) {
+                Some(reason) => assert!(!keeps_history && reason.contains("cannot be loaded")),
+                None => assert!(keeps_history),
+            }
+            nodes.stop_all().await;
         }
     }
 }

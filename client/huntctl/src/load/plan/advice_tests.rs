@@ -164,6 +164,17 @@ fn workers_and_retention_have_headroom() {
     assert!((plan.retention_max().as_secs_f64() * growth * HEADROOM / 100e9 - 1.0).abs() < 0.01);
 }
 
+/// `scripts/ageing entries` measures 700 bytes more than for a single guess, and slow arrival adds some.
+#[test]
+fn four_guesses_among_positions_add_their_size_in_the_index() {
+    let guesses = "[[events]]\nname = 'b'\nrate = '4/s'\nsize = '60 B'";
+    let plan = plan("", 6, guesses);
+    let model = plan.model(0);
+    let work = model.work(&[6e3, 4e3]);
+    let added = (model.growth(1.0) - work.byte - work.entry * 110.0) / 1e3;
+    assert!((750.0..850.0).contains(&added), "{added}");
+}
+
 #[test]
 fn the_smallest_cluster_names_the_disk_that_saves_nodes() {
     let with_disk = |bytes: f64| {

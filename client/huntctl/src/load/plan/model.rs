@@ -16,8 +16,15 @@ const ENTRY_BYTES: f64 = 1_048_576.0;
 const ENTRY_EVENTS: f64 = 4_096.0;
 /// The growth of the index for each entry. See "Sizing" in storage.md.
 const INDEX_BYTES_PER_ENTRY: f64 = 110.0;
+/// The bytes that the index stores with the payload of a guess that it repeats.
+const REPEATED_EVENT_BYTES: f64 = 35.0;
+/// The growth of the index for each byte that it stores.
+const INDEX_AMPLIFICATION: f64 = 2.1;
 /// The memory that each retained entry takes, in the index and in the state.
 const MEMORY_BYTES_PER_ENTRY: f64 = 2.0;
+/// The same for an entry whose repeated guesses are too large for a block of the index.
+const MEMORY_BYTES_PER_LARGE_ENTRY: f64 = 40.0;
+const BLOCK_REPEATED_BYTES_MAX: f64 = 464.0;
 /// The share of a machine's cores that its node can keep busy.
 pub(super) const CORES_USABLE: f64 = 0.9;
 /// The highest multiple of a load that is told apart from no limit.
@@ -246,7 +253,19 @@ impl Model<'_> {
     /// Returns the bytes per second by which the fullest disk grows, at a `multiple` of the average.
     pub(crate) fn growth(&self, multiple: f64) -> f64 {
         let work = self.average_work(multiple);
-        self.busiest().1 * (self.cost(&work).log_bytes + work.entry * INDEX_BYTES_PER_ENTRY)
+        let log_bytes = self.cost(&work).log_bytes;
+        // The index repeats at most half of an entry.
+        let repeated = (self.repeated_bytes() * multiple).min(log_bytes / 2.0);
+        let index_bytes = work.entry * INDEX_BYTES_PER_ENTRY + repeated * INDEX_AMPLIFICATION;
+        self.busiest().1 * (log_bytes + index_bytes)
+    }
+
+    /// Returns the bytes per second of guesses among `custom` events, which the index repeats. A load
+    /// does not say which kinds are `custom`, so this counts all but the one with the most bytes.
+    fn repeated_bytes(&self) -> f64 {
+        let kinds = self.load.kinds.iter();
+        let bytes = kinds.map(|kind| kind.average * (f64::from(kind.bytes) + REPEATED_EVENT_BYTES));
+        bytes.clone().sum::<f64>() - bytes.fold(0.0, f64::max)
     }
 
     /// Returns the events per second that a group's keys allow.
@@ -268,12 +287,15 @@ impl Model<'_> {
         if !self.deployment.is_shared {
             let players = self.busiest().1 * f64::from(load.players) * multiple;
             let kept = load.duration.into_iter().chain(load.retention).min();
-            let entries = kept.map_or(0.0, |kept| {
-                self.busiest().1 * self.average_work(multiple).entry * kept.as_secs_f64()
-            });
-            let memory = profile.memory_bytes
-                + players * profile.player_bytes
-                + entries * MEMORY_BYTES_PER_ENTRY;
+            let entry_rate = self.average_work(multiple).entry;
+            let entries = self.busiest().1 * entry_rate * kept.unwrap_or_default().as_secs_f64();
+            let is_large = self.repeated_bytes() * multiple > entry_rate * BLOCK_REPEATED_BYTES_MAX;
+            let entry_bytes = match is_large {
+                true => MEMORY_BYTES_PER_LARGE_ENTRY,
+                false => MEMORY_BYTES_PER_ENTRY,
+            };
+            let memory =
+                profile.memory_bytes + players * profile.player_bytes + entries * entry_bytes;
             uses.push(use_of(Resource::Memory, memory, load.machine.memory_bytes));
             if let Some(kept) = kept {
                 let bytes = self.growth(multiple) * kept.as_secs_f64();

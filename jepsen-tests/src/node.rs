@@ -169,6 +169,7 @@ impl NodeProcess {
             .arg(self.spec.config_file())
             // An inherited value would make the node write into the user's own data.
             .env_remove("HUNTLOG_NODE__DATA_DIR")
+            .env("JEPSEN_FORM_AT_ONCE", "1")
             .envs(self.environment.iter().cloned())
             .envs(environment.iter().copied())
             .stdin(Stdio::null())

@@ -623,6 +623,10 @@ pub const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 pub const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 pub const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which an empty node listens for former peers before it forms a cluster by itself. Each
+/// of them sends a hello in that time, which arrives unless the node's IP address has changed.
+pub(crate) const FORMER_PEERS_WAIT: Duration =
+    CLOCK_EXCHANGE_INTERVAL.saturating_add(Duration::from_millis(500));
 /// Time for which a reading of a peer's clock is valid.
 pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node

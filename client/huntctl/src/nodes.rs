@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -150,7 +151,60 @@ pub(crate) async fn survey_from(
     } = advertised_addresses(&reports);
     let needless = &responding - &missing;
     reports.retain(|report| report.status.is_ok() || !needless.contains(&report.address));
+    // A single member may be an emptied first node, and the silent addresses its real cluster.
+    if missing.is_empty() && responding.len() > 1 {
+        drop_silent(&mut reports);
+    }
     Ok(without_aliases(reports))
+}
+
+/// Drops the addresses that are silent although all members have responded, such as a replaced
+/// node's. Warns only once of each, since some commands repeat their survey.
+fn drop_silent(reports: &mut Vec<NodeReport>) {
+    static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let is_silent =
+        |report: &mut NodeReport| matches!(report.status, Err(CallError::Unavailable { .. }));
+    for NodeReport { address, .. } in reports.extract_if(.., is_silent) {
+        if WARNED
+            .lock()
+            .expect("no holder panics")
+            .insert(address.clone())
+        {
+            output::warn(&[format!(
+                "{address} does not respond, and is no member's address; remove it from the endpoints"
+            )]);
+        }
+    }
+}
+
+/// Returns the id of the cluster that the operator means: that of the first of the `endpoints` that
+/// has one, unless that node has taken the place of another cluster's member.
+pub(crate) fn meant_cluster(endpoints: &[String], reports: &[NodeReport]) -> Option<String> {
+    let report_of = |address: &String| reports.iter().find(|report| report.address == *address);
+    let mut in_order = endpoints.iter().filter_map(report_of).chain(reports);
+    let first = in_order.find(|report| report.cluster_id().is_some())?;
+    let first = first.status.as_ref().ok()?;
+    let former_peer = statuses(reports).find(|other| is_former_peer(other, first));
+    Some(former_peer.unwrap_or(first).cluster_id.clone())
+}
+
+/// Whether `node` is alone in its cluster, while `other`'s cluster has a member with its id and address.
+pub(crate) fn is_former_peer(
+    other: &proto::GetStatusResponse,
+    node: &proto::GetStatusResponse,
+) -> bool {
+    let [only] = members_of(node) else {
+        return false;
+    };
+    let is_same = |member: &proto::Member| {
+        member.node_id == only.node_id && member.peer_address == only.peer_address
+    };
+    other.node_id != node.node_id && members_of(other).iter().any(is_same)
+}
+
+/// Returns the members of partition 0, or of the next partition if 0 is quarantined.
+pub(crate) fn members_of(node: &proto::GetStatusResponse) -> &[proto::Member] {
+    node.partitions.first().map_or(&[], |first| &first.members)
 }
 
 /// The client addresses that the members advertise.
@@ -164,9 +218,7 @@ struct Advertised {
 fn advertised_addresses(reports: &[NodeReport]) -> Advertised {
     let mut addresses = Advertised::default();
     for node in statuses(reports) {
-        // Take the members from partition 0, or from the next partition if 0 is quarantined.
-        let first = node.partitions.iter().take(1);
-        for member in first.flat_map(|partition| &partition.members) {
+        for member in members_of(node) {
             let has_responded = statuses(reports).any(|other| {
                 other.node_id == member.node_id && other.cluster_id == node.cluster_id
             });

@@ -222,6 +222,10 @@ bugs! {
     ReadsOnMainRuntime "reads-on-main-runtime" => "I45",
     /// An event wakes only the subscribers of the first filter that it matches.
     WakeUpMissed "wake-up-missed" => "I46",
+    /// Retention by size takes the first segments for the oldest.
+    SegmentOrderTakenForAge "segment-order-taken-for-age" => "I47",
+    /// An emptied node that has formed a cluster by itself ignores the hellos of its former peers.
+    FormerPeersIgnored "former-peers-ignored" => "I48",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

@@ -36,12 +36,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads or filters for these. The part `bugs` proves
-        // them with tests.
+        // No simulated world has enough moves, threads, filters or lost disks for these. The part
+        // `bugs` proves them with tests.
         let is_simulated = |bug: &Bug| {
             !matches!(
                 bug,
-                Bug::DroppedReplicaVotes | Bug::ReadsOnMainRuntime | Bug::WakeUpMissed
+                Bug::DroppedReplicaVotes
+                    | Bug::ReadsOnMainRuntime
+                    | Bug::WakeUpMissed
+                    | Bug::FormerPeersIgnored
             )
         };
         bugs.extend(Bug::ALL.into_iter().filter(is_simulated));
@@ -126,7 +129,9 @@ fn world_of(bug: Bug) -> SeedRun {
     };
     match bug {
         Bug::BeatAcksEveryGroup => partitioned(4, Some(Fault::OnePartitionLeader)),
-        Bug::GroupRemovalEndsNode => partitioned(4, Some(Fault::Member)),
+        Bug::GroupRemovalEndsNode | Bug::SegmentOrderTakenForAge => {
+            partitioned(4, Some(Fault::Member))
+        }
         Bug::CheckpointOmitsIdle | Bug::UnknownSentElsewhere => {
             partitioned(4, Some(Fault::OnePartitionQuorum))
         }

@@ -46,6 +46,7 @@ impl Condition {
     #[must_use]
     pub fn why_not_provoked(self) -> Option<&'static str> {
         match self {
+            Self::Starting => Some("a node with a small log starts too quickly"),
             Self::ScrubStalled => Some("it takes three days"),
             Self::ErasurePending => Some("the alert takes 14 days"),
             Self::BackupOld => Some("it takes more than a day"),
@@ -75,7 +76,8 @@ conditions! {
     Forming = "forming", Warning as Reason {
         meaning: "A node belongs to no cluster yet",
         impact: "It serves no requests until the cluster is formed, or until it is added to one.",
-        next_step: "Start all initial members, or name them with `huntctl cluster init`. Add \
+        next_step: "Start all initial members, or name them with `huntctl cluster init`. If \
+            `cluster.initial_members` has a node that is gone, correct it on all nodes. Add \
             a node to an existing cluster with `huntctl member add`.",
         command: "huntctl cluster status",
     }
@@ -328,7 +330,8 @@ conditions! {
         impact: "Clients with this list are refused by some nodes, and figures mix both \
             clusters.",
         next_step: "Correct the list of endpoints. In Prometheus, give each cluster a job of \
-            its own.",
+            its own. But if a member has lost its disk and formed a second cluster, stop that \
+            node and replace it.",
         command: "huntctl cluster status",
     }
     LeadersDisagree = "leaders_disagree", Warning {
@@ -403,9 +406,11 @@ conditions! {
         command: "huntctl cluster finalize",
     }
     SettingsDiffer = "settings_differ", Warning {
-        meaning: "Nodes differ in Raft's timers or in their retention",
+        meaning: "Nodes differ in Raft's timers or their retention, or one lists only itself \
+            in `cluster.initial_members`",
         impact: "Different timers cause needless elections, and a different retention leaves \
-            history with fewer copies.",
+            history with fewer copies. A node that lists only itself can form a second cluster if \
+            it loses its disk.",
         next_step: "Compare the nodes' files, environments and flags, and restart the nodes \
             that you correct.",
         command: "huntlog-node check node*.toml",

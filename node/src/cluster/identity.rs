@@ -243,18 +243,20 @@ impl NodeIdentity {
                 .raise_data_version(LEVEL_PARTITIONS, release)
                 .map_err(IdentityError::Fatal)?;
         }
+        let stored = self.adoption()?;
+        let is_new = current.cluster_id.is_empty() && !self.is_restored();
         let message = peer::AdoptRequest {
+            alone: members.len() == 1 && (is_new || stored.alone),
             partition_count: if has_several { self.partitions } else { 0 },
             members,
             exists,
-            closed_by_default: self.adoption()?.closed_by_default,
             // Omit the field at the first level, so that the bytes match those written by
             // releases without feature levels.
             feature_level: match founding_level {
                 FIRST_LEVEL => 0,
                 level => level,
             },
-            ..peer::AdoptRequest::default()
+            ..stored
         };
         let joined = Identity {
             cluster_id: cluster_id.to_owned(),
@@ -271,15 +273,43 @@ impl NodeIdentity {
     /// Records on disk that the node has started with TLS, which ends its exemption for plain
     /// ports. Blocks.
     pub fn end_exemption(&self) -> Result<(), IdentityFault> {
+        if may_be_exempt(&self.adoption()?) {
+            self.update(|adoption| adoption.closed_by_default = true)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this node has formed an empty cluster by itself, which has never grown.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.adoption().is_ok_and(|adoption| adoption.alone)
+    }
+
+    /// Records on disk that a cluster knows this node with another directory. Blocks.
+    pub(crate) fn keep_mismatch(&self, mismatch: UuidMismatch) -> Result<(), IdentityFault> {
+        self.update(|adoption| {
+            adoption.former_cluster_id = mismatch.cluster_id;
+            adoption.former_node_uuid = mismatch.known_uuid;
+        })
+    }
+
+    pub(crate) fn kept_mismatch(&self) -> Result<Option<UuidMismatch>, IdentityFault> {
+        let adoption = self.adoption()?;
+        Ok(
+            (!adoption.former_cluster_id.is_empty()).then_some(UuidMismatch {
+                cluster_id: adoption.former_cluster_id,
+                known_uuid: adoption.former_node_uuid,
+            }),
+        )
+    }
+
+    fn update(&self, change: impl FnOnce(&mut peer::AdoptRequest)) -> Result<(), IdentityFault> {
         let _writing = self.writing.lock();
         let mut adoption = self.adoption()?;
-        if may_be_exempt(&adoption) {
-            adoption.closed_by_default = true;
-            let mut identity = self.current.lock().clone();
-            identity.members = adoption.encode_to_vec().into();
-            self.storage.save_identity(&identity)?;
-            *self.current.lock() = identity;
-        }
+        change(&mut adoption);
+        let mut identity = self.current.lock().clone();
+        identity.members = adoption.encode_to_vec().into();
+        self.storage.save_identity(&identity)?;
+        *self.current.lock() = identity;
         Ok(())
     }
 

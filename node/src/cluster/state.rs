@@ -86,7 +86,8 @@ impl ClusterState {
     }
 
     /// Returns a watch that is set when a cluster has recorded a different data directory for
-    /// this node's id. The watch is set only while this node belongs to no cluster.
+    /// this node's id. The watch is set only while this node belongs to no cluster, or is alone in
+    /// one that it has formed.
     pub fn uuid_mismatch(&self) -> watch::Receiver<Option<UuidMismatch>> {
         self.otherwise.subscribe()
     }
@@ -108,16 +109,23 @@ impl ClusterState {
         &self.peers
     }
 
-    /// Sets [`Self::uuid_mismatch`] if this node has no cluster yet, and the hello names this
-    /// node's id together with another data directory's uuid.
+    /// Sets [`Self::uuid_mismatch`] if the hello names this node's id together with another data
+    /// directory's uuid.
+    ///
+    /// A hello does not prove which cluster is the right one: its sender may be left over from an
+    /// abandoned cluster. So a node ignores it if it was restored, or has ever had a peer.
     pub(crate) fn note_greeting(&self, asker: &peer::HelloRequest) {
         let own = self.identity.local();
-        let meant = own.cluster_id.is_empty()
+        let may_be_emptied = || match own.cluster_id.is_empty() {
+            true => !self.identity.is_restored(),
+            false => self.identity.is_alone() && !planted!(FormerPeersIgnored),
+        };
+        let meant = asker.cluster_id != own.cluster_id
             && asker.cluster_name == own.cluster_name
             && !asker.cluster_id.is_empty()
             && asker.to_node_id == own.node_id.0
             && !asker.to_node_uuid.is_empty();
-        if meant && asker.to_node_uuid != own.node_uuid {
+        if meant && asker.to_node_uuid != own.node_uuid && may_be_emptied() {
             self.otherwise.send_replace(Some(UuidMismatch {
                 cluster_id: asker.cluster_id.clone(),
                 known_uuid: asker.to_node_uuid.clone(),

@@ -99,6 +99,12 @@ pub trait Platform: Send + Sync + 'static {
         false
     }
 
+    /// Whether a single new node can skip its wait for former peers, since it is known to have none.
+    #[doc(hidden)]
+    fn forms_at_once(&self) -> bool {
+        false
+    }
+
     /// Returns the most bytes of events that one group keeps in memory before their delivery.
     fn look_ahead_bytes(&self) -> usize {
         limits::LOOK_AHEAD_BYTES_MAX
@@ -148,6 +154,12 @@ fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
 pub struct OsPlatform;
 
 impl Platform for OsPlatform {
+    fn forms_at_once(&self) -> bool {
+        // The tests start hundreds of single nodes. A release build always waits.
+        let is_asked = std::env::var_os("JEPSEN_FORM_AT_ONCE").is_some_and(|value| value == "1");
+        cfg!(test) || cfg!(debug_assertions) && is_asked
+    }
+
     fn keeps_audit_log(&self) -> bool {
         true
     }

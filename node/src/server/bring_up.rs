@@ -9,6 +9,7 @@ use huntlog_raft::{MachineRules, MemberNode, NodeId, PartitionId, RaftTimings};
 use huntlog_storage::Storage;
 
 use super::error::NodeError;
+use super::former_peers::{await_former_peers, refusal, warn_when_grown, watch_former_peers};
 use super::scrub::{scrub, watch_segments};
 use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
@@ -25,7 +26,9 @@ use crate::cluster::{
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
-use crate::partition::{Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery};
+use crate::partition::{
+    Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery, advance_watermark,
+};
 use crate::platform::Platform;
 use crate::routing::NodeContext;
 use crate::telemetry::{Condition, Job};
@@ -51,6 +54,9 @@ impl BringUp {
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
         let budgets = Budgets::new(self.context.read_pool().clone());
         let (cluster, partitions) = (self.changer.state(), self.context.partitions());
+        if cluster.identity().is_alone() {
+            tasks.spawn(watch_former_peers(cluster.clone(), self.context.clone()));
+        }
         self.start_partitions(&clock, &budgets).await?;
         // Partition 0 has applied its log by now, and lists the pools.
         partitions.refresh_layout();
@@ -73,6 +79,15 @@ impl BringUp {
             self.attend_several(&mut tasks, is_new);
         }
         self.watch_node(&mut tasks, clock.clone());
+        if self.config.retention.max_bytes > 0 {
+            tasks.spawn(advance_watermark(
+                self.storage.clone(),
+                self.config.retention.max_bytes,
+                clock.clone(),
+                budgets.clone(),
+                self.context.metrics().clone(),
+            ));
+        }
         let evicting = evict_player_indexes(budgets.clone(), self.context.clone());
         let _evicting = self.context.read_pool().threads.spawn(evicting);
 
@@ -109,14 +124,21 @@ impl BringUp {
         let health = self.context.health();
         let formed_before = identity.formed();
         let initial = initial_members(&self.config);
+        if let Some(mismatch) = identity.kept_mismatch()? {
+            return Err(refusal(identity, mismatch).into());
+        }
         if !formed_before {
             let waiting = if initial.is_empty() {
                 "this node belongs to no cluster: waiting for `huntctl cluster init`, or for `huntctl member add` on a cluster"
             } else {
-                "waiting for the initial members of the cluster"
+                let ids = Vec::from_iter(initial.keys().map(NodeId::to_string)).join(", ");
+                &format!("waiting for all nodes in cluster.initial_members: {ids}")
             };
             tracing::info!("{waiting}");
             health.report(Condition::Forming, None, waiting);
+            if initial.len() == 1 && !identity.is_restored() && !self.platform.forms_at_once() {
+                await_former_peers(cluster).await?;
+            }
         }
         let (adopted, otherwise) = (cluster.adopted(), cluster.uuid_mismatch());
         form(identity, peers, &initial, adopted, otherwise).await?;
@@ -187,6 +209,9 @@ impl BringUp {
                 tasks.spawn(changer().finish_changes(partition()));
                 tasks.spawn(changer().drive_placement(partition()));
                 tasks.spawn(follow_pools(cluster.clone(), partition()));
+                if self.config.cluster.initial_members.len() == 1 {
+                    tasks.spawn(warn_when_grown(partition()));
+                }
             }
             _ => tasks.spawn(reconcile_members(cluster.clone(), partition())),
         }

@@ -27,6 +27,7 @@ use tasks::Tasks;
 
 mod bring_up;
 mod error;
+mod former_peers;
 mod listeners;
 mod scrub;
 mod security;

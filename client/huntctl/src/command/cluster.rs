@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::nodes::{NodeReport, check_admitted, check_advertised, log_time_lead, statuses, survey};
+use crate::nodes::{
+    NodeReport, check_admitted, check_advertised, log_time_lead, meant_cluster, statuses, survey,
+};
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
 use huntlog_json::time::{describe_lead, format_time_if};
@@ -38,10 +40,7 @@ pub(crate) async fn run(
         ClusterCommand::Health => {
             let given = client.known_nodes();
             let reports = survey(client, options).await?;
-            let meant = given.iter().find_map(|address| {
-                let report = reports.iter().find(|report| report.address == *address)?;
-                Some(report.cluster_id()?.to_owned())
-            });
+            let meant = meant_cluster(&given, &reports);
             let responding = reports
                 .iter()
                 .filter_map(|report| Some((&report.address, report.status.as_ref().ok()?)));
@@ -340,7 +339,7 @@ fn describe_leaders(leaders: &[Option<u64>]) -> String {
 }
 
 /// Reports whether all nodes are healthy and belong to the intended cluster. `meant` is that
-/// cluster's id, taken from the first configured endpoint that reports an id.
+/// cluster's id.
 fn health(format: Format, reports: &[NodeReport], meant: Option<&str>) -> Result<(), Failure> {
     let mut leaders = Vec::new();
     let faults = partitions::merge_faults(partitions::count(reports), |partition| {

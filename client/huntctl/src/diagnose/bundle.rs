@@ -101,7 +101,7 @@ impl Contents {
         }
         for NodeSample { address, .. } in &sample.foreign_nodes {
             self.errors.insert(format!(
-                "{address}: skipped, since it is not in the first endpoint's cluster"
+                "{address}: skipped, since it belongs to another cluster"
             ));
         }
         for node in &sample.nodes {

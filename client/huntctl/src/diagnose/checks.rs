@@ -39,19 +39,25 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
 
     // The check of each condition.
     match condition {
-        Failed | Starting | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
+        Failed | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
         | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing
         | LogTimeAhead | KeysFull | KeysFilling => nodes(&|it| it.report_of(condition)),
+        // A node that waits for a cluster has done all that it can.
+        Starting => nodes(&|node| {
+            node.report_of(Starting)
+                .filter(|_| node.report_of(Forming).is_none())
+        }),
         PartitionQuarantined => nodes(&node::quarantined),
         LeaderSilent => nodes(&|it| it.report_of_any(node::LEADERLESS)),
         Draining => nodes(&node::draining),
         ClockSkew => nodes(&node::clock_skew),
         DiskHangs => nodes(&node::disk_hangs),
         DigestsIgnored => nodes(&node::digests_ignored),
-        NoLeader if sample.partitions().is_empty() => {
-            nodes(&|_| Some("it runs 0 partitions".to_owned()))
-        }
+        NoLeader if sample.partitions().is_empty() => nodes(&|node| {
+            node.report_of(Forming)
+                .or(Some("it runs 0 partitions".to_owned()))
+        }),
         NoLeader => partitions(cluster::no_leader),
         NoQuorum => {
             let vanished = sample.vanished_partitions().into_iter();

@@ -12,6 +12,7 @@ use super::partitions::name_partitions;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::pool::pool_of;
 use crate::command::upgrade::levels;
+use crate::nodes::{is_former_peer, members_of};
 
 /// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
@@ -38,10 +39,12 @@ pub(super) fn partial_answers(sample: &Sample) -> Vec<Evidence> {
 pub(super) fn foreign_nodes(sample: &Sample) -> Vec<Evidence> {
     let described = sample.foreign_nodes.iter().map(|node| {
         let (name, id) = (&node.status.cluster_name, &node.status.cluster_id);
-        Evidence::of_node(
-            node,
-            format!("it belongs to {name} ({id}), the first endpoint does not"),
-        )
+        let mut others = sample.nodes.iter();
+        let text = match others.any(|other| is_former_peer(&other.status, &node.status)) {
+            true => format!("it has formed a second cluster, {name} ({id}), in a member's place; unless you have restored it, it has lost its disk"),
+            false => format!("it belongs to {name} ({id}), the first endpoint does not"),
+        };
+        Evidence::of_node(node, text)
     });
     described.collect()
 }
@@ -264,7 +267,18 @@ pub(super) fn settings_differ(sample: &Sample) -> Vec<Evidence> {
         };
         Some(format!("{key} is {}", found?))
     });
-    differing.map(Evidence::of_cluster).collect()
+    let outgrown = sample.nodes.iter().filter_map(lists_only_itself);
+    differing
+        .map(Evidence::of_cluster)
+        .chain(outgrown)
+        .collect()
+}
+
+fn lists_only_itself(node: &NodeSample) -> Option<Evidence> {
+    let listed = node.config["cluster.initial_members"].as_array()?.len();
+    let count = members_of(&node.status).len();
+    let text = format!("cluster.initial_members lists only this node; list all {count} members");
+    (listed == 1 && count > 1).then(|| Evidence::of_node(node, text))
 }
 
 pub(super) fn history_differs(partition: &Replicas<'_>) -> Option<String> {

@@ -15,7 +15,7 @@ use super::partitions::about_partitions;
 use crate::command::partitions::total;
 use crate::exposition::Exposition;
 use crate::failure::Failure;
-use crate::nodes::{NodeReport, only, survey_from};
+use crate::nodes::{NodeReport, meant_cluster, only, survey_from};
 
 /// A source of samples. It compares each sample with the previous one.
 pub(crate) struct Sampler {
@@ -32,7 +32,7 @@ pub(crate) struct Sampler {
 pub(super) struct Sample {
     /// The nodes that answer, by id, apart from `foreign_nodes`.
     pub nodes: Vec<NodeSample>,
-    /// The nodes that belong to a different cluster than the first endpoint.
+    /// The nodes that belong to a different cluster than [`meant_cluster`].
     pub foreign_nodes: Vec<NodeSample>,
     /// The addresses at which no node answers, each with the cause.
     pub silent: Vec<(String, String)>,
@@ -94,12 +94,7 @@ impl Sampler {
         sleep_until(self.last_taken + interval).await;
         let known = self.endpoints.iter().chain(self.last.keys()).cloned();
         let reports = survey_from(known.collect(), &self.options, LOOKUP_TIMEOUT).await?;
-        let given = self.endpoints.iter();
-        let given = given.filter_map(|address| reports.iter().find(|it| it.address == *address));
-        let meant = given
-            .chain(&reports)
-            .find_map(NodeReport::cluster_id)
-            .map(str::to_owned);
+        let meant = meant_cluster(&self.endpoints, &reports);
 
         let mut sample = Sample::default();
         let mut questions = Vec::new();

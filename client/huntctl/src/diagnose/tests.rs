@@ -63,6 +63,7 @@ fn conditions_that_cannot_be_provoked_are_found() {
         let node = &mut sample.nodes[1];
         match condition {
             Condition::Failed => report(node, "failed"),
+            Condition::Starting => report(node, "starting"),
             Condition::DigestsDiffer => node.status.partitions[0].digest = vec![2].into(),
             Condition::ScrubStalled => {
                 node.metrics = Exposition::parse("huntlog_storage_scrub_idle_seconds 300000");
@@ -79,6 +80,14 @@ fn conditions_that_cannot_be_provoked_are_found() {
         }
         assert_eq!(found_in(&sample), [*condition]);
     }
+}
+
+#[test]
+fn a_node_that_waits_for_a_cluster_is_not_reported_as_starting() {
+    let mut sample = healthy_sample();
+    report(&mut sample.nodes[1], "starting");
+    report(&mut sample.nodes[1], "forming");
+    assert_eq!(found_in(&sample), [Condition::Forming]);
 }
 
 #[test]

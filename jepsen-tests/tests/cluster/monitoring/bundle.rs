@@ -131,6 +131,7 @@ async fn a_bundle_of_a_broken_cluster_lists_its_missing_parts() {
 
     assert_eq!(ask_text(&endpoints[..1], &words).await.0, 4);
     assert!(unpacked(&file, "*/doctor.txt").contains("node_down"));
+    assert_eq!(ask_text(&endpoints, "debug bundle -").await.0, 2);
     let (status, output) = ask_text(&endpoints, "debug bundle /no/such/b.tar.gz").await;
     assert!(
         status == 1 && output.contains("writing /no/such/b.tar.gz"),

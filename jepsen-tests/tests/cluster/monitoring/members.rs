@@ -57,7 +57,6 @@ async fn unfinished_operator_actions_are_detected() {
     )
     .await;
     let monitored = MonitoredCluster::watch(cluster).await;
-    monitored.finds(Starting, "node 4 (").await;
     monitored.finds(Forming, "member add").await;
     with_node(&endpoints, "member add", &new).await.done();
     monitored

@@ -61,6 +61,9 @@ async fn a_restore_refuses_invalid_input_and_writes_nothing() {
     restore(&mut three, 2, &backup, &[])
         .await
         .failed(2, "node 1 forms the cluster");
+    restore(&mut three, 2, &backup, &[])
+        .await
+        .failed(2, "cluster.initial_members run: node 1 at 127.");
     // A dry run takes the configuration of any node.
     restore(&mut three, 2, &backup, &["--dry-run"])
         .await
@@ -75,6 +78,23 @@ async fn a_restore_refuses_invalid_input_and_writes_nothing() {
         .await
         .failed(4, "is not empty");
     assert!(files(&target) == before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_needs_no_configuration_file() {
+    let (mut cluster, backup) = with_fixture();
+    let mut command = Command::new(binary("huntlog-node").expect("built"));
+    command.args(["restore", "-o", "json", "--from", text(&backup)]);
+    Answer::of(&mut command).await.misused("node.id");
+    command
+        .env("HUNTLOG_NODE__ID", "1")
+        .env("HUNTLOG_NODE__DATA_DIR", cluster.node(1).spec().data_dir())
+        .args(["--cluster-name", "test", "--cluster-partitions", "2"]);
+    Answer::of(&mut command)
+        .await
+        .done_saying("huntctl cluster init");
+    start_nodes(&mut cluster).await;
+    assert!(end_offset(&cluster).await > 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

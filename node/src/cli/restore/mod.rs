@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use huntlog_backup::{FileError, Manifest};
-use huntlog_json::path::{destination, inherit_owner};
+use huntlog_json::path::{absolute, destination, inherit_owner};
 use huntlog_json::text::printable;
 use huntlog_json::time::{ns_of, parse_time};
 use huntlog_storage::{OpenError, ReadOnlyError};
@@ -19,7 +19,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::inspect::Output;
 use super::{ExitStatus, SettingArgs};
-use crate::config::{Config, Sources};
+use crate::config::{Config, Sources, default_file};
 use crate::platform::{OsPlatform, Platform as _};
 use crate::restore::{self, BackupSource, Goal, Placement, Plan, Replay, RestoreError, Source};
 use inputs::{Inputs, is_finished};
@@ -33,14 +33,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "DIR", required = true, num_args = 1..)]
     pub from: Vec<PathBuf>,
     /// The configuration of the new cluster's node with the lowest id, or with --plan of any of its
-    /// nodes. Its data directory must be empty.
-    #[arg(
-        short,
-        long,
-        value_name = "FILE",
-        env = "HUNTLOG_CONFIG",
-        required_unless_present_any = ["dry_run", "write_plan"]
-    )]
+    /// nodes. Its data directory must be empty. The default is the same as for `run`.
+    #[arg(short, long, value_name = "FILE", env = "HUNTLOG_CONFIG")]
     pub config: Option<PathBuf>,
     /// Leave out everything committed after this time, such as 2026-03-01T14:05:00Z.
     #[arg(long, value_name = "TIME", value_parser = parse_time_ms)]
@@ -71,7 +65,7 @@ pub struct RestoreArgs {
     )]
     pub replicas: u32,
     /// Restore only partition 0 and this node's share, by a file of --write-plan.
-    #[arg(long, value_name = "FILE", requires = "config", conflicts_with_all = ["to_time", "accept_loss"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to_time", "accept_loss"])]
     pub plan: Option<PathBuf>,
     /// Format of the plan.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
@@ -153,7 +147,9 @@ impl RestoreArgs {
     /// See [`RestoreFailure`]. The sources are unchanged.
     pub fn restore(&self, report: &mut impl Write) -> Result<(), RestoreFailure> {
         let own = |file| load(file, std::env::vars_os().collect(), self.settings.0.clone());
-        let config = self.config.as_deref().map(own).transpose()?;
+        let needs_config = self.plan.is_some() || !self.dry_run && self.write_plan.is_none();
+        let default = needs_config.then(|| Path::new(default_file()));
+        let config = self.config.as_deref().or(default).map(own).transpose()?;
         let members = self
             .members
             .iter()
@@ -357,7 +353,9 @@ fn read_share(file: &Path, config: &Config) -> Result<Plan, RestoreFailure> {
         let mut plan: Plan = parsed.map_err(|it| format!("is not a plan of --write-plan: {it}"))?;
         plan.keep_share(config).map(|()| plan)
     };
-    read().map_err(|fault| RestoreFailure::Configuration(format!("{} {fault}", file.display())))
+    read().map_err(|fault| {
+        RestoreFailure::Configuration(format!("{} {fault}", absolute(file).display()))
+    })
 }
 
 fn check_partitions(config: &Config, source: &Source<'_>) -> Result<(), RestoreFailure> {

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use huntlog_json::path::{create_dir, inherit_owner};
+use huntlog_json::path::{absolute, create_dir, inherit_owner};
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_storage::{Options, Storage};
 
@@ -44,8 +44,9 @@ impl RestoreArgs {
         marker.remove().map_err(unwritten)?;
         let Some(file) = &self.plan else {
             return Ok(format!(
-                "Restored into {}. Start this node, and the others with empty data directories.",
-                dir.display()
+                "Restored into {}. Start this node, and the others with empty data directories.\n{}",
+                dir.display(),
+                expected_members(config)
             ));
         };
         let done = done_file(file, config);
@@ -65,11 +66,12 @@ impl RestoreArgs {
     /// Checks that the node of `config` can be restored, and returns its absolute data directory.
     pub(super) fn check_target(&self, config: &Config) -> Result<PathBuf, RestoreFailure> {
         let (own_id, dir) = (config.node.id, &config.node.data_dir);
-        let dir = std::path::absolute(dir).unwrap_or(dir.clone());
+        let dir = absolute(dir);
         let lowest = config.cluster.initial_members.iter().map(|it| it.id).min();
         let mut fault = match &self.plan {
             None => lowest.filter(|id| *id != own_id).map(|lowest| format!(
-                "this is node {own_id}, and node {lowest} forms the cluster: restore only there, and start the others with empty data directories"
+                "this is node {own_id}, and node {lowest} forms the cluster: restore only there, and start the others with empty data directories. {}",
+                expected_members(config)
             )),
             Some(file) => Some(done_file(file, config)).filter(|it| it.exists()).map(|done| format!(
                 "node {own_id} was restored by this plan before, and a second time would repeat its votes and epochs; write a new plan for all nodes, or if it never ran, remove {}",
@@ -94,6 +96,21 @@ impl RestoreArgs {
             ));
         }
         fault.map_or(Ok(dir), |text| Err(RestoreFailure::Configuration(text)))
+    }
+}
+
+/// Says whom the restored node will wait for. The list may be older than a change of the members.
+fn expected_members(config: &Config) -> String {
+    let members = config.cluster.initial_members.iter();
+    let members = members.map(|member| format!("node {} at {}", member.id, member.peer_address));
+    match Vec::from_iter(members).join(", ").as_str() {
+        "" => {
+            "cluster.initial_members is not set, so form the cluster with `huntctl cluster init`."
+                .to_owned()
+        }
+        members => format!(
+            "The cluster forms once all of cluster.initial_members run: {members}. If that list is out of date, correct it on every node first."
+        ),
     }
 }
 

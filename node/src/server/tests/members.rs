@@ -1,4 +1,4 @@
-//! Answers to a removed member's requests.
+//! Answers to the requests of removed members and former peers.
 
 use std::collections::BTreeSet;
 
@@ -132,5 +132,65 @@ async fn updating_a_members_metadata_keeps_its_replication_stream() {
     changed.await.expect("committed");
     assert!(leader.raft().state().members().has_removed(NodeId(9)));
     assert_eq!(streams().await, before);
+    nodes.stop_all().await;
+}
+
+/// Returns the hello of a cluster that knows node 1 with another data directory.
+fn former_peers_hello() -> peer::HelloRequest {
+    peer::HelloRequest {
+        cluster_name: "test".to_owned(),
+        cluster_id: "c".repeat(32),
+        node_id: 2,
+        to_node_id: 1,
+        to_node_uuid: "1".repeat(32),
+        ..peer::HelloRequest::default()
+    }
+}
+
+fn is_heeded(nodes: &Nodes, hello: &peer::HelloRequest) -> bool {
+    let cluster = nodes.cluster_state(NodeId(1));
+    cluster.note_greeting(hello);
+    cluster.uuid_mismatch().borrow().is_some()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_a_former_peer_stops_a_single_node() {
+    plant_named_bug();
+    let mut nodes = Nodes::start(1).await;
+    let strangers: [fn(&mut peer::HelloRequest); 4] = [
+        |hello| hello.cluster_name = "other".to_owned(),
+        |hello| hello.cluster_id.clear(),
+        |hello| hello.to_node_id = 3,
+        |hello| hello.to_node_uuid.clear(),
+    ];
+    for change in strangers {
+        let mut hello = former_peers_hello();
+        change(&mut hello);
+        assert!(!is_heeded(&nodes, &hello), "{hello:?}");
+    }
+    assert!(
+        is_heeded(&nodes, &former_peers_hello()),
+        "I48: a second cluster goes on"
+    );
+    let error = nodes.failure(NodeId(1)).await.to_string();
+    assert!(error.contains("it was emptied"), "{error}");
+
+    nodes.stop(NodeId(1)).await;
+    nodes.start_node(NodeId(1), 1).await;
+    assert_eq!(nodes.failure(NodeId(1)).await.to_string(), error);
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_hello_stops_a_node_that_has_had_a_peer() {
+    let nodes = Nodes::start(1).await;
+    let identity = nodes.cluster_state(NodeId(1)).identity().clone();
+    let alone = identity.members().expect("they decode");
+    let mut grown = alone.clone();
+    grown.insert(NodeId(2), MemberNode::default());
+    for members in [grown, alone] {
+        identity.keep_members(&members).expect("written");
+        assert!(!is_heeded(&nodes, &former_peers_hello()));
+    }
     nodes.stop_all().await;
 }

@@ -4,6 +4,8 @@
 target=${CARGO_TARGET_DIR:-target}
 # Both would only slow this build down. A panic names its line without debug information.
 export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+# The tests start hundreds of single nodes, which need not wait for former peers.
+export JEPSEN_FORM_AT_ONCE=1
 # The user's settings are not for the nodes and clients that the tests start.
 settings='__|^HUNTLOG_(CONTEXT|ENDPOINTS|LOG|TLS|TOKEN)'
 for name in "${!HUNTLOG_@}"; do

@@ -116,7 +116,7 @@ long() {
         erasure) test_clusters --ignored --test-threads 2 erasure:: ;;
         recovery)
             build_tests
-            scripts/one-machine "$target/debug"
+            JEPSEN_FORM_AT_ONCE=0 scripts/one-machine "$target/debug"
             test_clusters --ignored --test-threads 1 recovery:: --skip write_the
             ;;
         networks) test_release_clusters networks:: ;;
@@ -151,6 +151,7 @@ long() {
             find_with_test I26 dropped-replica-votes a_dropped_replica_neither_votes
             find_with_test I45 reads-on-main-runtime appends_go_on_while_every_kind_of_read
             find_with_test I46 wake-up-missed readers_and_subscribers_get_the_events
+            find_with_test I48 former-peers-ignored only_a_former_peer_stops
             ;;
         seeds) scripts/soak 1000 "$seed" 2 ;;
         matrix)

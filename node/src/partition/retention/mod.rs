@@ -8,10 +8,10 @@ mod rebuild_records;
 mod rebuild_snapshot;
 mod snapshots;
 mod stamps;
+mod unloadable_snapshots;
 mod watermark;
 #[cfg(test)]
 mod watermark_tests;
-mod unloadable_snapshots;
 
 pub(super) use deletion::RetentionTask;
 pub(crate) use policy::Retention;
@@ -24,6 +24,6 @@ pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_asi
 pub(super) use rebuild_snapshot::rebuild_snapshot;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
 pub(super) use snapshots::{take_snapshot, take_snapshots};
+pub(super) use unloadable_snapshots::set_unloadable_snapshots_aside;
 pub(super) use watermark::ExpiredEntries;
 pub(crate) use watermark::advance_watermark;
-pub(super) use unloadable_snapshots::set_unloadable_snapshots_aside;

@@ -75,7 +75,7 @@ impl Change<'_> {
         }
         for change in changes.iter().filter(|change| change.estimated) {
             output::warn(&[format!(
-                "{}a node that was not reached may have older events, which a new group skips; once it is back, `group reset --beginning` includes them",
+                "{}a node that was not reached may have older events, which a new group skips; once it is back, `group reset --beginning` includes those that it still serves",
                 output::partition_label(change.partition, count)
             )]);
         }

@@ -1,5 +1,10 @@
 //! The copy that shrinks the index, on a disk that loses its power or is nearly full.
 
+#![expect(
+    clippy::print_stdout,
+    reason = "the child reports its progress, and the test its case"
+)]
+
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;

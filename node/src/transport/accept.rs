@@ -11,11 +11,12 @@ use huntlog_proto::keepalive::{Activity, Keepalive};
 use huntlog_raft::Corked;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep};
 use tonic::transport::server::Connected;
 
 use super::ConnectionInfo;
 use super::movable::poll_move_to_close;
+use super::timer::MainTimer;
 use crate::admission::{ConnectionAppends, ConnectionSlot, ConnectionSlots};
 use crate::auth::{ConnectionAuth, Handshake};
 use crate::platform::{ByteStream, Listen, Threads};
@@ -113,6 +114,7 @@ pub(crate) struct Connection {
     silence: Option<IdleTimeout>,
     /// The number of bytes still expected, and the deadline by which they must arrive.
     expected: Option<(usize, Pin<Box<Sleep>>)>,
+    timer: MainTimer,
     /// Whether the other end has begun to speak HTTP/1.
     pub(crate) is_http1: bool,
     pub(crate) auth: Arc<ConnectionAuth>,
@@ -157,6 +159,7 @@ impl Connection {
             read_ahead: Vec::new(),
             silence: None,
             expected: None,
+            timer: MainTimer::new(),
             is_http1: false,
             auth: ConnectionAuth::new(remote, None, place.usage.clone()),
             activity: Arc::default(),
@@ -200,7 +203,7 @@ impl Connection {
 
     /// Makes reads fail at `deadline`, unless `bytes` have been read by then.
     pub(super) fn expect_bytes(&mut self, bytes: usize, deadline: Instant) {
-        self.expected = Some((bytes, Box::pin(sleep_until(deadline))));
+        self.expected = Some((bytes, Box::pin(self.timer.expiring_at(deadline))));
     }
 
     /// Makes reads fail if this node writes nothing to the connection for too long: for

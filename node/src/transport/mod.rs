@@ -11,6 +11,7 @@ mod requests;
 mod rpc_layer;
 mod serve;
 mod sniff;
+mod timer;
 
 pub(crate) use accept::{Acceptor, Connection};
 pub(crate) use access_layer::AccessLayer;

@@ -13,7 +13,7 @@ use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::rt::Executor as _;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto::{Builder, Http2Builder};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +26,7 @@ use tower::Service as _;
 use tower::util::BoxCloneSyncService;
 
 use super::movable::{Http1Request, MovableTasks, move_to_read_pool, poll_move_to_close};
+use super::timer::MainTimer;
 use super::{Connection, ConnectionInfo};
 use crate::errors::Operation;
 use crate::routing::{NodeContext, QueuedSince, named_timeout};
@@ -68,8 +69,8 @@ impl HttpServer {
         let read_pool = context.read_pool().threads.clone();
         let tasks = MovableTasks { read_pool };
         let mut builder = Builder::new(tasks.clone());
-        builder.http1().timer(TokioTimer::new());
-        builder.http2().timer(TokioTimer::new());
+        builder.http1().timer(MainTimer::new());
+        builder.http2().timer(MainTimer::new());
         Self { tasks, builder }
     }
 

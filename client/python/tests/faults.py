@@ -88,10 +88,10 @@ def ip(command):
     subprocess.run(["ip", *command.split()], check=True)
 
 
-def build_network():
+def nodes_in_namespaces(directory, partitions):
     links = subprocess.run(["ip", "-json", "link"], check=True, capture_output=True).stdout
     if os.getpid() != 1 or any("UP" in link["flags"] for link in json.loads(links)):
-        sys.exit("this needs its own namespaces: use `scripts/python faults`")
+        sys.exit("this needs its own namespaces: use scripts/python")
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
     ip("link add hub up type bridge")
     ip("address add 10.0.0.9/24 dev hub")
@@ -101,6 +101,9 @@ def build_network():
         ip(f"-n n{n} address add 10.0.0.{n}/24 dev eth0")
         ip(f"-n n{n} link set eth0 up")
         ip(f"-n n{n} link set lo up")
+    addresses = [f"10.0.0.{n}:{port}" for n in (1, 2, 3) for port in (7650, 7651, 7652)]
+    flags, wrapper = ["--security-insecure=true"], lambda n: ["ip", "netns", "exec", f"n{n}"]
+    return Nodes(directory, 3, partitions, flags, addresses, wrapper)
 
 
 def inject(history, nodes, fault, partition):
@@ -214,11 +217,8 @@ def main():
     options, history = parser.parse_args(), History()
     options.out.mkdir()
     logging.basicConfig(filename=options.out / "client.log", format="%(asctime)s %(message)s")
-    build_network()
-    addresses = [f"10.0.0.{n}:{port}" for n in (1, 2, 3) for port in (7650, 7651, 7652)]
-    flags, wrapper = ["--security-insecure=true"], lambda n: ["ip", "netns", "exec", f"n{n}"]
     with (
-        Nodes(options.out, 3, 2, flags, addresses, wrapper) as nodes,
+        nodes_in_namespaces(options.out, 2) as nodes,
         huntlog.Client(nodes.endpoints, timeout=30) as client,
     ):
         run(history, nodes, client, ThreadPoolExecutor(64), options)

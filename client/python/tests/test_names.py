@@ -4,7 +4,7 @@ import socket
 import threading
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 from nodes import Nodes, until
@@ -86,6 +86,32 @@ def test_failover_to_members_that_were_never_called(nodes, hunt, dns, monkeypatc
         dns.responds.clear()
         nodes.kill(leader)
         assert client.producer().append(events.custom(hunt, "note"))[0].accepted
+
+
+def test_moved_node_is_not_dialled_at_its_old_address(nodes, dns, monkeypatch):
+    monkeypatch.setattr(_limits, "LOOKUP_PAUSE", (0, 0))
+    monkeypatch.setattr(_limits, "LOOKUP_WAIT_AGAIN", 30)
+    with (
+        closing(Relay(nodes.addresses[1])) as old,
+        closing(Relay(nodes.addresses[1], listen=named(old.address, "127.0.0.2"))) as new,
+        huntlog.Client(named(old.address), follow_leader=False, timeout=30) as client,
+    ):
+        client.hunts()
+        dns.records["node.test"], before = ["127.0.0.2"], old.connections
+        reconnect(client)
+        assert old.connections == before and new.connections
+
+
+def test_silent_address_of_a_killed_leader_does_not_hold_calls(nodes, hunt, dns, monkeypatch):
+    monkeypatch.setattr(_limits, "ATTEMPT_TIMEOUT", (200, 200))
+    dns.records["node.test"], leader = ["127.0.0.2", "127.0.0.1"], nodes.leaders()[0]
+    endpoints = [named(it) for it in (nodes.addresses[leader], *nodes.addresses.values())]
+    with ExitStack() as stack, huntlog.Client(endpoints, follow_leader=False) as client:
+        for address in nodes.addresses.values():
+            stack.enter_context(socket.create_server(("127.0.0.2", int(address.split(":")[1]))))
+        client.hunt(hunt)
+        nodes.kill(leader)
+        assert client.append(events.custom(hunt, "note"), key=hunt)[0].accepted
 
 
 def test_failed_look_ups_back_off_and_are_named(nodes, dns, monkeypatch):

@@ -1,12 +1,13 @@
 """Connections to the nodes: discovery, the choice of a node, and retries."""
 
 import asyncio
+import logging
 import math
 import random
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
-from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -15,6 +16,7 @@ from google.protobuf.message import Message
 from . import _limits as limits
 from ._config import Config, check_timeout
 from ._connection import Connection
+from ._failover import Failover, note_report
 from ._names import Name
 from .errors import Cut, Error, NotApplied, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 else:
     from . import _grpc as grpc
 
+log = logging.getLogger("huntlog")
+
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
@@ -33,6 +37,7 @@ _ID_HEADER = "huntlog-cluster-id"
 _KNOWS_POOLS = {"huntlog-knows-pools": "1"}
 # Asks the node for signs of life during an upload, behind which a keepalive ping would queue.
 _RECEIPTS = {"huntlog-receipts": "1"}
+_PROGRESS = "progress_ppm"
 _POOL_PREFIX = re.compile(r"@([a-z0-9_-]{1,32})/")
 # gRPC has no status code for a failed handshake, so its messages tell the causes apart.
 _TLS_FAILURES = {
@@ -85,6 +90,15 @@ class Node:
     refusal: str = ""
     # The time at which another cluster first responded at this address.
     foreign_since: float = math.inf
+    id: int = 0
+    # For each partition, the last election that it has reported or missed.
+    terms: dict[int, int] = field(default_factory=dict)
+    # The partitions that it has led since the client connected.
+    has_led: set[int] = field(default_factory=set)
+    times_left: int = 0
+
+    def is_connected(self) -> bool:
+        return self.connection is not None and self.connection.is_ready()
 
 
 class Cluster:
@@ -104,6 +118,7 @@ class Cluster:
         self._addresses: dict[int, str] = {}
         self._polling: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
+        self._failover = Failover(self)
         self._slow_until = 0.0
         # The time at which silent connections were last given up.
         self._retired_at = -math.inf
@@ -174,7 +189,7 @@ class Cluster:
                     raise Error(message, "POOL_PENDING", transient=True)
             return located.partition
 
-        partition = await self.retry(0, attempt, self.timeout if timeout is None else timeout)
+        partition = await self.retry(0, attempt, timeout)
         if len(self._located) >= limits.LOCATED_HUNTS:
             del self._located[next(iter(self._located))]
         self._located[hunt] = partition
@@ -226,15 +241,23 @@ class Cluster:
             node = await self.connect(0, timeout)
             return await self.send(node, 0, method, request, response, timeout)
 
-        return await self.retry(0, attempt, self.timeout if timeout is None else timeout)
+        return await self.retry(0, attempt, timeout)
 
     async def retry(
-        self, partition: int, attempt: Callable[[float], Awaitable[T]], timeout: float
+        self,
+        partition: int,
+        attempt: Callable[[float], Awaitable[T]],
+        given: float | None,
+        limit: asyncio.Timeout | None = None,
     ) -> T:
-        """Repeats an idempotent `attempt` after transient errors, for `timeout` seconds."""
-        backoff, last = Backoff(), None
+        """Repeats an idempotent `attempt` after transient errors, for the `given` seconds.
+
+        The default timeout starts again whenever a replay of the past reports progress.
+        """
+        timeout = self.timeout if given is None else given
+        backoff, last, done_ppm = Backoff(), None, 0
         with suppress(TimeoutError):
-            async with asyncio.timeout(timeout):
+            async with limit or asyncio.timeout(timeout) as limit:
                 while True:
                     try:
                         return await attempt(backoff.timeout)
@@ -242,7 +265,13 @@ class Cluster:
                         if not error.transient:
                             raise
                         last = error
-                    await backoff.wait(last)
+                    before_ppm, done_ppm = done_ppm, int(last.metadata.get(_PROGRESS, done_ppm))
+                    if done_ppm <= before_ppm:
+                        await backoff.wait(last)
+                        continue
+                    log.info("replaying the past: %d%%", done_ppm // 10_000)
+                    if given is None:
+                        limit.reschedule(asyncio.get_running_loop().time() + timeout)
         # Otherwise calls with a timeout below an attempt's would never leave a hung node.
         self._avoid(self._choose(partition), is_silent=last is None)
         raise timed_out(timeout, last)
@@ -269,18 +298,17 @@ class Cluster:
 
     def _explore(self, nodes: Iterable[Node]) -> list[asyncio.Task[None]]:
         """Connects in the background to those that may have become reachable."""
-
-        async def reach(node: Node) -> None:
-            # Calls go to a node that has responded, and must not wait long behind this attempt.
-            timeout = max(limits.ATTEMPT_TIMEOUT[0], 0 if node.has_responded else node.penalty)
-            try:
-                await self.connect(0, timeout, node)
-            except Error:
-                self._avoid(node, is_silent=True)
-
         now = time.monotonic()
         due = {it.address: it for it in nodes if not it.is_reachable and it.turn <= now}
-        return [self._spawn(reach(it)) for it in due.values() if not it.connecting.locked()]
+        return [self._spawn(self._reach(it)) for it in due.values() if not it.connecting.locked()]
+
+    async def _reach(self, node: Node) -> None:
+        # Calls go to a node that has responded, and must not wait long behind this attempt.
+        timeout = max(limits.ATTEMPT_TIMEOUT[0], 0 if node.has_responded else node.penalty)
+        try:
+            await self.connect(0, timeout, node)
+        except Error:
+            self._avoid(node, is_silent=True)
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         task = asyncio.create_task(work)
@@ -305,15 +333,18 @@ class Cluster:
             for it in self._nodes.values():
                 self._retire(it)
         self._look_ahead()
+        takes_any = node is None
         node = node or await self._find(partition)
-        await node.name.wait()  # Outside the lock, which `close` needs.
-        resolved_at = node.name.resolved_at
+        if not node.is_connected():
+            await node.name.wait()  # Outside the lock, which `close` needs.
+        resolved_at, limit = node.name.resolved_at, asyncio.timeout(timeout)
+        guard = self._failover.guard(node, limit) if takes_any else nullcontext()
         try:
-            with self.observe(node):
-                async with asyncio.timeout(timeout), node.connecting:
+            with self.observe(node), guard:
+                async with limit, node.connecting:
                     if self.closed:
                         raise Error("the client is closed", "CLOSED")
-                    if not (node.connection and node.connection.is_ready()):
+                    if not node.is_connected():
                         await self._reconnect(node)
         except Error as error:
             if error.transient and (problem := node.name.problem()):
@@ -358,17 +389,18 @@ class Cluster:
         With a `connection`, a ping goes ahead of the request, to tell a dead one from a slow one.
         """
         async with asyncio.timeout(timeout) as limit:
-            if size < limits.LARGE_REQUEST_BYTES and self._slow_until <= time.monotonic():
-                yield timeout
-                return
-            ping = connection and connection.ping()
-            probing = asyncio.create_task(self._probe(node, limit, timeout, ping))
-            try:
-                yield limits.CALL_TIMEOUT
-            finally:
-                probing.cancel()
-                if ping:
-                    ping.cancel()
+            with self._failover.guard(node, limit):
+                if size < limits.LARGE_REQUEST_BYTES and self._slow_until <= time.monotonic():
+                    yield timeout
+                    return
+                ping = connection and connection.ping()
+                probing = asyncio.create_task(self._probe(node, limit, timeout, ping))
+                try:
+                    yield limits.CALL_TIMEOUT
+                finally:
+                    probing.cancel()
+                    if ping:
+                        ping.cancel()
 
     async def _probe(self, node: Node, limit: asyncio.Timeout, timeout: float, ping: Any) -> None:
         """Extends `limit` while the node responds, on a connection that has no queue."""
@@ -390,6 +422,9 @@ class Cluster:
         if status.cluster_id != self.id:
             message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"
             raise Error(message, "WRONG_CLUSTER", transient=True)
+        node.id, node.has_led = status.node_id, set()
+        node.avoided_until = min(node.avoided_until, node.turn)  # It is back, and may lead again.
+        note_report(node, status.partitions)
         self._learn_layout(status)
 
     def _learn_layout(self, status: admin.GetStatusResponse) -> None:
@@ -464,6 +499,10 @@ class Cluster:
             if (task := asyncio.current_task()) and task.cancelling():
                 raise
             raise Error(f"the call to {node.address} was aborted", transient=True) from None
+        if connection and _PROGRESS in error.metadata:
+            # Only this node can continue its replay.
+            connection.waiting_since, self._preferred[0] = None, node
+            raise error from None
         if connection and error.reason == "DEADLINE":
             connection.waiting_since = -math.inf
             # One connection may have died. If its replacement is silent too, the link is slow.
@@ -476,6 +515,12 @@ class Cluster:
             self._retire(node)
         if error.transient and error.reason not in ("OVERLOADED", "QUOTA", "KEYS_FULL"):
             self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
+            # The address may be a balancer's, where only a new connection reaches another node.
+            if connection and connection is node.connection and node.is_reachable:
+                is_only = sum(it.is_reachable for it in self._nodes.values()) == 1
+                is_due = connection.opened_at + limits.BACKOFF[1] <= time.monotonic()
+                if is_due and (is_only or error.reason == "DRAINING"):
+                    self._retire(node)
         raise error from None
 
     def _avoid(self, node: Node, is_silent: bool) -> None:
@@ -518,12 +563,15 @@ class Stream(Generic[M]):
         assert node.connection
         self._cluster, self._node, self._partition = cluster, node, partition
         self._connection, self._is_new = node.connection, True
+        self._times_left = node.times_left
         self._call = node.connection.call(method, request, response, _KNOWS_POOLS, streams=True)
 
-    async def read(self, timeout: float) -> M | None:
+    async def read(self, timeout: float, size: int = 0) -> M | None:
         """Returns the next message, or None if the node has ended the stream without an error."""
+        if self._node.times_left != self._times_left:
+            raise Error(f"{self._node.address} has lost or missed an election", transient=True)
         with self._cluster.observe(self._node, self._connection):
-            async with self._cluster.limit(self._node, timeout):
+            async with self._cluster.limit(self._node, timeout, size):
                 message = await self._call.read()
                 if self._is_new:
                     self._is_new = False

@@ -23,6 +23,8 @@ _CHANNEL_OPTIONS = [
     ("grpc.use_local_subchannel_pool", 1),
     # Otherwise `http_proxy` could take a token that is meant for loopback onto the network.
     ("grpc.enable_http_proxy", 0),
+    # The least that gRPC allows. A name's first address may be silent, as with broken IPv6.
+    ("grpc.happy_eyeballs_connection_attempt_delay_ms", 100),
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
 ]
@@ -75,7 +77,7 @@ class Connection:
         if request is None:
             call = self._channel.stream_stream(*codec)(metadata=metadata)
         elif streams:
-            call = self._channel.unary_stream(*codec)(request, metadata=metadata)
+            call = self._channel.unary_stream(*codec)(request, metadata=metadata, timeout=timeout)
         else:
             call = self._channel.unary_unary(*codec)(request, metadata=metadata, timeout=timeout)
         self._calls.add(call)
@@ -87,6 +89,11 @@ class Connection:
         call = self.call(method, request, admin.GetStatusResponse, headers)
         status: admin.GetStatusResponse = await call
         return status
+
+    def watch(self) -> Any:
+        method, request = "AdminService/WatchCluster", admin.WatchClusterRequest()
+        response = admin.WatchClusterResponse
+        return self.call(method, request, response, timeout=limits.WATCH_TIMEOUT, streams=True)
 
     def ping(self) -> Any:
         """Starts the cheapest call. It is done as soon as the node responds in any way."""

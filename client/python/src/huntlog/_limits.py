@@ -24,8 +24,15 @@ FILE_BYTES = 1 << 20
 # The handlers beyond its concurrency that a worker lets run on after their timeout.
 OVERDUE_HANDLERS = 128
 
-# A hung node keeps its connections, so only a timeout detects it. The timeout doubles every second
-# time that it expires, for links on which even a probe is slow.
+# Once an attempt has waited this long, the client watches the elections.
+WATCH_AFTER = 0.1
+# A watch has a deadline, since it would not notice a dead connection. A failed one is paused.
+WATCH_TIMEOUT = 10.0
+WATCH_PAUSE = 1.0
+# The time by which a working node may report an election later than another.
+REPORT_LAG = 0.05
+# Without an election, only a timeout detects a hung node. The timeout doubles every second time
+# that it expires, for links on which even a probe is slow.
 ATTEMPT_TIMEOUT = (2.0, 30.0)
 # After this time without a response, new calls use a new connection. It is longer than the pauses
 # of an idle stream, and shorter than an attempt.
@@ -44,7 +51,9 @@ AVOID_SILENT = (2.0, 60.0)
 EXPLORATION_WAIT = 0.25
 # Attempts wait this long from the start of a name's first look-up, and then try other nodes.
 LOOKUP_WAIT = 1.0
-# The least time between two look-ups of a name. It doubles while they find nothing new.
+# The same for later look-ups. After it, a connection uses the last good addresses.
+LOOKUP_WAIT_AGAIN = 0.05
+# The least time between two look-ups of a name. It doubles while they fail.
 LOOKUP_PAUSE = (0.25, 2.0)
 RENEWAL_INTERVAL = 1.0
 # An idle subscription or worker hears from its node every second.

@@ -33,7 +33,7 @@ class Name:
         self._task: asyncio.Task[None] | None = None
         self._failure = ""
         self._pause = limits.LOOKUP_PAUSE[0]
-        self.resolved_at = self._due_at = self._slow_at = -math.inf
+        self.resolved_at = self._due_at = self._started_at = -math.inf
         with suppress(ValueError):
             ipaddress.ip_address(host.strip("[]"))
             self.resolved_at = self._due_at = math.inf  # A literal is never out of date.
@@ -43,15 +43,16 @@ class Name:
             self._refresh()
 
     async def wait(self, extra: float = 0.0) -> None:
-        """Waits briefly for the first look-up. A slow one goes on, and serves a later attempt."""
-        if self._task and not self._addresses and not self._failure:
-            await asyncio.wait([self._task], timeout=self._slow_at + extra - time.monotonic())
+        """Starts a look-up if due, and waits briefly. A slow one serves a later attempt."""
+        self._refresh()
+        if self._task and (self._addresses or not self._failure):
+            wait = limits.LOOKUP_WAIT_AGAIN if self._addresses else limits.LOOKUP_WAIT + extra
+            await asyncio.wait([self._task], timeout=self._started_at + wait - time.monotonic())
 
     def target(self, port: str) -> str:
-        """Returns the last good addresses as a target of gRPC, and starts a look-up if due."""
+        """Returns the last good addresses as a target of gRPC."""
         if self.resolved_at == math.inf:
             return f"{self._host}:{port}"
-        self._refresh()
         if not self._addresses:
             raise Error(f"{self._host}:{port} has no known address", transient=True)
         return "ipv6:" + ",".join(f"[{it}]:{port}" for it in self._addresses)
@@ -60,24 +61,23 @@ class Name:
         """Returns why the addresses are missing or may be out of date."""
         if self._failure:
             return f"the DNS look-up of {self._host} has failed: {self._failure}"
-        if self._task and (not self._addresses or self._slow_at <= time.monotonic()):
+        is_slow = self._started_at + limits.LOOKUP_WAIT <= time.monotonic()
+        if self._task and (not self._addresses or is_slow):
             return f"the DNS look-up of {self._host} has not finished"
         return None
 
     def _refresh(self) -> None:
         if not self._task and self._due_at <= (now := time.monotonic()):
             self._task = asyncio.create_task(self._look_up())
-            self._slow_at = now + limits.LOOKUP_WAIT
+            self._started_at = now
 
     async def _look_up(self) -> None:
         shortest, longest = limits.LOOKUP_PAUSE
         self._pause = min(2 * self._pause, longest)
         try:
             found = _threads.submit(lambda: _resolve(self._host))
-            known, self._addresses = self._addresses, await asyncio.wrap_future(found)
-            self.resolved_at, self._failure = time.monotonic(), ""
-            if set(self._addresses) != set(known):
-                self._pause = shortest
+            self._addresses = await asyncio.wrap_future(found)
+            self.resolved_at, self._failure, self._pause = time.monotonic(), "", shortest
         except Exception as error:  # Also a malformed name, or a thread that cannot start.
             self._failure = str(error)
         self._task, self._due_at = None, time.monotonic() + self._pause

@@ -1,5 +1,6 @@
 """The asyncio client."""
 
+import asyncio
 import warnings
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
@@ -287,20 +288,26 @@ class AsyncClient:
             **spacing,
         )
         cluster, method = self._cluster, "HuntService/GetScoreboardHistory"
+        limit, now = asyncio.timeout(cluster.timeout_or(timeout)), asyncio.get_running_loop().time
 
-        async def attempt(timeout: float) -> list[pb.ScoreboardFrame]:
-            node, found = await cluster.connect(0, timeout), list[pb.ScoreboardFrame]()
+        async def attempt(wait: float) -> list[pb.ScoreboardFrame]:
+            node, found = await cluster.connect(0, wait), list[pb.ScoreboardFrame]()
             stream = Stream(cluster, node, 0, method, pb.GetScoreboardHistoryResponse, request)
+            # By default a replay goes on while its node responds to probes, like a large request.
+            deadline, wait = limit.when(), max(wait, limits.STREAM_SILENCE)
+            limit.reschedule(deadline if timeout else None)
             try:
-                while page := await stream.read(max(timeout, limits.STREAM_SILENCE)):
+                while page := await stream.read(wait, limits.LARGE_REQUEST_BYTES):
                     found += page.frames
             finally:
                 stream.cancel()
+                if not timeout:
+                    limit.reschedule(now() + cluster.timeout if found else deadline)
             if public_view and not all(it.as_of.public_view for it in found):
                 raise Error("the node is too old for public_view", "FEATURE_LEVEL")
             return found
 
-        return await cluster.retry(0, attempt, cluster.timeout_or(timeout))
+        return await cluster.retry(0, attempt, timeout, limit)
 
     @_loop.threadsafe
     async def create_group(
@@ -361,7 +368,7 @@ class AsyncClient:
     async def _query(
         self, method: str, request: Message, response: type[M], timeout: float | None
     ) -> M:
-        timeout = self._cluster.timeout_or(timeout)
+        timeout = None if timeout is None else self._cluster.timeout_or(timeout)
         result: Any = await self._cluster.call(f"HuntService/{method}", request, response, timeout)
         if getattr(request, "public_view", False) and not result.as_of.public_view:
             raise Error("the node is too old for public_view", "FEATURE_LEVEL")

@@ -130,8 +130,8 @@ def test_silent_advertised_addresses_get_no_call_during_an_election(nodes, hunt,
     async def hang_unless_relayed(cluster, node):
         await (reconnect(cluster, node) if node.address == relay.address else asyncio.Future())
 
-    async def note_choice(cluster, partition):
-        tried.add((node := await find(cluster, partition)).address)
+    def note_choice(cluster, partition):
+        tried.add((node := find(cluster, partition)).address)
         return node
 
     monkeypatch.setattr(_cluster.Cluster, "_reconnect", hang_unless_relayed)

@@ -283,17 +283,13 @@ class Cluster:
         nodes = self._nodes.values()
         return min(nodes, key=lambda it: (not it.is_reachable, not it.has_responded, it.turn))
 
-    async def _find(self, partition: int) -> Node:
+    def _find(self, partition: int) -> Node:
         """Chooses a node. A leader that is new, and all others after a failure, are explored."""
         node = self._choose(partition)
         if preferred := self._preferred.get(partition):
             self._explore([preferred])
         elif node.has_responded and node.turn:
-            tasks = self._explore(it for it in self._nodes.values() if it is not node)
-            if tasks and not node.is_reachable:
-                wait = limits.EXPLORATION_WAIT
-                await asyncio.wait(tasks, timeout=wait, return_when=asyncio.FIRST_COMPLETED)
-                return self._choose(partition)
+            self._explore(it for it in self._nodes.values() if it is not node)
         return node
 
     def _explore(self, nodes: Iterable[Node]) -> list[asyncio.Task[None]]:
@@ -334,7 +330,7 @@ class Cluster:
                 self._retire(it)
         self._look_ahead()
         takes_any = node is None
-        node = node or await self._find(partition)
+        node = node or self._find(partition)
         if not node.is_connected():
             await node.name.wait()  # Outside the lock, which `close` needs.
         resolved_at, limit = node.name.resolved_at, asyncio.timeout(timeout)

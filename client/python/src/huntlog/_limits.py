@@ -47,8 +47,6 @@ BACKOFF = (0.01, 0.25)
 # The time for which a node that does not respond is avoided. It doubles, since a client may
 # never be able to reach the address that a leader advertises.
 AVOID_SILENT = (2.0, 60.0)
-# The longest wait for other nodes to connect, before a call returns to one that was silent.
-EXPLORATION_WAIT = 0.25
 # Attempts wait this long from the start of a name's first look-up, and then try other nodes.
 LOOKUP_WAIT = 1.0
 # The same for later look-ups. After it, a connection uses the last good addresses.

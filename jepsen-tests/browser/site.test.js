@@ -28,12 +28,13 @@ const run = (program, ...words) => execFileSync(program, words, { env, encoding:
 const cluster = (...words) => run("huntctl", "cluster", ...words, "--name", "tutorial");
 const hunt = (command, ...words) => run("huntctl", "hunt", command, "orchard", ...words);
 
+let log = "";
+
 /** Starts the site with the tutorial's command, and waits until it listens. */
 function startSite() {
   const [command] = readFileSync("docs/organising/tutorial.md", "utf8").match(/^SITE_SECRET=.*/m);
   const child = spawn("env", command.split(" "), { env, stdio: ["ignore", "ignore", "pipe"] });
   return new Promise((resolve, reject) => {
-    let log = "";
     child.on("close", () => reject(new Error(log)));
     child.stderr.on("data", (data) => {
       log += data;
@@ -56,7 +57,7 @@ after(async () => {
 });
 
 const see = (page, text) => page.getByText(text).waitFor();
-const clues = (page) => page.locator("h2").allTextContents();
+const clues = (page) => page.locator(".open h2").allTextContents();
 
 /** Taps a button or a link, and waits for the next page. */
 async function tap(target) {
@@ -105,8 +106,9 @@ test("teams register before the start, and see no clue", async () => {
 test("a solve opens clues for that team, and a hint costs points", async () => {
   hunt("start");
   await owls.reload();
-  await guess(owls, "gate", "four", "That is wrong");
+  await guess(owls, "gate", "four", "is wrong");
   await guess(owls, "gate", "Five!", "Correct!");
+  await inspect(owls, "right");
   await press(owls, "Take hint 1");
   await see(owls, "They have a queen");
   await see(owls, "Points: 8");
@@ -115,9 +117,32 @@ test("a solve opens clues for that team, and a hint costs points", async () => {
   assert.deepEqual(await clues(foxes), ["How many bars has the gate?"]);
 });
 
+test("a second phone joins by a link that is in no URL, header or log", async () => {
+  await owls.getByText("Play on another phone").tap();
+  const link = await owls.getByLabel("secret link").inputValue();
+  const second = await browser.newPage(phone);
+  const headers = [];
+  second.on("request", (request) => headers.push(request.allHeaders()));
+  await second.goto(link);
+  assert.equal(second.url(), `${SITE}/join`);
+  await inspect(second, "join");
+  await press(second, "Join");
+  const announced = { text: "Tea is in the barn at four." };
+  run("huntctl", "event", "append", JSON.stringify({ hunt: "orchard", announced }));
+  const team = new URL(link).hash.slice(1).split(".")[0];
+  run("huntctl", "player", "rename", "orchard", team, "The Owls");
+  await guess(second, "white box", "wasps", "is wrong");
+  await see(second, announced.text);
+  await inspect(second, "wrong");
+  await owls.reload();
+  await see(owls, "wasps");
+  const seen = log + JSON.stringify(await Promise.all(headers));
+  assert.ok(log.includes("/join") && !seen.includes(link.split(".").at(-1)));
+});
+
 test("a guess counts once when the leader is killed", async () => {
   cluster("kill", "leader");
-  await guess(owls, "padlock", "r42", "That is wrong");
+  await guess(owls, "padlock", "r42", "is wrong");
   await see(owls, "Attempts left: 1");
 });
 
@@ -131,7 +156,7 @@ test("a guess during an outage can be sent again", async () => {
 });
 
 test("an added clue reaches teams that solve its prerequisite before and after", async () => {
-  appendFileSync(texts, '[well]\ntext = "Lower the bucket."\n');
+  appendFileSync(texts, '[well]\ntext = "Lower the bucket.\\n  Wait."\n');
   appendFileSync(
     definition,
     `[[clues]]
@@ -145,6 +170,7 @@ test("an added clue reaches teams that solve its prerequisite before and after",
   await owls.reload();
   await guess(foxes, "gate", "5", "Correct!");
   for (const page of [owls, foxes]) await see(page, "Lower the bucket.");
+  assert.equal(await owls.getByText("Lower the bucket.").innerText(), "Lower the bucket.\n  Wait.");
   await guess(owls, "well", "water", "Correct!");
 });
 
@@ -155,7 +181,7 @@ test("a pause and a lockout stop guesses", async () => {
   hunt("resume");
   await foxes.reload();
   await guess(foxes, "white box", "bees", "Correct!");
-  for (const answer of ["oil", "wine", "news"]) await guess(foxes, "press", answer, "That is wrong");
+  for (const answer of ["oil", "wine", "news"]) await guess(foxes, "press", answer, "is wrong");
   await guess(foxes, "press", "cider", "You have to wait");
   await see(foxes, /Wait \d+ s/);
   await inspect(foxes, "lockout");
@@ -169,6 +195,6 @@ test("after the finish, a guess does not count and the scoreboard stays", async 
   assert.deepEqual(await clues(foxes), []);
   await inspect(foxes, "finished");
   await tap(owls.getByRole("link", { name: "Scoreboard" }));
-  assert.deepEqual(await owls.locator("td").allTextContents(), ["1", OWLS, "103", "2", FOXES, "30"]);
+  assert.deepEqual(await owls.locator("td").allTextContents(), ["1", "The Owls", "103", "2", FOXES, "30"]);
   await inspect(owls, "scoreboard");
 });

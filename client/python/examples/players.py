@@ -2,21 +2,23 @@
 
     SITE_SECRET=practice flask --app client/python/examples/players run
 
-This is an example to copy. docs/developing/python.md lists what a real site must add, such as
-accounts.
+This is an example to copy. docs/developing/python.md lists what a real site must add.
 """
 
+import functools
 import hashlib
+import hmac
 import os
 import re
 import secrets
 import time
-import tomllib
-import unicodedata
 from pathlib import Path
+from urllib.parse import unquote
 
-from flask import Flask, abort, flash, redirect, render_template, request, session, url_for
+from flask import Flask, abort, redirect, render_template, request, session, url_for
 from flask.typing import ResponseReturnValue
+from texts import Texts
+from views import View, fold
 from werkzeug import Response
 from werkzeug.exceptions import HTTPException
 
@@ -26,10 +28,13 @@ from huntlog.v1.definition_pb2 import HuntState
 from huntlog.v1.hunt_service_pb2 import PLAYER_STATUS_ACTIVE, Player
 
 HUNT = os.environ.get("SITE_HUNT", "orchard")
-TEXTS = Path(os.environ.get("SITE_TEXTS", Path(__file__).with_name("texts.toml")))
+TEXTS = Texts(Path(os.environ.get("SITE_TEXTS", Path(__file__).with_name("texts.toml"))))
 NAME_LENGTH_MAX = 30
-# Emoji and some scripts need these invisible characters, which an id cannot have.
-JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
+# Controls and invisible characters, with which one name could pass for another.
+INVISIBLE = re.compile(
+    r"[\0-\x1f\x7f-\x9f\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
+    r"\u202a-\u202e\u2060-\u206f\u2800\ufe00-\ufe0f\ufeff\U000e0000-\U000e0fff]"
+)
 REJECTIONS = {
     "attempts_exhausted": "You have no attempts left at this clue.",
     "clue_solved": "You have solved this clue already.",
@@ -43,7 +48,7 @@ REJECTIONS = {
 }
 
 if not os.environ.get("SITE_SECRET"):
-    raise SystemExit("Set SITE_SECRET to a long random text. It signs the teams' cookies.")
+    raise SystemExit("Set SITE_SECRET to a long random text. It signs cookies and links.")
 
 client = huntlog.Client()
 app = Flask(__name__)
@@ -52,6 +57,7 @@ app.config.update(
     SECRET_KEY=f"{os.environ['SITE_SECRET']}/{HUNT}",
     SESSION_COOKIE_SAMESITE="Lax",
     SESSION_REFRESH_EACH_REQUEST=False,
+    PERMANENT_SESSION_LIFETIME=365 * 24 * 3600,
     MAX_CONTENT_LENGTH=16 * 1024,
 )
 
@@ -75,16 +81,24 @@ def add_headers(response: Response) -> Response:
 def home() -> str:
     session.setdefault("csrf", secrets.token_urlsafe())
     hunt = client.hunt(HUNT, public_view=True)
-    team = find_team()
+    state = HuntState.Name(hunt.state).removeprefix("HUNT_STATE_").lower()
+    team, result = find_team(), session.pop("result", {})
+    page = {"definition": hunt.definition, "state": state, "team": team, "result": result}
+    # An erased team keeps its status, but has no name.
+    if not (team and team.status == PLAYER_STATUS_ACTIVE and team.display_name):
+        return render_template("clues.html" if team else "register.html", **page)
+    just_solved = [it for it in team.solved_clues if it == result.get("clue")]
+    shown = [*just_solved, *(team.open_clues if state == "running" else []), *team.solved_clues]
+    clues = {it.id: it for it in hunt.definition.clues}
     return render_template(
-        "clues.html" if team else "register.html",
-        definition=hunt.definition,
-        state=HuntState.Name(hunt.state).removeprefix("HUNT_STATE_").lower(),
-        team=team,
-        # An erased team keeps its status, but has no name.
-        is_active=team and team.status == PLAYER_STATUS_ACTIVE and team.display_name,
-        # Read for each page, so that a new clue needs no restart.
-        texts=tomllib.loads(TEXTS.read_text(encoding="utf-8")),
+        "clues.html",
+        **page,
+        clues={it: clues[it] for it in shown if it in clues},
+        progress={it.clue: it for it in team.progress},
+        texts=TEXTS.read(),
+        announcements=view_of_hunt().update().announcements,
+        guesses=view_of_team(team.id).update().guesses,
+        link=url_for("join", _external=True, _anchor=f"{team.id}.{sign('link', team.id)}"),
         nonce=secrets.token_urlsafe(),
         now_ms=time.time() * 1000,
     )
@@ -92,8 +106,22 @@ def home() -> str:
 
 @app.get("/scoreboard")
 def scoreboard() -> str:
-    board = client.scoreboard(HUNT, limit=10_000, public_view=True)
-    return render_template("scoreboard.html", board=board)
+    if not 0 <= (skip := request.args.get("skip", 0, type=int)) < 2**32:
+        abort(404)
+    board = client.scoreboard(HUNT, skip=skip, public_view=True)
+    return render_template("scoreboard.html", board=board, end=skip + len(board.rows))
+
+
+@app.route("/join", methods=["GET", "POST"])
+def join() -> ResponseReturnValue:
+    session.setdefault("csrf", secrets.token_urlsafe())
+    if request.method != "POST":
+        return render_template("join.html")
+    team, _, signature = unquote(request.form["link"].strip().partition("#")[2]).rpartition(".")
+    if not secrets.compare_digest(signature.encode(), sign("link", team).encode()):
+        abort(403, "That link is not valid. Ask your team for the whole link.")
+    session["team"], session.permanent = team, True
+    return redirect_home("You have joined your team." if find_team() else "That team is gone.")
 
 
 @app.post("/register")
@@ -103,16 +131,22 @@ def register() -> Response:
     name = " ".join(request.form["name"].split())
     if not 0 < len(name) <= NAME_LENGTH_MAX:
         return redirect_home(f"A name has 1 to {NAME_LENGTH_MAX} characters.")
-    # The id follows from the name, so huntlog rejects a second team of that name.
-    team = " ".join(unicodedata.normalize("NFKC", JOINERS.sub("", name)).casefold().split())
+    if not (folded := fold(name)) or INVISIBLE.search(folded):
+        abort(400, "That name has characters that are not allowed.")
+    # Ids are public, and outlast an erasure. A keyed hash hides the name, and still lets huntlog
+    # reject a second team of that name. The view adds the names that organisers have given.
+    team, names = sign("id", folded)[:16], view_of_hunt().update().names.copy()
+    if team not in names and folded in names.values():
+        return redirect_home(REJECTIONS["player_exists"])
     # This nonce outlives the page: a browser that lost the response can still get its team.
     outcome = append_once(events.player_registered(HUNT, team, name), session.get("nonce", ""))
     if outcome.accepted:
-        session["team"] = team
-        session.permanent = True
+        session["team"], session.permanent = team, True
     else:
         session["nonce"] = secrets.token_urlsafe()
-    return report(outcome, "Your team is registered.")
+        if outcome.rejection == "player_erased":  # A visitor must not learn who was erased.
+            return redirect_home(REJECTIONS["player_exists"])
+    return report(outcome, "Your team is registered. Save its link for other phones, below.")
 
 
 @app.post("/guess")
@@ -122,13 +156,16 @@ def guess() -> Response:
         return redirect_home("Type an answer first.")
     event = events.clue_attempted(HUNT, require_team(), request.form["clue"], answer)
     outcome = append_once(event, request.form["nonce"])
-    return report(outcome, "Correct!" if outcome.has_effect("clue_solved") else "That is wrong.")
+    quoted = answer if len(answer) <= 60 else f"{answer[:60]}…"  # It has to fit into the cookie.
+    if outcome.has_effect("clue_solved"):
+        return report(outcome, f"✓ Correct! “{quoted}” solves it.", "right")
+    return report(outcome, f"✗ “{quoted}” is wrong.", "wrong")
 
 
 @app.post("/hint")
 def hint() -> Response:
     event = events.hint_taken(HUNT, require_team(), request.form["clue"], request.form["hint"])
-    return report(append_once(event, request.form["nonce"]), "The hint is below its clue.")
+    return report(append_once(event, request.form["nonce"]), "Your hint is below.")
 
 
 @app.errorhandler(HTTPException)
@@ -139,7 +176,15 @@ def show_http_error(error: HTTPException) -> ResponseReturnValue:
 
 @app.errorhandler(huntlog.Error)
 def show_cluster_error(error: huntlog.Error) -> ResponseReturnValue:
+    global client
     app.logger.warning("%s", error)
+    # A practice cluster has been created again, or retention has overtaken a view.
+    if error.reason in ("WRONG_CLUSTER", "OUT_OF_RANGE"):
+        outdated, client = client, huntlog.Client()
+        view_of_hunt.cache_clear()
+        view_of_team.cache_clear()
+        outdated.close()
+        return redirect(request.path, 307)
     if error.reason == "INVALID":
         message = "That text is too long, or has characters that are not allowed."
         return render_template("error.html", message=message), 400
@@ -147,6 +192,22 @@ def show_cluster_error(error: huntlog.Error) -> ResponseReturnValue:
         return render_template("error.html", message=f"There is no hunt {HUNT}."), 404
     # An append may have been applied. The page offers the same form again, and so the same key.
     return render_template("error.html", message="The hunt cannot be reached.", retry=True), 503
+
+
+@functools.cache
+def view_of_hunt() -> View:
+    kinds = ["announced", "player_registered", "player_renamed", "player_erased"]
+    return View(client, hunts=HUNT, kinds=kinds)
+
+
+@functools.lru_cache(maxsize=10_000)
+def view_of_team(team: str) -> View:
+    return View(client, hunts=HUNT, players=team, kinds="clue_attempted")
+
+
+def sign(purpose: str, text: str) -> str:
+    key = app.config["SECRET_KEY"].encode()
+    return hmac.new(key, f"{purpose}/{text}".encode(), "sha256").hexdigest()[:32]
 
 
 def find_team() -> Player | None:
@@ -173,12 +234,13 @@ def append_once(event: huntlog.Event, nonce: str) -> huntlog.Outcome:
     return outcome
 
 
-def report(outcome: huntlog.Outcome, if_accepted: str) -> Response:
+def report(outcome: huntlog.Outcome, if_accepted: str, style: str = "") -> Response:
     if outcome.rejection:
         return redirect_home(REJECTIONS.get(outcome.rejection, "You cannot do that now."))
-    return redirect_home(if_accepted)
+    return redirect_home(if_accepted, style)
 
 
-def redirect_home(message: str) -> Response:
-    flash(message)
-    return redirect(url_for("home"), 303)
+def redirect_home(message: str, style: str = "") -> Response:
+    """Shows the message at the form's clue, or else at the top."""
+    session["result"] = {"message": message, "style": style, "clue": request.form.get("clue")}
+    return redirect(url_for("home", _anchor="result"), 303)

@@ -124,7 +124,7 @@ def test_repeated_posts_count_once_while_the_leader_dies(serve, nodes, client, h
     client.producer().append(events.event(hunt, "scoreboard_frozen"))
     assert "Correct!" in answer("late")
     frozen = dict.fromkeys(players, 5) | {"Unnamed team": 0, "late": 0}
-    assert scores(load("late", "/scoreboard")) == frozen
+    assert scores(load("late", "/scoreboard") + load("late", "/scoreboard?skip=100")) == frozen
     server.terminate()
     assert server.wait(30) in (0, -signal.SIGTERM)
 

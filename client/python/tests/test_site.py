@@ -6,10 +6,12 @@ import itertools
 import json
 import re
 import runpy
+import shutil
+import time
 import tomllib
 
 import pytest
-from nodes import REPOSITORY, free_addresses
+from nodes import REPOSITORY, Nodes, free_addresses
 from pages import EXAMPLES, hidden_fields, scores
 
 import huntlog
@@ -23,6 +25,11 @@ _numbers = itertools.count()
 class Browser:
     def __init__(self, app):
         self.http = app.test_client()
+
+    @property
+    def team(self):
+        with self.http.session_transaction() as session:
+            return session["team"]
 
     def get(self, path="/"):
         response = self.http.get(path)
@@ -62,6 +69,8 @@ def site(module, monkeypatch):
     """The site's module, with a new hunt that is open."""
     hunt = f"site-{next(_numbers)}"
     monkeypatch.setattr(module, "HUNT", hunt)
+    module.view_of_hunt.cache_clear()
+    module.view_of_team.cache_clear()
     module.client.append(events.hunt_created(hunt, ORCHARD), events.hunt_opened(hunt), key=hunt)
     return module
 
@@ -102,19 +111,18 @@ def test_only_open_clues_and_taken_hints_are_shown(site):
     assert revealed(foxes.register("Foxes")) == {"gate"}
     assert revealed(owls.guess("hive", "bees")) == {"gate"}
     assert revealed(owls.post("/hint", owls.form(clue="hive", hint="nudge"))) == {"gate"}
-    assert revealed(owls.guess("gate", "five")) == {"hive", "shed"}
+    assert revealed(owls.guess("gate", "five")) == {"gate", "hive", "shed"}
     page = owls.post("/hint", owls.form(clue="hive", hint="nudge"))
-    assert revealed(page) == {"hive", "shed", "nudge"}
-    assert revealed(foxes.guess("gate", "5")) == {"hive", "shed"}
+    assert revealed(page) == {"gate", "hive", "shed", "nudge"}
+    assert revealed(foxes.guess("gate", "5")) == {"gate", "hive", "shed"}
     assert scores(owls.get("/scoreboard")) == {"Foxes": 10, "Owls": 8}
 
 
 def test_missing_texts_leave_the_title_and_sell_no_hint(site, owls, tmp_path, monkeypatch):
     assert "Take hint" in owls.guess("gate", "5")
-    monkeypatch.setattr(site, "TEXTS", tmp_path / "texts.toml")
-    site.TEXTS.touch()
+    monkeypatch.setattr(site, "TEXTS", site.Texts(tmp_path / "texts.toml"))
     page = owls.get()
-    assert revealed(page) == {"hive", "shed"} and "Take hint" not in page
+    assert revealed(page) == {"gate", "hive", "shed"} and "Take hint" not in page
 
 
 def test_post_needs_the_browsers_own_csrf_token(site, owls):
@@ -132,7 +140,7 @@ def test_forged_cookie_has_no_team(site, owls):
     form = forger.form(clue="gate", answer="5", nonce="1")
     assert "Register a team first" in forger.post("/guess", form, 403)
     _, *signature = forger.http.get_cookie("session").value.rsplit(".", 2)
-    content = json.dumps({"csrf": form["csrf"], "team": "owls"}).encode()
+    content = json.dumps({"csrf": form["csrf"], "team": owls.team}).encode()
     payload = base64.urlsafe_b64encode(content).decode().rstrip("=")
     forger.http.set_cookie("session", ".".join([payload, *signature]))
     forger.post("/guess", form, 403)
@@ -158,7 +166,7 @@ def test_site_needs_a_secret(module, monkeypatch):
 def test_repeated_post_counts_once(site, owls):
     form = owls.form(answer="four")
     for _ in range(2):
-        assert "That is wrong" in owls.post("/guess", form)
+        assert "is wrong" in owls.post("/guess", form)
     assert attempts(site) == 1
     # The same answer from a new page counts, and so does another answer from the old page.
     owls.guess("gate", "four")
@@ -181,7 +189,7 @@ def test_rejected_registration_can_succeed_later(site, owls):
     organise(site, "definition_amended", definition=ORCHARD | {"max_players": 1})
     foxes = Browser(site.app)
     assert "is full" in foxes.register("Foxes")
-    organise(site, "player_disqualified", "owls")
+    organise(site, "player_disqualified", owls.team)
     assert "is registered" in foxes.register("Foxes")
 
 
@@ -226,7 +234,7 @@ def test_lockout_shows_the_wait(site, owls):
     (wait,) = re.findall(r"Wait (\d+) s", owls.guess("press", "news"))
     assert 0 < int(wait) <= 60
     assert "have to wait" in owls.guess("press", "cider")
-    organise(site, "attempts_granted", "owls", clue="press")
+    organise(site, "attempts_granted", owls.team, clue="press")
     assert "Correct!" in owls.guess("press", "cider")
 
 
@@ -249,21 +257,22 @@ def test_pause_hides_clues_and_rejects_guesses(site, owls):
 
 def test_freeze_holds_the_scoreboard_but_not_the_clues(site, owls):
     organise(site, "scoreboard_frozen")
-    assert revealed(owls.guess("gate", "5")) == {"hive", "shed"}
+    assert revealed(owls.guess("gate", "5")) == {"gate", "hive", "shed"}
     page = owls.get("/scoreboard")
     assert "frozen" in page and scores(page) == {"Owls": 0}
 
 
 def test_erased_team_cannot_play_and_is_not_named(site, owls):
     form = owls.form(answer="5")
-    organise(site, "player_erased", "owls")
+    organise(site, "player_erased", owls.team)
     page = owls.post("/guess", form)
     assert "have erased" in page and "out of the hunt" in page and not revealed(page)
-    assert "owls" not in owls.get("/scoreboard").lower()
+    assert "name is taken" in Browser(site.app).register("Owls")
+    assert "owls" not in f"{owls.get('/scoreboard')}{list(site.client.read(site.HUNT))}".lower()
 
 
 def test_disqualified_team_sees_no_clues(site, owls):
-    organise(site, "player_disqualified", "owls")
+    organise(site, "player_disqualified", owls.team)
     page = owls.get()
     assert "out of the hunt" in page and not revealed(page)
 
@@ -290,5 +299,100 @@ def test_unreachable_cluster_offers_the_same_form_again(site, owls, monkeypatch)
         assert [owls.http.get(path).status_code for path in ("/", "/scoreboard")] == [503, 503]
         page = owls.post("/guess", form, 503)
     assert "cannot be reached" in page and "<b>" not in page
-    assert "That is wrong" in owls.post("/guess", hidden_fields(page))
+    assert "is wrong" in owls.post("/guess", hidden_fields(page))
     assert attempts(site) == 1
+
+
+def card(page, title):
+    (found,) = (it for it in re.findall(r"<section.*?</section>", page, re.DOTALL) if title in it)
+    return found
+
+
+def test_bad_texts_keep_the_last_good_ones(site, owls, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr(site, "TEXTS", site.Texts(file := tmp_path / "texts.toml"))
+    file.write_text('[gate]\ntext = """Bells\n<ring>"""', "utf-8-sig", newline="\r\n")
+    owls.get()
+    for content, problem in [
+        (b'[gate]\ntext = "Say "hello""', "line 2"),
+        (b'gate = "a"', "must be a table"),
+        (b'gate.txt = "a"', "only `text`"),
+        (b"gate.hints = 5", "hints.ID"),
+        ("[gate]".encode("utf-16"), "save it as UTF-8"),
+    ]:
+        file.write_bytes(content)
+        assert "Bells\n&lt;ring&gt;" in owls.get() and problem in caplog.messages[-1]
+    file.write_text('gate.text = "Repaired"')
+    assert "Repaired" in owls.get()
+
+
+def test_team_stays_signed_in_for_months(owls, monkeypatch):
+    later = time.time() + 300 * 24 * 3600
+    assert owls.http.get_cookie("session").expires.timestamp() > later
+    monkeypatch.setattr("itsdangerous.TimestampSigner.get_timestamp", lambda _: int(later))
+    assert "Owls" in owls.get()
+
+
+def test_only_the_whole_secret_link_joins_a_team(site, owls):
+    ((link, secret),) = re.findall(r'value="(http://localhost/join#\w+\.(\w+))"', owls.get())
+    phone, foxes = Browser(site.app), Browser(site.app)
+    public = [foxes.register("Foxes"), owls.get("/scoreboard"), *site.client.read(site.HUNT)]
+    assert secret not in str(public)
+    for wrong in ("", "#ë.ë", link[:-1], f"#{owls.team}", link.replace(owls.team, foxes.team)):
+        phone.post("/join", phone.form(link=wrong), 403)
+    phone.post("/join", {"link": link}, 403)
+    owls.guess("gate", "four")
+    assert "<bdi>four</bdi>" in phone.post("/join", phone.form(link=f" {link}\n"))
+    assert phone.team == owls.team and "<bdi>four" not in foxes.get()
+
+
+def test_verdict_and_guesses_are_at_their_clue(owls):
+    assert 'class="wrong">✗ “&lt;b&gt;”' in card(owls.guess("gate", "<b>"), "bars")
+    assert 'class="right">✓ Correct! “5”' in card(owls.guess("gate", "5"), "bars")
+    page = owls.guess("hive", "x" * 4000)
+    assert "x…” is wrong" in card(page, "white box") and page.count('role="status"') == 1
+    solved = card(page, "bars")
+    assert re.findall("<bdi>(.*?)</bdi>", solved) == ["5", "&lt;b&gt;"] and "<form" not in solved
+
+
+def test_announcement_about_a_clue_waits_for_that_clue(site, owls):
+    organise(site, "announced", text="<b>Lunch")
+    organise(site, "announced", text="Mind the nettles", clue="hive")
+    assert "nettles" not in owls.get()
+    page = owls.guess("gate", "5")
+    assert page.count("&lt;b&gt;Lunch") == 1 and "nettles" in card(page, "white box")
+
+
+def test_names_from_organisers_are_taken(site, owls):
+    organise(site, "player_registered", "foxes", display_name="The Foxes")
+    organise(site, "player_renamed", owls.team, display_name="Night Owls")
+    for name in ("the foxes", "Night Owls"):
+        assert "name is taken" in Browser(site.app).register(name)
+
+
+def test_scoreboard_has_pages(site, owls):
+    organise(site, "definition_amended", definition=ORCHARD | {"max_players": 200})
+    teams = [events.player_registered(site.HUNT, str(n), str(n)) for n in range(100)]
+    site.client.append(*teams, key=f"{site.HUNT}/teams")
+    first, last = owls.get("/scoreboard"), owls.get("/scoreboard?skip=100")
+    assert (len(scores(first)), len(scores(last))) == (100, 1)
+    assert "?skip=100" in first and "?skip" not in last
+    assert owls.http.get("/scoreboard?skip=-1").status_code == 404
+
+
+def test_site_follows_a_recreated_cluster(site, tmp_path, monkeypatch):
+    with Nodes(tmp_path, 1) as node:
+        monkeypatch.setenv("HUNTLOG_ENDPOINTS", node.endpoints)
+        monkeypatch.setattr(site, "client", huntlog.Client())
+        browser = Browser(site.app)
+        for is_again in (False, True):
+            if is_again:
+                node.kill(1)
+                shutil.rmtree(tmp_path / "data1")
+                node.heal()
+            with huntlog.Client() as organiser:
+                created = events.hunt_created(site.HUNT, ORCHARD)
+                organiser.append(created, events.hunt_started(site.HUNT), key="a")
+            assert "Team name" in browser.http.get("/", follow_redirects=True).text
+            assert "guesses" not in browser.register("Owls")
+            browser.guess("gate", "four")
+        site.client.close()

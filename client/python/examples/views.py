@@ -1,0 +1,51 @@
+"""A view of the hunt's events, cached in memory. An update reads only the new events."""
+
+import re
+import threading
+import time
+import unicodedata
+from typing import Any, Self
+
+import huntlog
+from huntlog.v1.event_pb2 import Announced
+
+GUESSES_SHOWN = 50
+# Emoji and some scripts need these invisible characters.
+JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
+
+
+def fold(name: str) -> str:
+    """Returns the form in which names are compared."""
+    return " ".join(unicodedata.normalize("NFKC", JOINERS.sub("", name)).casefold().split())
+
+
+class View:
+    def __init__(self, client: huntlog.Client, **filter: Any) -> None:
+        self._client, self._filter, self._lock = client, filter, threading.Lock()
+        self._cursor, self._read_at = "earliest", 0.0
+        self.names: dict[str, str] = {}
+        self.announcements: list[Announced] = []
+        self.guesses: dict[str, list[str]] = {}
+
+    def update(self) -> Self:
+        asked_at = time.monotonic()
+        with self._lock:
+            if self._read_at <= asked_at:  # Requests that have waited together share one read.
+                started_at = time.monotonic()
+                with self._client.read(start=self._cursor, **self._filter) as reader:
+                    for committed in list(reader):  # A read that fails midway changes nothing.
+                        self._apply(committed.event)
+                self._cursor, self._read_at = reader.cursor, started_at
+        return self
+
+    def _apply(self, event: huntlog.Event) -> None:
+        match event.WhichOneof("kind"):
+            case "player_registered" | "player_renamed" as kind:
+                self.names[event.player] = fold(getattr(event, kind).display_name)
+            case "player_erased":
+                self.names.pop(event.player, None)
+            case "announced":
+                self.announcements.append(event.announced)
+            case "clue_attempted" if answer := event.clue_attempted.answer:
+                clue = event.clue_attempted.clue
+                self.guesses[clue] = [answer, *self.guesses.get(clue, [])][:GUESSES_SHOWN]

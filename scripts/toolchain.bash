@@ -16,6 +16,15 @@ absolute() { if [[ $1 == /* ]]; then echo "$1"; else echo "$PWD/$1"; fi; }
 # use_package_tools TARGET: finds the tools that `.ci/install packages` has put into a build directory.
 use_package_tools() { PATH=$1/package-tools/python/bin:$PATH:$1/package-tools/bin:/usr/sbin; }
 
+# use_grpc_tools TARGET: finds and requires the tools of scripts/grpc-clients.
+use_grpc_tools() {
+    local tool
+    PATH=$1/go/bin:$PATH:$1/haproxy/usr/sbin
+    for tool in go haproxy javac mvn npm protoc jepsen-tests/browser/node_modules/.bin/biome "$1/python/bin/python"; do
+        has "$tool" || lacks "$tool for the gRPC clients; run .ci/install and .ci/install grpc"
+    done
+}
+
 require_toolchain() {
     local needed found compiler
     [[ $(uname) == Linux || $(uname) == Darwin ]] || lacks "Linux or macOS"

@@ -14,7 +14,7 @@ export const NODES = [7650, 7660, 7670].map((port) => `http://127.0.0.1:${port}`
 export const STRICT = "--strict --skipLibCheck --target es2022 --module nodenext --types node".split(" ");
 
 export const pathOf = (name) => join(import.meta.dirname, name);
-export const run = (program, ...words) => promisify(execFile)(program, words);
+export const run = (program, ...words) => promisify(execFile)(program, words, { maxBuffer: Infinity });
 export const cluster = (...words) => run("huntctl", "cluster", ...words);
 
 /** Gives the file's tests a cluster of three nodes. */
@@ -31,11 +31,13 @@ export function start(t, [program, ...words], env = {}) {
   return child;
 }
 
-/** Returns the first code block in `language` of a page in docs. */
-export function sample(page, language) {
+/** Returns the code blocks in `language` of a page in docs. */
+export function samples(page, language) {
   const blocks = readFileSync(pathOf(`../../docs/${page}`), "utf8").split("```");
-  return blocks.find((block) => block.startsWith(`${language}\n`)).slice(language.length + 1);
+  return blocks.filter((block) => block.startsWith(`${language}\n`)).map((block) => block.slice(language.length + 1));
 }
+
+export const sample = (page, language) => samples(page, language)[0];
 
 /** Polls `probe`, and returns its first truthy result. */
 export async function until(what, probe) {

@@ -7,7 +7,7 @@ PATH=$PATH:$(absolute "$target/tools/bin"):$(absolute "$target/prometheus/usr/bi
 require_ci_tools() {
     local tool missing=()
     ((EUID == 0)) || missing+=(root)
-    for tool in cargo-deny curl ip jq mkfs.ext4 nft node openssl promtool ps python3 shellcheck strace unshare \
+    for tool in cargo-deny curl gofmt ip jq mkfs.ext4 nft node openssl promtool ps python3 shellcheck strace unshare \
         jepsen-tests/browser/node_modules/.bin/biome "$target/python/bin/python"; do
         has "$tool" || missing+=("$tool")
     done
@@ -21,13 +21,15 @@ require_ci_tools() {
 
 lint() {
     cargo fmt --all --check
-    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,game-day,http-clients,image,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
-        cluster-configs/one-machine/copy-to-bucket
+    shellcheck --external-sources scripts/{ageing,capacity,compact,console,fuzz-http,game-day,grpc-clients,http-clients,image,kafka,measure.bash,notifier,one-machine,package,python,recovery,scaling,sizing} \
+        cluster-configs/one-machine/copy-to-bucket client/examples/go/generate.sh
     shellcheck --external-sources --check-sourced scripts/{check-packages,test} scripts/test.d/cap-lints .ci/{install,publish,run}
     # The skipped rule compares selectors that never match the same element.
     jepsen-tests/browser/node_modules/.bin/biome lint --error-on-warnings \
         --skip style/noDescendingSpecificity client/huntctl/src/console/assets client/python/examples/static \
-        client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js jepsen-tests/http-clients/*.{js,mts}
+        client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js jepsen-tests/http-clients/*.{js,mts} \
+        jepsen-tests/grpc-clients/*.js client/examples/typescript/main.ts
+    diff client/examples/go/main.go <(gofmt client/examples/go/main.go)
     cargo deny --locked check licenses bans sources
     if timeout 60 cargo deny fetch db 2>/dev/null; then
         cargo deny --locked check --disable-fetch advisories

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `scripts/test --all`: the parts that take too long for every change.
 
-parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http console notifier bugs seeds matrix disks catch-up ageing)
+parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http grpc console notifier bugs seeds matrix disks catch-up ageing)
 release_parts=(older-upgrades packages)
 chosen=()
 
@@ -13,10 +13,15 @@ test_clusters() {
     workspace test --quiet --test cluster -- "$@" "${skips[@]}"
 }
 
-# Runs the ignored tests of one module on optimised nodes, whose directory is left in $release.
-test_release_clusters() {
+# Builds optimised programs, and sets $release to their directory.
+build_release() {
     cargo build --release --locked --quiet -p huntlog-node -p huntctl --bins
     release=$(realpath "$target/release")
+}
+
+# Runs the ignored tests of one module on optimised nodes.
+test_release_clusters() {
+    build_release
     JEPSEN_BINARIES=$release test_clusters --ignored --test-threads 1 --nocapture "$@"
 }
 
@@ -71,6 +76,7 @@ require_tools_of() {
         lacks "npm packages for the part $1; run .ci/install"
     [[ ! $1 =~ ^(console|notifier|python)$ ]] || has chromium || lacks "chromium for the part $1"
     [[ $1 != http ]] || has nginx || has apt-get || lacks "nginx for the part $1"
+    [[ $1 != grpc ]] || use_grpc_tools "$(absolute "$target")"
     [[ $1 != packages || -d $target/package-tools/python ]] || lacks "tools for the part $1; run .ci/install packages"
     [[ $1 != recovery || $(rclone serve --help 2>/dev/null) == *" s3 "* ]] ||
         lacks "rclone 1.65 or later for the part $1"
@@ -137,6 +143,10 @@ long() {
             scripts/fuzz-http "$target/debug"
             scripts/http-clients "$target/debug"
             ;;
+        grpc)
+            build_release
+            scripts/grpc-clients "$release"
+            ;;
         console)
             test_clusters --ignored --nocapture console::
             ;;
@@ -152,6 +162,7 @@ long() {
             find_with_test I45 reads-on-main-runtime appends_go_on_while_every_kind_of_read
             find_with_test I46 wake-up-missed readers_and_subscribers_get_the_events
             find_with_test I48 former-peers-ignored only_a_former_peer_stops
+            find_with_test I10 refusal-hides-unknown a_refused_repeat_leaves
             ;;
         seeds) scripts/soak 1000 "$seed" 2 ;;
         matrix)

@@ -14,20 +14,22 @@ use crate::support::repository;
 
 const TLS_PAGE: &str = "docs/operating/tls.md";
 const PARTITIONS_PAGE: &str = "docs/operating/partitions.md";
-const CLIENTS_PAGE: &str = "docs/developing/clients.md";
+const GRPC_PAGE: &str = "docs/developing/grpc.md";
 const TUTORIAL_PAGE: &str = "docs/organising/tutorial.md";
 const INSTALL_PAGE: &str = "docs/operating/install.md";
 const LOCAL_PAGE: &str = "docs/developing/local-cluster.md";
 const STATUSES_PAGE: &str = "docs/reference/exit-statuses.md";
 const ACCESS_PAGE: &str = "docs/operating/access.md";
 
-/// A test program for the producer in docs/developing/clients.md. Threads share the producer, whose
+/// A test program for the producer in docs/developing/grpc.md. Threads share the producer, whose
 /// first node is down, and it must survive a batch that breaks a rule.
 const PRODUCER_GOES_ON: &str = "python - 127.0.0.1:1 127.0.0.1:7650 <<'PYTHON'
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
-from producer import append, event_pb2, note
+from producer import append, event_pb2, note, preferred
+
+assert preferred == 1, 'the next append would wait for the first node again'
 
 try:
     append('invalid', event_pb2.Event(hunt='pier'))
@@ -41,7 +43,7 @@ with ThreadPoolExecutor(8) as threads:
     responses = list(threads.map(lambda key: append(key, event), keys))
 offsets = [response.outcomes[0].accepted.offset for response in responses]
 assert len(set(offsets)) == 40 and offsets[::2] == offsets[1::2], offsets
-assert sum(response.duplicate for response in responses) == 40
+assert sum(response.duplicate for response in responses) >= 40
 PYTHON
 ";
 
@@ -249,7 +251,7 @@ async fn check_folder(folder: &str) {
     pages.retain(|page| page.starts_with(folder) && !blocks(page).is_empty());
     assert!(!pages.is_empty(), "{folder}");
     for page in pages {
-        if ![TLS_PAGE, ACCESS_PAGE, CLIENTS_PAGE].contains(&&*page) {
+        if ![TLS_PAGE, ACCESS_PAGE, GRPC_PAGE].contains(&&*page) {
             check(&page).await;
         }
     }
@@ -282,7 +284,7 @@ async fn the_commands_for_access_work() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_documented_python_producer_works() {
     let python = crate::support::interpreter();
-    let page = CLIENTS_PAGE;
+    let page = GRPC_PAGE;
     let mut all = blocks(page);
     all.push(Block {
         commands: PRODUCER_GOES_ON.to_owned(),

@@ -9,12 +9,14 @@ import itertools
 import logging
 import signal
 import statistics
+import subprocess
 import tempfile
 import threading
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -80,14 +82,30 @@ def start_callers(stack, endpoints):
     return times
 
 
-def measure(nodes, failure):
+def start_program(stack, endpoints, program):
+    """Does the same with the callers of another program, which prints the kind of each result."""
+    times, command = {}, [program, uuid.uuid4().hex, *endpoints]
+    process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
+
+    def listen():
+        for line in process.stdout:
+            times.setdefault(line.strip(), []).append(time.monotonic())
+        assert process.wait() == -signal.SIGKILL, f"{program} has failed"
+
+    process.stdout.readline()
+    stack.callback(stack.enter_context(ThreadPoolExecutor(1)).submit(listen).result)
+    stack.callback(process.kill)
+    return times
+
+
+def measure(nodes, failure, start):
     """Returns each kind's pause, and the time from the election to its next result."""
     nodes.heal()
     leader = nodes.leaders()[0]
     endpoints = [nodes.addresses[n] for n in sorted(nodes.addresses, key=lambda n: n != leader)]
     options = [("grpc.enable_http_proxy", 0)]
     with ExitStack() as stack, grpc.insecure_channel(endpoints[1], options) as channel:
-        times = start_callers(stack, endpoints)
+        times = start(stack, endpoints)
         reports = AdminServiceStub(channel).WatchCluster(WatchClusterRequest(), timeout=30)
         time.sleep(1)
         failed = time.monotonic()
@@ -96,7 +114,7 @@ def measure(nodes, failure):
         elected = time.monotonic()
         time.sleep(4)
         results = {"(election)": (elected - failed, 0)}
-        for kind in KINDS:
+        for kind in sorted(times):
             gaps = list(itertools.pairwise([*times[kind], time.monotonic()]))
             pause = max(end - start for start, end in gaps if end > failed)
             results[kind] = pause, next(end for _, end in gaps if end > elected) - elected
@@ -107,12 +125,14 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--failure", choices=FAILURES, action="append")
+    parser.add_argument("--program", help="measure its callers instead; see scripts/failover")
     options = parser.parse_args()
+    start = partial(start_program, program=options.program) if options.program else start_callers
     logging.basicConfig(level=logging.ERROR)
     print(f"{'ms: median, worst':30}{'pause':>14}{'after election':>16}")
     with tempfile.TemporaryDirectory() as scratch, nodes_in_namespaces(Path(scratch), 1) as nodes:
         for failure in options.failure or FAILURES:
-            rounds = [measure(nodes, failure) for _ in range(options.rounds)]
+            rounds = [measure(nodes, failure, start) for _ in range(options.rounds)]
             for kind in rounds[0]:
                 columns = zip(*(it[kind] for it in rounds), strict=True)
                 cells = (

@@ -1,7 +1,7 @@
 //! Host name look-ups through the system's resolver, with one cache for the whole process.
 //!
 //! With a silent name server, a look-up takes longer than a connection attempt may. So a look-up
-//! outlives the attempt that began it, and the last good addresses are used while the next one runs.
+//! outlives the attempt that began it, and the last good addresses are used if the next one is late.
 //!
 //! An `address` is a host, with or without a port. An IP address needs no look-up.
 
@@ -13,11 +13,16 @@ use std::time::{Duration, Instant};
 
 use tokio::net::TcpStream;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// The time to allow for a first look-up. By default, each silent name server delays it by 5 s.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The duration from which a look-up is reported as slow.
 const SLOW: Duration = Duration::from_secs(1);
+/// The wait for a look-up before the last good addresses are used. A node may have moved since.
+const RENEWAL_WAIT: Duration = Duration::from_millis(50);
+/// The head start of a connection attempt over that to the next address (RFC 8305, section 5).
+const HEAD_START: Duration = Duration::from_millis(250);
 /// The pause between two look-ups of a name doubles while they find no new addresses.
 const PAUSE_MIN: Duration = Duration::from_millis(125);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
@@ -42,7 +47,7 @@ pub enum LookupError {
     Slow(String, Duration),
 }
 
-/// Returns the last good addresses of `host`, with port 0, and starts a look-up for later calls.
+/// Returns the addresses of `host`, with port 0: the last good ones if the look-up fails or is late.
 ///
 /// # Errors
 /// When no look-up has ever succeeded, and none does within `timeout`.
@@ -67,7 +72,26 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let found = Name::get(host).resolve(LOOKUP_TIMEOUT).await;
     let mut found = found.map_err(io::Error::other)?;
     found.iter_mut().for_each(|address| address.set_port(port));
-    TcpStream::connect(found.as_slice()).await
+    first_success(found.into_iter().map(TcpStream::connect)).await
+}
+
+/// Starts each attempt when an earlier one has failed or has had its head start.
+async fn first_success<T: Send + 'static>(
+    mut attempts: impl Iterator<Item = impl Future<Output = io::Result<T>> + Send + 'static>,
+) -> io::Result<T> {
+    let mut running = JoinSet::new();
+    let mut result = Err(io::ErrorKind::AddrNotAvailable.into());
+    while result.is_err() {
+        if let Some(attempt) = attempts.next() {
+            running.spawn(attempt);
+        }
+        match tokio::time::timeout(HEAD_START, running.join_next()).await {
+            Ok(Some(ended)) => result = ended?,
+            Ok(None) => break,
+            Err(_) => {}
+        }
+    }
+    result
 }
 
 /// Looks `address` up, for a caller that does not retry or that should avoid outdated addresses.
@@ -122,8 +146,9 @@ struct State {
     addresses: Vec<SocketAddr>,
     /// The start of the look-up in flight.
     started: Option<Instant>,
-    /// The end of the last look-up, its trouble, and the pause after it.
+    /// The end of the last look-up, its duration, its trouble, and the pause after it.
     ended: Option<Instant>,
+    took: Duration,
     trouble: Option<LookupError>,
     pause: Duration,
 }
@@ -148,6 +173,8 @@ impl Name {
         self.look_up(Duration::ZERO);
         if self.state.borrow().addresses.is_empty() {
             self.wait(timeout).await;
+        } else if self.state.borrow().took <= SLOW {
+            self.wait(timeout.min(RENEWAL_WAIT)).await;
         }
         let state = self.state.borrow();
         if state.addresses.is_empty() {
@@ -184,6 +211,7 @@ impl Name {
         self.state.send_modify(|state| {
             let took = state.started.take().expect("it was started").elapsed();
             state.ended = Some(Instant::now());
+            state.took = took;
             state.pause = (2 * state.pause).clamp(PAUSE_MIN, PAUSE_MAX);
             match result {
                 Ok(addresses) => {

@@ -62,6 +62,41 @@ async fn a_failure_names_dns_and_keeps_the_last_good_addresses() {
     assert_eq!(known.trouble(), Some(error));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_moved_name_yields_its_new_address_unless_lookups_are_slow() {
+    for (took, expected) in [(Duration::ZERO, 2), (2 * SLOW, 1)] {
+        let name = name(|_| unreachable!("a look-up is in flight"));
+        finish(&name, Ok(addresses(1)));
+        // A start in the future keeps the real clock out of the wait.
+        let started = Some(Instant::now() + LOOKUP_TIMEOUT);
+        name.state
+            .send_modify(|state| (state.started, state.took) = (started, took));
+        let respond = async {
+            tokio::time::sleep(RENEWAL_WAIT / 2).await;
+            name.finish(Ok(addresses(2)));
+        };
+        let (found, ()) = tokio::join!(name.resolve(LOOKUP_TIMEOUT), respond);
+        assert_eq!(found, Ok(addresses(expected)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_address_is_overtaken_and_a_slow_one_is_awaited() {
+    let attempt = |(seconds, accepts): (u64, bool)| async move {
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        let refused = io::Error::other("refused");
+        accepts.then_some(seconds).ok_or(refused)
+    };
+    for (attempts, expected) in [
+        ([(120, true), (0, true)], Some(0)),
+        ([(5, true), (0, false)], Some(5)),
+        ([(0, false), (5, false)], None),
+    ] {
+        let connected = first_success(attempts.into_iter().map(attempt)).await;
+        assert_eq!(connected.ok(), expected);
+    }
+}
+
 #[test]
 fn lookups_back_off_until_one_finds_a_new_address() {
     let name = name(|_| unreachable!("no look-up is due"));

@@ -212,7 +212,7 @@ pub enum Cause {
 
 fn last_refusal(last: &Option<Arc<Refusal>>) -> String {
     last.as_ref().map_or_else(
-        || ": no node could be reached".to_owned(),
+        || " without a response".to_owned(),
         |refusal| format!("; last refusal: {refusal}"),
     )
 }
@@ -376,6 +376,12 @@ pub enum ConfigError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deadline_without_a_refusal_does_not_blame_the_connection() {
+        let cause = Cause::DeadlineExceeded { last: None };
+        assert_eq!(cause.to_string(), "the deadline passed without a response");
+    }
 
     #[test]
     fn an_error_mentions_each_fault_once() {

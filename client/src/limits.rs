@@ -94,20 +94,21 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// a deadline would otherwise wait for ever.
 pub const CONNECTION_SILENCE: Duration = Duration::from_secs(3);
 
-/// The time that a node may stay silent with appends in flight before the client suspects it. A
-/// hung node does not break its connections, so the client then asks all nodes who leads. If
-/// the silent node itself confirms that it leads, it is only slow, and the client waits this
-/// long again before the next query.
+/// The time by which a response may be late before the client suspects the node, and asks all nodes
+/// who leads.
 pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
-/// The retry interval and the number of quick retries when a query finds no leader. The retries
-/// together last about as long as an election. After that, the client asks every
-/// [`STREAM_DOUBT`].
+
+/// No longer used; kept for programs written against earlier releases.
 pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
 
-/// The minimum interval between a connection's leader queries in a cluster with several partitions.
-/// In such a cluster the queries are only a fallback for the leader watch, and each response
-/// describes every partition.
+/// The minimum pause between a client's leader queries to one node.
 pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The minimum interval between new connections to an endpoint whose node refuses to serve.
+pub(crate) const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The interval at which a node reports the progress of an idle subscription.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for which an unreachable node is avoided while another can be tried. It doubles
 /// with each consecutive failure, from the first value to the second.
@@ -135,7 +136,6 @@ pub(crate) const HOME_OPENING: Duration = Duration::from_secs(3);
 /// The interval at which a client asks for the members.
 pub const MEMBERS_INTERVAL: Duration = Duration::from_secs(2);
 
-const _: () = assert!(STREAM_DOUBT_AGAIN.0.as_millis() < STREAM_DOUBT.as_millis());
 // A node of another cluster is avoided for longer than a node of the client's own cluster,
 // however often the latter has failed.
 const _: () = assert!(SUSPECT.1.as_millis() < FOREIGN.as_millis());
@@ -159,7 +159,11 @@ pub const ACKS_PER_BATCH: usize = 256;
 /// the smaller they get.
 pub const EFFECT_BATCHES_IN_FLIGHT: usize = 4;
 
-/// The longest interval between two renewals of a worker's lease, and the longest wait for one.
+/// The interval between two renewals of a worker's lease, unless the lease is very short. An idle
+/// worker notices a silent leader only by a late renewal, so this is about as long as an election.
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(350);
+
+/// The longest wait for a renewal of a worker's lease.
 pub const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The first and the longest wait that a node chooses while a handler is unavailable.

@@ -21,8 +21,8 @@ pub struct ClientOptions {
     /// `answer_timeout`. A DNS look-up that takes longer continues, and serves a later attempt.
     pub connect_timeout: Duration,
     /// The time that a node may stay silent before the client tries another. A node that is sending
-    /// data is not silent. Open reads and subscriptions wait at least three seconds. Appends fail
-    /// over sooner, after [`limits::STREAM_DOUBT`], if the other nodes report a different leader.
+    /// data is not silent. Open reads and subscriptions wait at least three seconds. Requests fail
+    /// over sooner, after [`limits::STREAM_DOUBT`], if another node reports that it leads.
     ///
     /// On a slow network, a live node gets longer. With 16 KiB or more in flight, appends wait as
     /// long as it responds to pings. Other calls double this time after an attempt that has lasted

@@ -110,7 +110,7 @@ impl Connection {
         let mut is_orphaned = false;
         while !(is_orphaned && self.sessions.is_empty()) {
             self.gather(&mut commands).await;
-            let event = self.streams.doubt_silent_node();
+            let event = self.streams.suspect_silent_nodes();
             self.on_pool_event(event);
             self.streams.connect_routes();
             for partition in self.streams.waiting_partitions() {

@@ -29,9 +29,11 @@ struct Submission {
     caller: oneshot::Sender<Streamed>,
 }
 
-/// The queue of each node's stream, by address.
+type Queue = mpsc::Sender<Submission>;
+
+/// The queue of each node's stream, by its address and the generation of that address.
 #[derive(Debug, Default)]
-pub(crate) struct KeyedStreams(Mutex<BTreeMap<Arc<str>, mpsc::Sender<Submission>>>);
+pub(crate) struct KeyedStreams(Mutex<BTreeMap<(Arc<str>, u64), Queue>>);
 
 impl KeyedStreams {
     /// Makes one attempt, unless the batch is too large to share a stream or the stream is full.
@@ -54,21 +56,25 @@ impl KeyedStreams {
             },
             caller,
         };
-        self.queue_of(cluster, partition)
-            .try_send(submission)
-            .ok()?;
-        match timeout(attempt_timeout, response).await {
-            Ok(Ok(streamed)) => streamed,
-            _ => Some(Err(transport_refusal("the node did not respond in time"))),
-        }
+        let address = cluster.target(partition);
+        let queue = self.queue_of(cluster, partition, Arc::clone(&address));
+        queue.try_send(submission).ok()?;
+        let response = async {
+            match timeout(attempt_timeout, response).await {
+                Ok(Ok(streamed)) => streamed.transpose(),
+                _ => Err(transport_refusal("the node did not respond in time")),
+            }
+        };
+        let response = cluster.unless_replaced(partition, &address, Instant::now(), response);
+        response.await.transpose()
     }
 
-    /// Returns the queue to the partition's likely leader, and opens a stream if there is none.
-    fn queue_of(&self, cluster: &Arc<Cluster>, partition: u32) -> mpsc::Sender<Submission> {
-        let address = cluster.target(partition);
+    /// Returns the queue to a node, and opens a stream if there is none.
+    fn queue_of(&self, cluster: &Arc<Cluster>, partition: u32, address: Arc<str>) -> Queue {
+        let key = (Arc::clone(&address), cluster.generation(&address));
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queues.retain(|_, queue| !queue.is_closed());
-        let queue = queues.entry(Arc::clone(&address)).or_insert_with(|| {
+        let queue = queues.entry(key).or_insert_with(|| {
             let (queue, submissions) = mpsc::channel(limits::STREAM_QUEUE_REQUESTS);
             let stream = KeyedStream {
                 stream: AppendStream::open(cluster, address, partition),

@@ -1,4 +1,15 @@
 //! The two halves of a stream pool: a route for each partition, and a link for each node in use.
+//!
+//! | a route is | when | until | and then is |
+//! |---|---|---|---|
+//! | detached | it has no `link` | a session is ready, from `reconnect_at` on | sending; probing after a loss |
+//! | sending | it has a `link` | the node cannot reach a leader | probing |
+//! | probing | `probe_at` is set | a batch is acknowledged | sending |
+//! | leaving | a better node is known, or its link is `retired` | nothing is in flight | detached |
+//! | suspecting | `trusted_until` has passed; it holds a `leader_query` | the node responds | as before |
+//! | deposed | another leader is reported; it is also leaving | `trusted_until` passes | detached, with a loss |
+//!
+//! A link that breaks detaches its routes with a loss: their sessions resend the batches in flight.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,6 +19,7 @@ use super::sequencer::Moment;
 use super::session::SessionId;
 use super::stream::AppendStream;
 use crate::backoff::Backoff;
+use crate::cluster::LeaderQuery;
 use crate::limits;
 
 /// The number of a link within its connection. It is never used again.
@@ -26,10 +38,9 @@ pub(super) struct Link {
     /// The node's congestion window, shared by all connections of this client.
     pub(super) window: Arc<CongestionWindow>,
     pub(super) in_flight: InFlight,
-    /// Whether any response has arrived on the stream.
-    pub(super) useful: bool,
-    /// Whether a route has abandoned batches on the stream. No route joins such a link, because it
-    /// could mistake late responses to those batches for responses to its retries.
+    pub(super) has_responded: bool,
+    /// Whether no route may join: the connection is to be replaced, or a route has abandoned batches
+    /// on it, whose late responses could be mistaken for those to their retries.
     pub(super) retired: bool,
 }
 
@@ -60,8 +71,7 @@ pub(super) struct Route {
     /// The deadline for the partition's next response. After it, the client suspects that the node
     /// has failed.
     pub(super) trusted_until: Moment,
-    /// The number of queries in a row that found no leader.
-    asked_in_vain: u32,
+    pub(super) leader_query: Option<LeaderQuery>,
 }
 
 impl Route {
@@ -79,7 +89,7 @@ impl Route {
             backoff,
             hops: 0,
             trusted_until: Moment::ZERO,
-            asked_in_vain: 0,
+            leader_query: None,
         }
     }
 
@@ -110,25 +120,20 @@ impl Route {
 
     pub(super) fn trust_node(&mut self, now: Moment) {
         self.trusted_until = now + limits::STREAM_DOUBT;
-        self.asked_in_vain = 0;
+        self.leader_query = None;
     }
 
-    /// Schedules the next query after one that found no leader.
-    pub(super) fn doubt_again(&mut self, now: Moment) {
-        let (pause, times) = limits::STREAM_DOUBT_AGAIN;
-        let soon = self.asked_in_vain < times;
-        let pause = if soon { pause } else { limits::STREAM_DOUBT };
-        // The pause counts from when the last query was due, not from when it ended.
-        self.trusted_until = now.max(self.trusted_until + pause);
-        self.asked_in_vain += 1;
+    /// Returns the time at which to suspect the node, while it owes a response or a handshake.
+    pub(super) fn suspects_at(&self, link: &Link) -> Option<Moment> {
+        (self.in_flight.batches > 0 || !link.stream.connected).then_some(self.trusted_until)
     }
 
     /// Detaches the route from `link`, abandoning the batches in flight.
     pub(super) fn lose_link(&mut self, link: &Link, now: Moment) {
-        if !link.useful {
+        if !link.has_responded {
             self.reconnect_at = now + self.backoff.next(None);
         }
-        self.link = None;
+        (self.link, self.leader_query) = (None, None);
         self.probe_at = Some(now);
         self.in_flight = InFlight::default();
     }

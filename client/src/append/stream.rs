@@ -48,6 +48,8 @@ const RESPONSES_AT_ONCE: usize = 256;
 
 pub(super) struct AppendStream {
     pub(super) address: Arc<str>,
+    /// The generation of the address when the stream was opened.
+    pub(super) generation: u64,
     pub(super) connected: bool,
     requests: mpsc::Sender<EncodedAppendRequest>,
     events: BoxStream<'static, Result<StreamEvent, Broken>>,
@@ -56,6 +58,7 @@ pub(super) struct AppendStream {
 impl AppendStream {
     pub(super) fn open(cluster: &Arc<Cluster>, address: Arc<str>, partition: u32) -> Self {
         let (requests, outgoing) = mpsc::channel(limits::STREAM_QUEUE_REQUESTS);
+        let generation = cluster.generation(&address);
         let (cluster, node) = (Arc::clone(cluster), Arc::clone(&address));
         // Each stream has a connection of its own, so that it never waits behind another's
         // traffic.
@@ -66,6 +69,7 @@ impl AppendStream {
         });
         Self {
             address,
+            generation,
             connected: false,
             requests,
             events: events.try_flatten_stream().boxed(),

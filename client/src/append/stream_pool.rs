@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, OptionFuture, select_all};
+use futures::future::select_all;
 use huntlog_proto::keepalive::PROGRESS_BYTES;
 use tokio::sync::watch;
 
@@ -17,7 +17,6 @@ use super::session::{Sent, SessionId};
 use super::stream::{AppendStream, Broken, Responses, StreamEvent};
 use crate::cluster::Cluster;
 use crate::error::Refusal;
-use crate::limits;
 use crate::status::{Handling, handling};
 
 /// An event of the streams, as far as it concerns the sessions.
@@ -42,11 +41,6 @@ pub(super) struct StreamPool {
     /// The paces, by [`pace_key`].
     paces: BTreeMap<String, Pace>,
     leader_reports: watch::Receiver<()>,
-    /// The pending query for a partition's leader, made when its node is suspected. There is one
-    /// at a time, since its responses report the leaders of all partitions.
-    question: Option<BoxFuture<'static, (u32, Option<Arc<str>>)>>,
-    /// The earliest time for the next query.
-    ask_at: Moment,
 }
 
 /// The maximum number of leader hints to follow in a row. After that, the client stays with
@@ -67,8 +61,6 @@ impl StreamPool {
             batches_sent: 0,
             windows,
             paces: BTreeMap::new(),
-            question: None,
-            ask_at: Moment::ZERO,
         }
     }
 
@@ -164,7 +156,7 @@ impl StreamPool {
         let now = self.cluster.now();
         for (&partition, route) in &mut self.routes {
             if route.leaving && route.in_flight.batches == 0 {
-                route.link = None;
+                (route.link, route.leader_query) = (None, None);
             }
             if route.link.is_some() || route.ready.is_empty() || now < route.reconnect_at {
                 continue;
@@ -178,37 +170,31 @@ impl StreamPool {
                 window: self.windows.of_node(&self.cluster, &address),
                 stream: AppendStream::open(&self.cluster, address, partition),
                 in_flight: InFlight::default(),
-                useful: false,
+                has_responded: false,
                 retired: false,
             });
             (route.link, route.leaving, route.deposed) = (Some(id), false, false);
-            route.trusted_until = now + self.cluster.options.connect_timeout;
+            route.trust_node(now);
         }
         self.links
             .retain(|id, _| self.routes.values().any(|route| route.link == Some(*id)));
     }
 
-    /// Acts on the partition whose node has been silent for longest, if that is too long: leaves
-    /// the node if another is known to lead, and otherwise asks who leads.
-    pub(super) fn doubt_silent_node(&mut self) -> PoolEvent {
+    /// Acts on the routes whose nodes have been silent for too long: leaves the node if another is
+    /// known to lead, and otherwise asks who leads.
+    pub(super) fn suspect_silent_nodes(&mut self) -> PoolEvent {
         let now = self.cluster.now();
-        let due = self
-            .routes
-            .iter()
-            .filter(|(_, route)| self.doubts_at(route).is_some_and(|at| at <= now));
-        let Some((&partition, route)) = due.min_by_key(|(_, route)| route.trusted_until) else {
-            return PoolEvent::Other;
-        };
-        if route.deposed {
-            return self.lose_route(partition, DEPOSED);
+        for (&partition, route) in &mut self.routes {
+            let link = route.link.map(|id| &self.links[&id]);
+            match link.filter(|link| route.suspects_at(link).is_some_and(|at| at <= now)) {
+                None => route.leader_query = None,
+                Some(_) if route.deposed => return self.lose_route(partition, DEPOSED),
+                Some(link) => {
+                    let suspect = || self.cluster.suspect(partition, &link.stream.address);
+                    route.leader_query.get_or_insert_with(suspect);
+                }
+            }
         }
-        let link = &self.links[&route.link.expect("a route doubts its link")];
-        let (cluster, doubted) = (Arc::clone(&self.cluster), Arc::clone(&link.stream.address));
-        if cluster.is_partitioned() {
-            self.ask_at = now + limits::FALLBACK_QUERY_INTERVAL;
-        }
-        let question = async move { (partition, cluster.ask_who_leads(partition, &doubted).await) };
-        self.question = Some(Box::pin(question));
         PoolEvent::Other
     }
 
@@ -220,26 +206,13 @@ impl StreamPool {
                 None => Some(route.reconnect_at),
                 Some(_) => self.sends_at(route),
             };
-            [resumes_at, self.doubts_at(route)]
+            let suspects_at = route
+                .link
+                .and_then(|id| route.suspects_at(&self.links[&id]));
+            let awaits_query = route.leader_query.is_some() && !route.deposed;
+            [resumes_at, suspects_at.filter(|_| !awaits_query)]
         });
         timers.flatten().min()
-    }
-
-    /// Returns the time at which to doubt a route's node if it stays silent. A client with
-    /// `follow_leader` off never doubts.
-    fn doubts_at(&self, route: &Route) -> Option<Moment> {
-        let (options, link) = (&self.cluster.options, route.link?);
-        // A pending TLS handshake counts as silence too, because a paused node never finishes it.
-        let awaits_handshake = options.tls.is_some() && !self.links[&link].stream.connected;
-        if !options.follow_leader || route.in_flight.batches == 0 && !awaits_handshake {
-            None
-        } else if route.deposed {
-            Some(route.trusted_until)
-        } else {
-            self.question
-                .is_none()
-                .then(|| route.trusted_until.max(self.ask_at))
-        }
     }
 
     /// Waits for the next news. Cancel safe.
@@ -254,9 +227,6 @@ impl StreamPool {
                     Err(Broken::Refused(it)) => PoolEvent::Lost(self.lose_link(id, &it.message), Some(it)),
                     Err(Broken::Lost(why)) => PoolEvent::Lost(self.lose_link(id, &why), None),
                 }
-            }
-            Some((partition, leader)) = OptionFuture::from(self.question.as_mut()) => {
-                self.leader_named(partition, leader)
             }
             Ok(()) = self.leader_reports.changed() => self.follow_reports(),
         }
@@ -299,7 +269,7 @@ impl StreamPool {
         let Some((route, link)) = self.route_and_link(partition) else {
             return;
         };
-        link.useful = true;
+        link.has_responded = true;
         route.trust_node(now);
         if refused_as.is_none() {
             route.probe_at = None;
@@ -354,7 +324,8 @@ impl StreamPool {
             route.probe_at = Some(now + delay);
             tracing::debug!(node = %address, partition, %refusal, ?delay, "appends pause");
             cluster.note_refusal(partition, address, refusal);
-            route.leaving = cluster.target(partition) != *address;
+            link.retired |= link.stream.generation != cluster.generation(address);
+            route.leaving = link.retired || cluster.target(partition) != *address;
         }
     }
 
@@ -427,30 +398,6 @@ impl StreamPool {
             }
         }
         PoolEvent::Lost(vec![partition], None)
-    }
-
-    /// Handles the result of the query for a leader. If another node leads, leaves the silent
-    /// node, so that the partition's in-flight batches are sent again to the leader.
-    fn leader_named(&mut self, partition: u32, leader: Option<Arc<str>>) -> PoolEvent {
-        self.question = None;
-        let now = self.cluster.now();
-        let doubted = self.route_and_link(partition);
-        let Some((route, link)) = doubted.filter(|(route, _)| route.trusted_until <= now) else {
-            return PoolEvent::Other;
-        };
-        match leader {
-            // The silent node still leads, or forwards to the leader, so it is only slow.
-            Some(leader) if leader == link.stream.address => {
-                route.trusted_until = now + limits::STREAM_DOUBT;
-            }
-            Some(leader) => {
-                let news = self.lose_route(partition, DEPOSED);
-                self.cluster.note_leader(partition, &leader);
-                return news;
-            }
-            None => route.doubt_again(now),
-        }
-        PoolEvent::Other
     }
 }
 

@@ -58,7 +58,7 @@ impl Client {
     /// Refused, or no response in time.
     pub async fn reload_node(&self) -> Result<v1::ReloadNodeResponse, CallError> {
         let request = v1::ReloadNodeRequest {};
-        self.ask(Repeat::Idempotent, request, rpc!(admin.reload_node))
+        self.ask(Repeat::AfterFailure, request, rpc!(admin.reload_node))
             .await
     }
 
@@ -117,7 +117,7 @@ impl Client {
         members: Vec<v1::NodeAddress>,
     ) -> Result<v1::InitClusterResponse, CallError> {
         let message = v1::InitClusterRequest { members };
-        self.ask(Repeat::Idempotent, message, rpc!(admin.init_cluster))
+        self.ask(Repeat::AfterFailure, message, rpc!(admin.init_cluster))
             .await
     }
 
@@ -168,7 +168,7 @@ impl Client {
             replaces_node_id: old_node_id,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.add_member))
+            .ask(Repeat::AfterFailure, message, rpc!(admin.add_member))
             .await
     }
 
@@ -188,7 +188,7 @@ impl Client {
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.promote_member))
+            .ask(Repeat::AfterFailure, message, rpc!(admin.promote_member))
             .await
     }
 
@@ -208,7 +208,7 @@ impl Client {
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.remove_member))
+            .ask(Repeat::AfterFailure, message, rpc!(admin.remove_member))
             .await
     }
 
@@ -235,7 +235,7 @@ impl Client {
     /// Refused, or no response in time.
     pub async fn drain_node(&self, undo: bool) -> Result<v1::DrainNodeResponse, CallError> {
         let message = v1::DrainNodeRequest { undo };
-        self.ask(Repeat::Idempotent, message, rpc!(admin.drain_node))
+        self.ask(Repeat::AfterFailure, message, rpc!(admin.drain_node))
             .await
     }
 
@@ -250,7 +250,7 @@ impl Client {
             partition: MEMBERS_PARTITION,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.finalize_upgrade))
+            .ask(Repeat::AfterFailure, message, rpc!(admin.finalize_upgrade))
             .await
     }
 

@@ -48,7 +48,7 @@ impl Client {
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: ClientOptions,
     ) -> Result<Self, ConfigError> {
-        let cluster = Arc::new(Cluster::new(endpoints, options)?);
+        let cluster = Cluster::new(endpoints, options)?;
         let connections = append::connect(&cluster);
         if cluster.options.follow_leader {
             cluster.poll_status();

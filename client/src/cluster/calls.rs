@@ -4,8 +4,10 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use huntlog_proto::resolver;
 use huntlog_proto::v1::ErrorReason;
+use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use super::{Attempt, Cluster};
@@ -18,6 +20,9 @@ use crate::status::{Handling, handling, is_transient, transport_refusal};
 pub(crate) enum Repeat {
     /// The call is idempotent and may be repeated.
     Idempotent,
+    /// The call may be repeated, but not while an attempt may still be at work: it changes the node
+    /// that gets it, or a second attempt would be refused meanwhile.
+    AfterFailure,
     /// The call may be repeated only after an attempt that certainly had no effect.
     OnlyIfNotApplied,
 }
@@ -49,7 +54,8 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let deadline = self.now() + timeout;
+        let mut deadline = self.now() + timeout;
+        let (mut replaying, mut replayed_ppm) = (None, 0);
         let mut backoff = self.backoff();
         let mut attempts = 0;
         let mut earlier = EarlierFailures::default();
@@ -59,13 +65,23 @@ impl Cluster {
             attempts += 1;
             let began = self.now();
             let limit = deadline.saturating_sub(began).min(attempt_timeout);
-            let address = self.target(partition);
+            let address = replaying.take().unwrap_or_else(|| self.target(partition));
+            let refusal_of = |status| self.refusal_of(&address, &status);
+            let mut is_sent = false;
             let made = async {
-                self.introduce(&address, limit).await?;
-                make(self.attempt(&address, limit)).await
+                let introduced = self.introduce(&address, limit).map_err(refusal_of);
+                self.unless_replaced(partition, &address, Instant::now(), introduced)
+                    .await?;
+                is_sent = true;
+                let response = make(self.attempt(&address, limit)).map_err(refusal_of);
+                if repeat != Repeat::Idempotent {
+                    return response.await;
+                }
+                self.unless_replaced(partition, &address, Instant::now(), response)
+                    .await
             };
             let activity = self.attempt(&address, limit).activity;
-            let made = activity.unless_silent(limit, made);
+            let made = activity.unless_silent(limit, Box::pin(made));
             let made = tokio::time::timeout_at(self.at(deadline), made).await;
             let mut refusal = match made.ok().flatten() {
                 Some(Ok(response)) => match self.check_headers(&address, response.metadata()) {
@@ -76,8 +92,7 @@ impl Cluster {
                     }
                     Err(foreign) => *foreign,
                 },
-                Some(Err(status)) => {
-                    let mut refusal = self.refusal_of(&address, &status);
+                Some(Err(mut refusal)) => {
                     // A transport error does not name the address, which may be the mistake.
                     if !refusal.has_reason() && refusal.code == tonic::Code::Unavailable {
                         refusal.message = format!("{address}: {}", refusal.message);
@@ -95,13 +110,22 @@ impl Cluster {
             }
             attempt_timeout = self.next_attempt_timeout(attempt_timeout, began);
 
+            // Only this node can continue its replay. The timeout counts from the last progress.
+            if let Some(ppm) = refusal.number("progress_ppm")
+                && ppm > std::mem::replace(&mut replayed_ppm, ppm)
+            {
+                self.report_replay(ppm);
+                (replaying, deadline) = (Some(address.clone()), self.now() + timeout);
+                continue;
+            }
+
             // Give up if the failure is final, or if no time is left.
-            if !self.is_introduced() {
+            if !is_sent {
                 refusal.disposition = Disposition::NotApplied;
             }
             self.judge_failure(partition, &address, &refusal);
-            let repeatable =
-                repeat == Repeat::Idempotent || refusal.disposition == Disposition::NotApplied;
+            let repeatable = repeat != Repeat::OnlyIfNotApplied
+                || refusal.disposition == Disposition::NotApplied;
             if !is_transient(&refusal) || !repeatable || self.is_final(&refusal, attempts) {
                 let refusal = earlier.add_to(refusal);
                 return Err(CallError::Refused(Arc::new(refusal)));

@@ -10,6 +10,7 @@ use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::group_service_client::GroupServiceClient;
+use huntlog_proto::v1::amendment_service_client::AmendmentServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER, RECEIPTS_HEADER, keepalive, resolver};
 use tonic::Request;
@@ -58,6 +59,11 @@ impl Attempt {
 
     pub(crate) fn hunts(&self) -> HuntServiceClient<Channel> {
         HuntServiceClient::new(self.channel.clone())
+            .max_decoding_message_size(limits::MESSAGE_BYTES)
+    }
+
+    pub(crate) fn amendments(&self) -> AmendmentServiceClient<Channel> {
+        AmendmentServiceClient::new(self.channel.clone())
             .max_decoding_message_size(limits::MESSAGE_BYTES)
     }
 
@@ -163,7 +169,7 @@ impl Cluster {
         timeout: Duration,
     ) -> Attempt {
         let mut channels = channels.lock().unwrap_or_else(PoisonError::into_inner);
-        let generation = self.directory().generation(address);
+        let generation = self.generation(address);
         if channels
             .get(address)
             .is_none_or(|(.., made_in)| *made_in != generation)

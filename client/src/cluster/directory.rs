@@ -20,8 +20,10 @@ struct Node {
     suspect_until: Duration,
     /// Whether the node belongs to another cluster, according to its last response.
     foreign: bool,
-    /// Raised whenever the wrong node has responded. Connections of an earlier generation are replaced.
+    /// Raised to replace the connections that have been made so far.
     generation: u64,
+    /// The earliest time for the next [`Directory::redial`].
+    redial_at: Duration,
 }
 
 /// The nodes to prefer for one partition.
@@ -77,6 +79,7 @@ impl Directory {
             suspect_until: Duration::ZERO,
             foreign: false,
             generation: 0,
+            redial_at: Duration::ZERO,
         });
         self.nodes.len() - 1
     }
@@ -161,6 +164,19 @@ impl Directory {
     pub(crate) fn reconnect(&mut self, address: &str) {
         if let Some(index) = self.find(address) {
             self.nodes[index].generation += 1;
+        }
+    }
+
+    /// Replaces the connections to an endpoint whose node cannot serve. It may be a load balancer,
+    /// which then chooses another node. Brief outages are left to the other endpoints, if any.
+    pub(crate) fn redial(&mut self, address: &str, is_lasting: bool, now: Duration) {
+        let is_alone = self.nodes.iter().filter(|node| node.given).count() == 1;
+        if let Some(index) = self.find(address).filter(|_| is_alone || is_lasting)
+            && self.nodes[index].given
+            && self.nodes[index].redial_at <= now
+        {
+            self.nodes[index].redial_at = now + limits::REDIAL_INTERVAL;
+            self.reconnect(address);
         }
     }
 

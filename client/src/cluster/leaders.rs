@@ -52,7 +52,7 @@ impl Cluster {
         self.leaders_reported.subscribe()
     }
 
-    fn report_leader(&self, partition: u32, address: &str) {
+    pub(super) fn report_leader(&self, partition: u32, address: &str) {
         self.note_leader(partition, address);
         self.leaders_reported.send_replace(());
     }

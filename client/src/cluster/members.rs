@@ -4,11 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
-use huntlog_proto::v1::{
-    GetStatusRequest, GetStatusResponse, LocateHuntRequest, PartitionStatus, Role,
-};
+use huntlog_proto::v1::{GetStatusRequest, GetStatusResponse, LocateHuntRequest, Role};
 use tonic::{Request, Response, Status};
 
 use super::{Attempt, Cluster, MEMBERS_PARTITION, NO_PARTITION, Repeat, parse_address};
@@ -54,7 +50,7 @@ impl Cluster {
         // leads.
         self.pass_over(NO_PARTITION, &address);
         match tokio::time::timeout(limit, self.status_of(&address, limit)).await {
-            Ok(Ok(response)) => match self.learn_members(&address, response) {
+            Ok(Ok(response)) => match self.learn_members(&address, &response) {
                 Ok(true) => return true,
                 // The node is not in touch with a leader, so what it knows may be out of
                 // date.
@@ -71,7 +67,7 @@ impl Cluster {
     }
 
     /// Asks a node for its status.
-    async fn status_of(
+    pub(super) async fn status_of(
         &self,
         address: &Arc<str>,
         limit: Duration,
@@ -120,7 +116,7 @@ impl Cluster {
             // The client adopts the first cluster id that a node reports. An error here means
             // that this node reports a different id. It is safe to ignore, because the next
             // request to this node is refused for the same reason.
-            let _ = self.learn_members(address, response);
+            let _ = self.learn_members(address, &response);
             Ok(())
         };
         self.introduced.get_or_try_init(ask).await.map(drop)
@@ -159,7 +155,7 @@ impl Cluster {
         Ok(self.learn_partitions(count))
     }
 
-    /// Returns whether [`Self::introduce`] is complete. Until then, no other request is sent.
+    /// Returns whether [`Self::introduce`] is complete. Until then, only statuses are requested.
     pub(super) fn is_introduced(&self) -> bool {
         self.id.get().is_some() || self.introduced.initialized()
     }
@@ -169,17 +165,17 @@ impl Cluster {
     pub(super) fn learn_members(
         &self,
         address: &str,
-        status: GetStatusResponse,
+        status: &GetStatusResponse,
     ) -> Result<bool, Box<Refusal>> {
         self.check_id(address, &status.cluster_id)?;
-        if let Some(count) = partition_count(&status) {
+        if let Some(count) = partition_count(status) {
             self.learn_partitions(count);
         }
         self.learn_pools(&status.pools);
         self.is_placed
             .fetch_or(status.placement_replicas > 0, Ordering::Relaxed);
-        self.learn_leaders(address, &status);
-        let mut partitions = status.partitions.into_iter();
+        self.learn_leaders(address, status);
+        let mut partitions = status.partitions.iter();
         // A node without a cluster knows no members.
         let Some(status) = partitions.find(|p| p.partition == MEMBERS_PARTITION) else {
             return Ok(false);
@@ -197,65 +193,6 @@ impl Cluster {
         }
         Ok(status.ready)
     }
-
-    /// Asks all nodes at once who leads, and returns the leader of the newest term reported, or
-    /// `None` if no node knows a leader in that term. Responses from a majority of the voters are
-    /// enough: a majority elected the latest leader, so at least one response has that leader's
-    /// term (Raft, section 5.2).
-    ///
-    /// `doubted` is the node that the client suspects. It is returned only if it confirms that
-    /// it leads, because the other nodes may not have noticed its failure yet; or if it follows a
-    /// leader that does not respond to this client.
-    pub(crate) async fn ask_who_leads(&self, partition: u32, doubted: &str) -> Option<Arc<str>> {
-        let addresses = self.addresses();
-        let limit = limits::STREAM_DOUBT;
-        let asked = addresses.iter().map(|address| async move {
-            let status = self.status_of(address, limit).await.ok()?;
-            self.check_id(address, &status.cluster_id).ok()?;
-            self.learn_leaders(address, &status);
-            let of = |p: &PartitionStatus| p.partition == partition;
-            let view = status.partitions.into_iter().find(of)?;
-            Some((Arc::clone(address), view))
-        });
-        let asked = asked.map(|response| tokio::time::timeout(limit, response));
-        let mut asked: FuturesUnordered<_> = asked.collect();
-        let mut views = Vec::new();
-        while let Some(response) = asked.next().await {
-            views.extend(response.ok().flatten());
-            if most_voters_responded(&views) {
-                break;
-            }
-        }
-        let newest = views.iter().map(|(_, view)| view.term).max()?;
-        let mut of_newest = views.iter().filter(|(_, view)| view.term == newest);
-        let leader = of_newest.find_map(|(_, view)| {
-            let mut members = view.members.iter();
-            members.find(|member| member.node_id == view.leader_id)
-        })?;
-        let (leader_id, leader) = (leader.node_id, parse_address(&leader.client_address).ok()?);
-        let says_so = |(address, view): &(Arc<str>, PartitionStatus)| {
-            *address == leader && view.term == newest && view.role() == Role::Leader
-        };
-        let itself = async {
-            while !views.iter().any(says_so) {
-                views.extend(asked.next().await?.ok().flatten());
-            }
-            Some(())
-        };
-        let (limit, _) = limits::STREAM_DOUBT_AGAIN;
-        if let Ok(Some(())) = tokio::time::timeout(limit, itself).await {
-            return Some(leader);
-        }
-        if *leader == *doubted {
-            return None;
-        }
-        let forwarder = views.into_iter().find(|(address, view)| {
-            **address == *doubted
-                && view.ready
-                && (view.term, view.leader_id) == (newest, leader_id)
-        });
-        Some(forwarder.map_or(leader, |(address, _)| address))
-    }
 }
 
 /// Returns the cluster's number of partitions, if the node knows it. A node without a cluster
@@ -265,19 +202,4 @@ fn partition_count(status: &GetStatusResponse) -> Option<u32> {
         0 => Some(1),
         count => (!status.cluster_id.is_empty()).then_some(count),
     }
-}
-
-/// Returns whether a majority of the voters have responded. The list of voters is taken from any
-/// response with the newest term.
-pub(super) fn most_voters_responded(views: &[(Arc<str>, PartitionStatus)]) -> bool {
-    let newest = views.iter().map(|(_, view)| view.term).max();
-    let mut of_newest = views.iter().filter(|(_, view)| Some(view.term) == newest);
-    of_newest.any(|(_, view)| {
-        let voters = view.members.iter().filter(|member| member.voter);
-        let voters: Vec<_> = voters
-            .filter_map(|voter| parse_address(&voter.client_address).ok())
-            .collect();
-        let has_responded = |voter: &&Arc<str>| views.iter().any(|(address, _)| address == *voter);
-        voters.iter().filter(has_responded).count() > voters.len() / 2
-    })
 }

@@ -8,10 +8,11 @@ mod locations;
 mod members;
 mod pools;
 mod responses;
+mod suspects;
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use huntlog_ids::Layout;
@@ -26,6 +27,7 @@ pub(crate) use calls::Repeat;
 pub(crate) use channels::{Attempt, Channels};
 use directory::Directory;
 pub(crate) use responses::LEADER_HEADER;
+pub(crate) use suspects::LeaderQuery;
 
 /// The partition whose members are the cluster's.
 pub(crate) const MEMBERS_PARTITION: u32 = 0;
@@ -37,6 +39,7 @@ const NO_PARTITION: u32 = u32::MAX;
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) options: ClientOptions,
+    this: Weak<Self>,
     started: Instant,
     /// The cluster's id, adopted from the first response that contains an id.
     id: OnceLock<String>,
@@ -44,6 +47,8 @@ pub(crate) struct Cluster {
     /// cluster's id.
     introduced: OnceCell<()>,
     directory: Mutex<Directory>,
+    /// Locked before `directory`.
+    suspects: Mutex<suspects::Suspects>,
     /// One channel for each node, shared by all calls except the append streams.
     pub(crate) channels: Arc<Channels>,
     /// The number of original partitions, from the first member that reports it.
@@ -68,6 +73,7 @@ pub(crate) struct Cluster {
     /// The last node whose status named a newer leader than the watch had. The watch switches to
     /// it.
     better_informed: watch::Sender<Arc<str>>,
+    pub(crate) replay_observer: OnceLock<fn(u64)>,
     producers: AtomicU64,
     seed: AtomicU64,
 }
@@ -76,7 +82,7 @@ impl Cluster {
     pub(crate) fn new(
         endpoints: impl IntoIterator<Item = impl AsRef<str>>,
         options: ClientOptions,
-    ) -> Result<Self, ConfigError> {
+    ) -> Result<Arc<Self>, ConfigError> {
         let addresses = endpoints
             .into_iter()
             .map(|endpoint| parse_address(endpoint.as_ref()))
@@ -89,7 +95,9 @@ impl Cluster {
             .iter()
             .try_for_each(|address| options.check_address(address))?;
         let seed = options.seed.unwrap_or_else(rand::random);
-        Ok(Self {
+        Ok(Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
+            suspects: Mutex::default(),
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),
             channels: Arc::default(),
             partitions: OnceLock::new(),
@@ -103,13 +111,14 @@ impl Cluster {
             watching: AtomicBool::new(false),
             leaders_reported: watch::Sender::new(()),
             better_informed: watch::Sender::new("".into()),
+            replay_observer: OnceLock::new(),
             producers: AtomicU64::new(0),
             id: OnceLock::new(),
             introduced: OnceCell::new(),
             started: Instant::now(),
             seed: AtomicU64::new(seed),
             options,
-        })
+        }))
     }
 
     /// Returns the time since the client was made.
@@ -172,6 +181,10 @@ impl Cluster {
         self.directory().succeeded(address);
     }
 
+    pub(crate) fn generation(&self, address: &str) -> u64 {
+        self.directory().generation(address)
+    }
+
     pub(crate) fn addresses(&self) -> Vec<Arc<str>> {
         self.directory().addresses()
     }
@@ -180,6 +193,12 @@ impl Cluster {
         if let Ok(address) = parse_address(address) {
             let now = self.now();
             self.directory().note_leader(partition, &address, now);
+        }
+    }
+
+    pub(crate) fn report_replay(&self, progress_ppm: u64) {
+        if let Some(observer) = self.replay_observer.get() {
+            observer(progress_ppm / 10_000);
         }
     }
 

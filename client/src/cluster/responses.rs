@@ -132,6 +132,10 @@ impl Cluster {
             return;
         }
         self.directory().refused(partition, address);
+        if refusal.code == Code::Unavailable {
+            let is_lasting = refusal.reason == ErrorReason::Draining;
+            self.directory().redial(address, is_lasting, self.now());
+        }
         // Ignore the leader hint if the node itself cannot reach that leader.
         let reachable = refusal.reason != ErrorReason::Unreachable;
         if let Some(leader) = refusal.metadata.get(LEADER_KEY).filter(|_| reachable) {

@@ -4,7 +4,6 @@ use huntlog_proto::v1::{GetStatusResponse, Member, PartitionStatus, Role};
 use tonic::{Code, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use super::members::most_voters_responded;
 use super::*;
 use crate::error::{CallError, Disposition};
 
@@ -64,11 +63,11 @@ async fn connections_to_removed_members_are_closed() {
     };
     connect("127.0.0.1:1");
     cluster
-        .learn_members("127.0.0.1:1", status("127.0.0.2:1"))
+        .learn_members("127.0.0.1:1", &status("127.0.0.2:1"))
         .expect("a leader");
     assert_eq!(connect("127.0.0.2:1"), ["127.0.0.1:1", "127.0.0.2:1"]);
     cluster
-        .learn_members("127.0.0.2:1", status("127.0.0.3:1"))
+        .learn_members("127.0.0.2:1", &status("127.0.0.3:1"))
         .expect("a leader");
     // The given endpoint stays.
     assert_eq!(connect("127.0.0.3:1"), ["127.0.0.1:1", "127.0.0.3:1"]);
@@ -167,38 +166,8 @@ fn the_partition_count_is_learned_only_from_a_member() {
             ..Default::default()
         };
         cluster
-            .learn_members("127.0.0.1:1", status)
+            .learn_members("127.0.0.1:1", &status)
             .expect("not foreign");
     }
     assert_eq!(cluster.partitions.get(), Some(&4));
-}
-
-#[test]
-fn most_voters_answered_counts_only_the_newest_membership() {
-    let view = |term: u64, voters: &[&str]| PartitionStatus {
-        term,
-        members: voters
-            .iter()
-            .map(|address| Member {
-                client_address: (*address).to_owned(),
-                voter: true,
-                ..Member::default()
-            })
-            .collect(),
-        ..PartitionStatus::default()
-    };
-    let (old, new) = (
-        ["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"],
-        ["127.0.0.3:1", "127.0.0.4:1", "127.0.0.5:1"],
-    );
-    let mut views = Vec::new();
-    assert!(!most_voters_responded(&views));
-    for departed in ["127.0.0.1:1", "127.0.0.2:1"] {
-        views.push((departed.into(), view(3, &old)));
-    }
-    assert!(most_voters_responded(&views), "as far as those two know");
-    views.push(("127.0.0.4:1".into(), view(4, &new)));
-    assert!(!most_voters_responded(&views), "one of three");
-    views.push(("127.0.0.5:1".into(), view(3, &old)));
-    assert!(most_voters_responded(&views));
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use huntlog_ids::pool_named_by;
 use huntlog_proto::keepalive::Activity;
 use huntlog_proto::{FILTERED_HEADER, v1};
+use tokio::time::Instant;
 use tonic::{Response, Status, Streaming};
 
 use crate::backoff::Backoff;
@@ -60,6 +61,8 @@ pub(crate) struct Pages<M> {
     pub(crate) filtered: bool,
     /// Whether a refusal that names a readable offset is returned at once.
     pub(super) may_skip: bool,
+    /// The time between two messages that is no sign of a failure.
+    pub(super) message_interval: Duration,
 }
 
 impl<M> Pages<M> {
@@ -77,6 +80,7 @@ impl<M> Pages<M> {
             attempts: 0,
             filtered: false,
             may_skip: false,
+            message_interval: Duration::ZERO,
         }
     }
 
@@ -192,7 +196,9 @@ impl<M> Pages<M> {
                 }
                 make(attempt).await
             };
-            let response = in_time(cluster, address, &activity, wait, made).await?;
+            let made = in_time(cluster, address, &activity, wait, Box::pin(made));
+            let made = cluster.unless_replaced(self.partition, address, Instant::now(), made);
+            let response = made.await?;
             let checked = cluster.check_headers(address, response.metadata());
             checked.map_err(|foreign| *foreign)?;
             self.filtered = response.metadata().contains_key(FILTERED_HEADER);
@@ -202,14 +208,11 @@ impl<M> Pages<M> {
         let (stream, activity) = self.stream.as_mut().expect("made above");
         // A node with nothing to send still reports its progress every second.
         let wait = wait.max(limits::STREAM_SILENCE_MIN);
-        let message = in_time(
-            &self.cluster,
-            &self.address,
-            activity,
-            wait,
-            stream.message(),
-        )
-        .await?;
+        let (cluster, address) = (&self.cluster, &self.address);
+        let due = Instant::now() + self.message_interval;
+        let message = in_time(cluster, address, activity, wait, stream.message());
+        let message = cluster.unless_replaced(self.partition, address, due, message);
+        let message = message.await?;
         self.cluster.succeeded(&self.address);
         Ok(message.map_or_else(
             || {

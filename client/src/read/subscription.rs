@@ -9,6 +9,7 @@ use super::cursor::Cursor;
 use super::pages::{Page, Pages};
 use super::reader::is_filter;
 use crate::error::CallError;
+use crate::limits;
 
 /// The start of a subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,10 +36,11 @@ pub struct Subscription {
 
 impl Subscription {
     pub(crate) fn new(
-        pages: Pages<v1::SubscribeResponse>,
+        mut pages: Pages<v1::SubscribeResponse>,
         start: Start,
         filter: Option<v1::Filter>,
     ) -> Self {
+        pages.message_interval = limits::PROGRESS_INTERVAL;
         let cursor = match start {
             Start::Offset(offset) => Some(Cursor::new(offset, is_filter(filter.as_ref()))),
             Start::End => None,

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use huntlog_proto::v1::{self, SettlementOutcome};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -120,8 +119,8 @@ impl PartitionWorker {
             if wake_at < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(wake_at);
             }
-            let stream = self.stream.as_mut();
-            let response = async { stream?.responses.next().await };
+            let (stream, cluster) = (self.stream.as_mut(), self.shared.client.cluster());
+            let response = async { stream?.next(cluster, self.partition).await.transpose() };
             tokio::select! {
                 biased;
                 () = &mut timer => {}

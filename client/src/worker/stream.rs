@@ -21,7 +21,7 @@ pub(super) struct WorkerStream {
     pub(super) address: Arc<str>,
     /// The credit bounds the settlements in this queue, and the time limit bounds the renewals.
     requests: mpsc::UnboundedSender<v1::WorkRequest>,
-    pub(super) responses: BoxStream<'static, Result<v1::WorkResponse, Refusal>>,
+    responses: BoxStream<'static, Result<v1::WorkResponse, Refusal>>,
     pub(super) opened: Instant,
     pub(super) is_attached: bool,
     /// Whether this stream has said that the worker stops.
@@ -78,6 +78,21 @@ impl WorkerStream {
         stream
     }
 
+    /// Returns the next response; `None` at the end of the stream. Cancel safe.
+    pub(super) async fn next(
+        &mut self,
+        cluster: &Cluster,
+        partition: u32,
+    ) -> Result<Option<v1::WorkResponse>, Refusal> {
+        let response = self.responses.try_next();
+        let Some((_, asked)) = self.renewals.front() else {
+            return response.await;
+        };
+        let due = self.last_heard.max(*asked);
+        let response = cluster.unless_replaced(partition, &self.address, due, response);
+        response.await
+    }
+
     pub(super) fn send(&mut self, request: v1::WorkRequest) {
         self.is_stopping |= request.stopping;
         if request.alive != 0 {
@@ -104,7 +119,7 @@ impl WorkerStream {
 
     /// Returns the time of the next renewal.
     pub(super) fn renewal_due(&self, lease: Duration) -> Instant {
-        self.last_renewal + (lease / 5).min(limits::RENEWAL_INTERVAL_MAX)
+        self.last_renewal + (lease / 5).min(limits::RENEWAL_INTERVAL)
     }
 
     /// Returns the time at which the node is given up, while it owes a response. A node that hangs

@@ -8,3 +8,4 @@ mod producing;
 mod reading;
 mod released;
 mod setup;
+mod silence;

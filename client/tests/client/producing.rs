@@ -221,11 +221,9 @@ async fn a_slow_leader_is_not_suspected_again_immediately() {
     let began = tokio::time::Instant::now();
     let ticket = producer.append_batch(vec![message(0)]).await;
     // Status requests to a follower show that the client suspects the leader.
-    let asked_by_doubt = |state: &State| state.asked.get(&2).is_some_and(|times| *times >= 4);
-    peers.until(asked_by_doubt).await;
-    // Four queries normally take four times `STREAM_DOUBT`. On a busy host the leader may
-    // confirm too late, and the client then asks again sooner. So require only half that time.
-    let least = 2 * limits::STREAM_DOUBT;
+    let is_queried = |state: &State| state.asked.get(&2).is_some_and(|times| *times >= 4);
+    peers.until(is_queried).await;
+    let least = limits::STREAM_DOUBT + 3 * limits::FALLBACK_QUERY_INTERVAL;
     assert!(began.elapsed() >= least, "{:?}", began.elapsed());
     peers.change(|state| state.hold = false);
     let appended = ticket.expect("valid").await.expect("acknowledged");

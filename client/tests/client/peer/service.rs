@@ -98,6 +98,10 @@ impl Service {
         response
     }
 
+    async fn hang(&self) {
+        self.wait(|state| state.hung != Some(self.index)).await;
+    }
+
     async fn wait(&self, ready: impl Fn(&mut super::State) -> bool) {
         let mut changes = self.shared.changed.subscribe();
         while !ready(&mut self.shared.state()) {
@@ -133,6 +137,9 @@ impl Service {
         state.unanswered_total_max = state.unanswered_total().max(state.unanswered_total_max);
         if state.leader.is_none() {
             return Next::Answer(Err(Self::no_leader()));
+        }
+        if state.draining == Some(self.index) {
+            return Next::Answer(Err(failure(Code::Unavailable, "DRAINING", true)));
         }
         let next = match state.next_fault() {
             None => Next::Answer(state.append_if(verdict, batch)),
@@ -176,6 +183,7 @@ impl Service {
         tokio::spawn(async move {
             while let Some(answer) = held.recv().await {
                 answering.wait(|state| !state.hold).await;
+                answering.hang().await;
                 let answer: proto::AppendStreamResponse = answer;
                 answering.count_answer(&answer.session);
                 if forward.send(Ok(answer)).await.is_err() {
@@ -228,6 +236,7 @@ impl Service {
         };
         let mut sent = 0;
         loop {
+            self.hang().await;
             let (log, break_after) = {
                 let mut state = self.shared.state();
                 (
@@ -449,6 +458,7 @@ impl proto::hunt_service_server::HuntService for Service {
         &self,
         request: Request<proto::ListHuntsRequest>,
     ) -> Result<Response<proto::ListHuntsResponse>, Status> {
+        self.hang().await;
         // Pages of one, so that paging is exercised.
         let after = request.into_inner().page_token;
         let state = self.shared.state();
@@ -532,6 +542,7 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::GetStatusRequest>,
     ) -> Result<Response<proto::GetStatusResponse>, Status> {
+        self.hang().await;
         *self.shared.state().asked.entry(self.index).or_default() += 1;
         self.shared.touch();
         let mut state = self.shared.state();
@@ -556,6 +567,7 @@ impl proto::admin_service_server::AdminService for Service {
         };
         let partition = proto::PartitionStatus {
             role: role.into(),
+            term: state.term,
             leader_id: state.leader.map_or(0, |leader| leader as u64 + 1),
             ready: true,
             members: members.collect(),
@@ -635,6 +647,7 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::TakeSnapshotRequest>,
     ) -> Result<Response<proto::TakeSnapshotResponse>, Status> {
+        self.hang().await;
         Ok(Response::new(proto::TakeSnapshotResponse {
             log_index: self.shared.state().log_index(),
             size_bytes: 1,
@@ -683,6 +696,7 @@ impl proto::admin_service_server::AdminService for Service {
         &self,
         _: Request<proto::DrainNodeRequest>,
     ) -> Result<Response<proto::DrainNodeResponse>, Status> {
+        self.hang().await;
         Err(unscripted())
     }
 

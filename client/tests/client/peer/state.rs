@@ -91,6 +91,10 @@ pub(crate) struct State {
     pub chaos: Option<(StdRng, f64)>,
     /// Whether answers are held back.
     pub hold: bool,
+    /// The node that holds back all its responses.
+    pub hung: Option<usize>,
+    /// The node that refuses appends as DRAINING.
+    pub draining: Option<usize>,
     /// The number of events after which every read and subscription breaks.
     pub break_reads_after: Option<usize>,
     /// The number of results stored for each session.
@@ -136,6 +140,8 @@ impl State {
             faults: VecDeque::new(),
             chaos: None,
             hold: false,
+            hung: None,
+            draining: None,
             break_reads_after: None,
             results_kept: 64,
             tampered: HashMap::new(),

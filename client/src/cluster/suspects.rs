@@ -1,0 +1,180 @@
+//! Failover from a node that has gone silent. Such a node breaks no connection, and a timeout
+//! cannot tell it from a slow one.
+//!
+//! A request whose response is late makes its node a *suspect*. While there are suspects, the
+//! client asks every node for its status. These *leader queries* serve all requests together. A
+//! request moves only to a node that confirms that it leads, and never away from the leader. So a
+//! slow node or link causes at most one repeat.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use huntlog_proto::v1::{ErrorReason, PartitionStatus, Role};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::Cluster;
+use crate::error::Refusal;
+use crate::limits;
+use crate::status::transport_refusal;
+
+/// Keeps the leader queries going until it is dropped. It changes when the suspect is to be left.
+pub(crate) type LeaderQuery = watch::Receiver<()>;
+
+#[derive(Debug, Default)]
+pub(super) struct Suspects {
+    /// The late requests, by partition and node.
+    requests: BTreeMap<(u32, Arc<str>), watch::Sender<()>>,
+    /// The nodes that a task is querying.
+    nodes: BTreeMap<Arc<str>, QueriedNode>,
+    /// The newest term with a leader, by partition. A leader that is cut off still claims to lead.
+    terms: BTreeMap<u32, u64>,
+}
+
+#[derive(Debug, Default)]
+struct QueriedNode {
+    /// The time of the first query since the last response.
+    silent_since: Option<Instant>,
+    replicas: Vec<PartitionStatus>,
+    /// The first term that the node has reported, by partition.
+    first_terms: BTreeMap<u32, u64>,
+}
+
+impl Cluster {
+    /// Awaits a `response` from `address`. Once it is `due`, gives up if another node leads, and
+    /// either has just been elected or this one is silent. The request must be safe to repeat.
+    pub(crate) async fn unless_replaced<T>(
+        &self,
+        partition: u32,
+        address: &Arc<str>,
+        due: Instant,
+        response: impl Future<Output = Result<T, Refusal>>,
+    ) -> Result<T, Refusal> {
+        let mut response = pin!(response);
+        if let Ok(result) = timeout_at(due + limits::STREAM_DOUBT, &mut response).await {
+            return result;
+        }
+        let mut query = self.suspect(partition, address);
+        tokio::select! {
+            biased;
+            result = response => result,
+            _ = query.changed() => Err(Refusal {
+                reason: ErrorReason::LeadershipLost.into(),
+                ..transport_refusal(format!("{address} does not respond, and another node leads"))
+            }),
+        }
+    }
+
+    /// Makes a node a suspect. Any other leader is announced through [`Self::leader_reports`].
+    pub(crate) fn suspect(&self, partition: u32, address: &Arc<str>) -> LeaderQuery {
+        let mut suspects = self.suspects();
+        self.start_queries(&mut suspects);
+        let requests = suspects.requests.entry((partition, Arc::clone(address)));
+        requests.or_default().subscribe()
+    }
+
+    fn suspects(&self) -> MutexGuard<'_, Suspects> {
+        self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn start_queries(&self, suspects: &mut Suspects) {
+        let addresses = self.addresses();
+        if !self.options.follow_leader || addresses.len() == 1 {
+            return;
+        }
+        for address in addresses {
+            suspects.nodes.entry(address).or_insert_with_key(|address| {
+                let cluster = self.this.upgrade().expect("it is borrowed");
+                tokio::spawn(cluster.query_node(Arc::clone(address)));
+                QueriedNode::default()
+            });
+        }
+    }
+
+    /// Queries one node for as long as there are suspects.
+    async fn query_node(self: Arc<Self>, address: Arc<str>) {
+        let (limit, pause_min) = (self.options.answer_timeout, limits::FALLBACK_QUERY_INTERVAL);
+        while let Some(asked) = self.begin_query(&address) {
+            if let Ok(Ok(status)) = timeout(limit, self.status_of(&address, limit)).await
+                && self.learn_members(&address, &status).is_ok()
+            {
+                // Queries take only a small share of a slow link, or of a busy node's time.
+                let took = asked.elapsed();
+                let pause = (4 * took).clamp(pause_min, limits::PING_INTERVAL);
+                self.end_query(&address, status.partitions);
+                // The second pass finds a suspect that was first asked together with this node.
+                for _ in 0..2 {
+                    self.judge_suspects(&address, took + pause / 2);
+                    sleep(pause / 2).await;
+                }
+            } else {
+                sleep(pause_min).await;
+            }
+        }
+    }
+
+    /// Records the start of a query. Returns `None` if none is needed any more.
+    fn begin_query(&self, address: &str) -> Option<Instant> {
+        let (mut suspects, now) = (self.suspects(), Instant::now());
+        suspects.requests.retain(|_, waiting| !waiting.is_closed());
+        if suspects.requests.is_empty() {
+            suspects.nodes.remove(address);
+            return None;
+        }
+        // The last response may have named more members.
+        self.start_queries(&mut suspects);
+        let node = suspects.nodes.get_mut(address)?;
+        node.silent_since.get_or_insert(now);
+        Some(now)
+    }
+
+    fn end_query(&self, address: &Arc<str>, replicas: Vec<PartitionStatus>) {
+        let mut suspects = self.suspects();
+        for replica in replicas.iter().filter(|replica| replica.leader_id != 0) {
+            let newest = suspects.terms.entry(replica.partition).or_default();
+            *newest = replica.term.max(*newest);
+        }
+        let node = suspects.nodes.entry(Arc::clone(address)).or_default();
+        for replica in &replicas {
+            node.first_terms
+                .entry(replica.partition)
+                .or_insert(replica.term);
+        }
+        (node.silent_since, node.replicas) = (None, replicas);
+    }
+
+    /// Moves late requests to the node at `address`, in the partitions that it leads.
+    fn judge_suspects(&self, address: &str, silence_max: Duration) {
+        let suspects = self.suspects();
+        for ((partition, suspect), waiting) in &suspects.requests {
+            let led = suspects.nodes[address].replicas.iter().find(|it| {
+                let is_newest = suspects.terms.get(partition) == Some(&it.term);
+                it.partition == *partition && it.role() == Role::Leader && is_newest
+            });
+            let Some(led) = led else { continue };
+            // An endpoint can be a second address of the leader.
+            let leader = led.members.iter().find(|it| it.node_id == led.leader_id);
+            let advertised = leader.map_or(address, |leader| &leader.client_address);
+            if waiting.is_closed() || [address, advertised].contains(&&**suspect) {
+                continue;
+            }
+            let node = suspects.nodes.get(suspect);
+            let silence = node.and_then(|node| Some(node.silent_since?.elapsed()));
+            let is_silent = silence >= Some(silence_max);
+            let term = node.and_then(|node| node.first_terms.get(partition));
+            let is_replaced = is_silent || term.is_some_and(|term| *term < led.term);
+            if is_silent {
+                self.failed(suspect);
+            }
+            if is_replaced || address == advertised {
+                self.succeeded(address);
+                self.report_leader(*partition, address);
+            }
+            if is_replaced {
+                waiting.send_replace(());
+            }
+        }
+    }
+}

@@ -266,7 +266,8 @@ async fn a_load_over_partitions_is_delivered_and_read_back() {
 #[tokio::test]
 #[ignore = "needs huntlog-node: scripts/test --ci"]
 async fn a_failover_of_some_partitions_measures_the_others_too() {
-    let line = "bench failover --spawn 3 --partitions 4 --kills 1 --assert lost=0,others_max>0ms";
+    let line =
+        "bench failover --spawn 3 --partitions 4 --kills 1 --freeze --assert lost=0,others_max>0ms";
     let mut command = command(&Vec::from_iter(line.split(' ')));
     command.env("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "1");
     let output = command.output().await.expect("huntctl starts");

@@ -305,6 +305,10 @@ pub(crate) struct FailoverArguments {
     /// The number of times to kill the leader.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub kills: u16,
+    /// Freeze the leader with SIGSTOP, as if its machine had vanished. It is killed after the
+    /// failover.
+    #[arg(long)]
+    pub freeze: bool,
     /// The number of events in a request.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=4_096))]
     pub batch: u16,

@@ -1,4 +1,4 @@
-//! Benchmark of failovers: leaders are killed while a writer appends in each partition.
+//! Benchmark of failovers: leaders are killed or frozen while a writer appends in each partition.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -105,7 +105,7 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
     let bar = progress::bar(bench.kills.into(), "failover");
     let (mut times_ms, mut others_us) = (Vec::new(), None);
     for _ in 0..bench.kills {
-        let (recovery, longest_us) = fail_over(target, &writers).await?;
+        let (recovery, longest_us) = fail_over(target, &writers, bench.freeze).await?;
         times_ms.push(recovery.as_secs_f64() * 1e3);
         others_us = others_us.max(longest_us);
         bar.inc(1);
@@ -151,12 +151,13 @@ pub(super) async fn run(target: &mut Target, bench: &FailoverArguments) -> Resul
     })
 }
 
-/// Kills the leader of partition 0, and restarts it once all partitions acknowledge appends again.
+/// Kills or freezes the leader of partition 0, and restarts it once all partitions take appends.
 /// Returns the time from the kill until all partitions that the node led had recovered, and the
 /// longest append latency in the other partitions, in microseconds.
 async fn fail_over(
     target: &mut Target,
     writers: &[Arc<Writer>],
+    freezes: bool,
 ) -> Result<(Duration, Option<u64>), Failure> {
     let cluster = target.spawned.as_mut().expect("failover needs --spawn");
     cluster.wait_ready().await?;
@@ -175,7 +176,10 @@ async fn fail_over(
         writer.longest_us.store(0, Ordering::Relaxed);
     }
     let before = Instant::now();
-    cluster.kill(victim)?;
+    match freezes {
+        true => cluster.freeze(victim)?,
+        false => cluster.kill(victim)?,
+    }
     let recovered = await_acknowledgements(&hit).await?;
     // An append that is still stalled counts as well.
     await_acknowledgements(&others).await?;
@@ -183,6 +187,7 @@ async fn fail_over(
         .iter()
         .map(|it| it.longest_us.load(Ordering::Relaxed))
         .max();
+    cluster.kill(victim)?;
     cluster.restart(victim)?;
     Ok((recovered - before, longest_us))
 }
@@ -193,7 +198,7 @@ async fn await_acknowledgements(writers: &[&Writer]) -> Result<Instant, Failure>
     let now = Instant::now();
     let next = try_join_all(writers.iter().map(|writer| writer.watch.arm(now)));
     let Ok(Ok(times)) = tokio::time::timeout(TIMEOUT, next).await else {
-        let words = "nothing was acknowledged within 30 s after the leader was killed";
+        let words = "nothing was acknowledged within 30 s after the leader failed";
         return Err(Failure::Unavailable(words.to_owned()));
     };
     Ok(times.into_iter().fold(now, Instant::max))

@@ -8,6 +8,7 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use huntlog_client::{Client, ClientOptions, Tls};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
@@ -160,6 +161,15 @@ impl Spawned {
             ended.map_err(killing)?;
         }
         Ok(())
+    }
+
+    /// Stops the node at this position with SIGSTOP, and waits until all its threads have stopped.
+    pub(super) fn freeze(&self, position: usize) -> Result<(), Failure> {
+        let pid = Pid::from_child(self.processes[position].as_ref().expect("it runs"));
+        let freezing = Failure::io(format!("freezing node {}", self.nodes[position].id));
+        kill_process(pid, Signal::STOP)
+            .and_then(|()| waitpid(Some(pid), WaitOptions::UNTRACED).map(drop))
+            .map_err(|error| freezing(error.into()))
     }
 
     /// Kills all nodes, drops their files from the page cache, and starts them again.

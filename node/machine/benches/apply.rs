@@ -1,6 +1,7 @@
 //! Benchmarks of applying entries and of reading them back, on one core: `cargo bench -p
 //! huntlog-machine --bench apply`.
 
+mod corrections;
 mod fed;
 
 use std::time::{Duration, Instant};
@@ -159,5 +160,5 @@ fn read_back(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, apply, guesses, read_back);
+criterion_group!(benches, apply, guesses, read_back, corrections::corrections);
 criterion_main!(benches);

@@ -1,40 +1,23 @@
 //! The effects by which corrections keep consumers in agreement with queries (I44).
 
+use super::rankings::Finish;
 use super::rules::ClueIndex;
-use super::{Hunt, LogOrder, Player, Position, Solve, UnlockedNames};
+use super::{Hunt, Player, Position, UnlockedNames};
 use crate::RejectReason;
 use crate::effect::{Effect, put_effect};
 
 impl Hunt {
     /// Returns the key that sorts a player among those who have solved every clue. It is `None` for
     /// other players, and for one who holds no places.
-    pub(crate) fn finish_of(&self, player: &Player) -> Option<(Option<LogOrder>, u64)> {
-        let is_finisher = player.holds_places() && player.has_finished(&self.rules);
-        is_finisher.then(|| {
-            (
-                player.positions.last().map(Solve::order),
-                player.registration,
-            )
-        })
-    }
-
-    /// Returns the players who have finished before `player`. Looks at every player.
-    pub(crate) fn finished_before(&self, player: &Player) -> impl Iterator<Item = &Player> {
-        let own = self.finish_of(player);
-        let players = self.players.values().map(|other| &**other);
-        players.filter(move |other| {
-            self.finish_of(other)
-                .is_some_and(|finish| Some(finish) < own)
-        })
+    pub(crate) fn finish_of(&self, player: &Player) -> Option<Finish> {
+        self.rankings.finish_of(player)
     }
 
     /// Returns a player's place by [`Self::finish_of`], from 1; 0 for a player who has none.
-    pub(super) fn finish_rank(&self, id: &str) -> u32 {
-        let player = &self.players[id];
-        if self.finish_of(player).is_none() {
-            return 0;
-        }
-        u32::try_from(self.finished_before(player).count() + 1).unwrap_or(u32::MAX)
+    pub(crate) fn finish_rank(&self, id: &str) -> u32 {
+        let finish = self.finish_of(&self.players[id]);
+        let rank = finish.map_or(0, |finish| self.rankings.finishes.rank(&finish) + 1);
+        u32::try_from(rank).unwrap_or(u32::MAX)
     }
 
     /// Returns the rank of a player's win, if `clue` is the last solve of it. An amendment credits solves
@@ -47,17 +30,8 @@ impl Hunt {
 
     /// Lets later wins rank directly behind those that an amendment has left.
     pub(super) fn recount_wins(&mut self) {
-        let mut count = self.finishers;
-        // The statistics include disqualified players.
-        if self.placeless_players > self.hidden_players {
-            let finishes = self
-                .players
-                .values()
-                .filter_map(|player| self.finish_of(player));
-            count = u32::try_from(finishes.count()).unwrap_or(u32::MAX);
-        }
         if let Some(ranks) = &mut self.ranks {
-            ranks.finishers = count;
+            ranks.finishers = u32::try_from(self.rankings.finishes.len()).unwrap_or(u32::MAX);
         }
     }
 

@@ -7,10 +7,13 @@ mod places;
 mod play;
 mod player;
 mod ranking;
+mod rankings;
 mod redefine;
 mod rules;
 mod rulings;
 mod schedule;
+#[cfg(test)]
+mod tests;
 mod unlocked;
 mod view;
 
@@ -20,7 +23,6 @@ pub use view::{ClueProgress, ClueStats, PlayerRef, Scoreboard, ScoreboardRow, Tr
 
 pub(crate) use places::Ranks;
 pub(crate) use player::{Allowance, Gains, LogOrder, PLAYER_BYTES, Player, Solve};
-pub(crate) use ranking::Ranking;
 pub(crate) use rules::{ClueIndex, Rules};
 pub(crate) use rulings::Freeze;
 pub use rulings::Frozen;
@@ -37,7 +39,7 @@ use crate::erasure::ErasedPlayers;
 use crate::reject::Rejection;
 use crate::workflow::{self, Step};
 use crate::{EventType, HuntState, Limits, RejectReason};
-use player::Standing;
+use rankings::Rankings;
 
 /// One hunt. Clones share their data, copy-on-write.
 #[derive(Debug, Clone)]
@@ -49,7 +51,7 @@ pub struct Hunt {
     /// The number of accepted events that are not `Custom`. Counted from feature level 6 on.
     pub(crate) state_revision: u64,
     pub(crate) players: OrdMap<Arc<str>, Arc<Player>>,
-    pub(crate) ranking: Ranking<Standing>,
+    pub(crate) rankings: Rankings,
     /// The accepted attempts and the solves of each clue.
     pub(crate) clues: Vector<(u64, u64)>,
     /// The winners of each treasure, in order.
@@ -104,7 +106,7 @@ impl Hunt {
             state: HuntState::Draft,
             revision: 0,
             players: OrdMap::new(),
-            ranking: Ranking::default(),
+            rankings: Rankings::new(&rules),
             clues: rules.definition.clues.iter().map(|_| (0, 0)).collect(),
             winners: rules
                 .definition

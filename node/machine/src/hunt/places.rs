@@ -73,11 +73,18 @@ impl Hunt {
     pub(crate) fn add_player(&mut self, player: Player) -> bool {
         self.hidden_players += u32::from(player.hidden);
         self.placeless_players += u32::from(!player.holds_places());
-        if player.is_ranked() {
-            self.ranking.insert(player.standing());
-        }
+        self.rankings.update(&player, (None, None));
         let id = Arc::clone(&player.id);
         self.players.insert(id, Arc::new(player)).is_none()
+    }
+
+    /// Lets restored winners share their ids with the players, which makes [`remove_winner`] fast.
+    pub(crate) fn share_winner_ids(&mut self) {
+        for winner in self.winners.iter_mut().flatten() {
+            if let Some(player) = self.players.get(&**winner) {
+                *winner = Arc::clone(&player.id);
+            }
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -158,7 +165,7 @@ impl Hunt {
         if is_full && !held && !hidden && status != PlayerStatus::Disqualified {
             return Err(RejectReason::HuntFull);
         }
-        Ok(player.rerank(&mut self.ranking, |player| {
+        Ok(player.rerank(&mut self.rankings, |player| {
             (player.status, player.hidden) = (status, hidden);
             if player.holds_places() == held {
                 return Deduction::default();
@@ -169,7 +176,7 @@ impl Hunt {
                 let definition = &rules.definition.treasures[treasure];
                 let winners = &mut self.winners[treasure];
                 if held {
-                    remove_winner(winners, id);
+                    remove_winner(winners, &player.id);
                 } else if winners.len() < definition.limit as usize {
                     winners.push_back(Arc::clone(&player.id));
                 } else {
@@ -208,7 +215,7 @@ impl Hunt {
                 None => u32::try_from(winners.len()).expect("at most the limit"),
             };
         }
-        registered(&mut self.players, id)?.rerank(&mut self.ranking, |player| {
+        registered(&mut self.players, id)?.rerank(&mut self.rankings, |player| {
             player.treasures.push(index);
             player.set_claim(index, Some(claim), &self.rules);
             player.add_points(definition.points, &self.rules);
@@ -244,10 +251,10 @@ impl Hunt {
             return Ok(Deduction::default());
         }
         let winners = &mut self.winners[index];
-        if let (Some(winner), Some((place, _))) = (remove_winner(winners, id), claim) {
+        if let (Some(winner), Some((place, _))) = (remove_winner(winners, &player.id), claim) {
             winners.insert(place.min(winners.len()), winner);
         }
-        Ok(player.rerank(&mut self.ranking, |player| {
+        Ok(player.rerank(&mut self.rankings, |player| {
             player.set_claim(index, claim.map(|(_, order)| order), rules);
             if claim.is_some() {
                 return Deduction::default();
@@ -258,7 +265,12 @@ impl Hunt {
     }
 }
 
-fn remove_winner(winners: &mut Vector<Arc<str>>, id: &str) -> Option<Arc<str>> {
-    let place = winners.iter().position(|winner| **winner == *id)?;
+fn remove_winner(winners: &mut Vector<Arc<str>>, id: &Arc<str>) -> Option<Arc<str>> {
+    // Comparing addresses avoids a cache miss for each of thousands of winners.
+    let place = winners
+        .leaves()
+        .flatten()
+        .position(|winner| Arc::ptr_eq(winner, id));
+    let place = place.or_else(|| winners.index_of(id))?;
     Some(winners.remove(place))
 }

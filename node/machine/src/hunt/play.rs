@@ -98,10 +98,10 @@ impl Hunt {
         });
 
         // The points and the scoreboard.
-        player.rerank(&mut self.ranking, |player| {
+        player.rerank(&mut self.rankings, |player| {
             // Snapshots below feature level 6 hold the position of the last solve only.
             if !at.is_counted {
-                player.positions.clear();
+                Arc::make_mut(&mut player.positions).clear();
             }
             player.add_solve(index, solve);
             player.add_points(solve.points, rules);
@@ -188,7 +188,7 @@ impl Hunt {
             return Err(RejectReason::HintAlreadyTaken);
         };
 
-        let paid = Arc::make_mut(player).rerank(&mut self.ranking, |player| {
+        let paid = Arc::make_mut(player).rerank(&mut self.rankings, |player| {
             player.hints.insert(position, (clue_index, hint_index));
             player.deduct(hints[hint_index].cost, &self.rules)
         });

@@ -4,7 +4,7 @@ use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
 use super::rules::{ClueIndex, ClueSet, Rules, clear_bit, has_bit, set_bit};
-use super::{Position, Ranking};
+use super::{Position, Rankings};
 use crate::effect::{Effect, put_effect};
 use crate::{Progress, Timestamp};
 
@@ -87,7 +87,7 @@ pub(crate) struct Allowance {
 }
 
 /// The estimated memory of a player without names and lists, with its nodes in the hunt's trees.
-pub(crate) const PLAYER_BYTES: usize = size_of::<Player>() + 160;
+pub(crate) const PLAYER_BYTES: usize = size_of::<Player>() + 200;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Player {
@@ -106,8 +106,8 @@ pub(crate) struct Player {
     /// The solved clues, in the order solved.
     pub(crate) solved: Vec<ClueIndex>,
     /// The solves of the last clues in `solved`. Of the solves before feature level 6, only the
-    /// latest is known.
-    pub(crate) positions: Vec<Solve>,
+    /// latest is known. They are most of a player's memory, so copies share them.
+    pub(crate) positions: Arc<Vec<Solve>>,
     /// The allowances, sorted by clue.
     pub(crate) allowances: Vec<(ClueIndex, Allowance)>,
     /// The solved clues as a bit set.
@@ -131,7 +131,7 @@ impl Player {
             gains: None,
             hidden: false,
             early_by_ms: 0,
-            positions: Vec::new(),
+            positions: Arc::default(),
             allowances: Vec::new(),
             solved: Vec::new(),
             solved_bits: Vec::new(),
@@ -171,7 +171,7 @@ impl Player {
             .positions
             .partition_point(|other| other.order() <= solve.order());
         self.solved.insert(self.unplaced() + place, clue);
-        self.positions.insert(place, solve);
+        Arc::make_mut(&mut self.positions).insert(place, solve);
     }
 
     /// Removes a solved clue. Returns the solve, if its position is known.
@@ -182,7 +182,7 @@ impl Player {
         );
         self.solved.remove(place);
         clear_bit(&mut self.solved_bits, clue);
-        Some(self.positions.remove(place.checked_sub(unplaced)?))
+        Some(Arc::make_mut(&mut self.positions).remove(place.checked_sub(unplaced)?))
     }
 
     /// Returns the number of solves whose position is not known.
@@ -327,8 +327,9 @@ impl Player {
             list.sort_by_key(|(index, _)| *index);
         }
         self.solved_bits.clear();
-        for clue in std::mem::take(&mut self.solved) {
-            self.add_solved(clues[clue]?);
+        for clue in &mut self.solved {
+            *clue = clues[*clue]?;
+            set_bit(&mut self.solved_bits, *clue);
         }
         for treasure in &mut self.treasures {
             *treasure = treasures[*treasure]?;
@@ -361,17 +362,15 @@ impl Player {
         }
     }
 
-    /// Changes the player, and moves the player's row of the scoreboard.
+    /// Changes the player, and moves the player in the rankings.
     pub(crate) fn rerank<T>(
         &mut self,
-        ranking: &mut Ranking<Standing>,
+        rankings: &mut Rankings,
         change: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        ranking.remove(&self.standing());
+        let before = rankings.keys(self);
         let result = change(self);
-        if self.is_ranked() {
-            ranking.insert(self.standing());
-        }
+        rankings.update(self, before);
         result
     }
 

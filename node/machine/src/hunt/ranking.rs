@@ -36,13 +36,17 @@ impl<K: Ord + Clone> Ranking<K> {
         len(&self.root)
     }
 
-    /// Adds a key, unless it is there already.
-    pub(crate) fn insert(&mut self, key: K) {
-        insert(&mut self.root, key);
-    }
-
-    pub(crate) fn remove(&mut self, key: &K) {
-        remove(&mut self.root, key);
+    /// Removes `old` and adds `new`. If they are equal, no shared node is copied.
+    pub(crate) fn replace(&mut self, old: Option<K>, new: Option<K>) {
+        if old == new {
+            return;
+        }
+        if let Some(old) = old {
+            remove(&mut self.root, &old);
+        }
+        if let Some(new) = new {
+            insert(&mut self.root, new);
+        }
     }
 
     pub(crate) fn rank(&self, key: &K) -> usize {
@@ -229,10 +233,10 @@ mod tests {
             let mut before = (ranking.clone(), model.clone());
             for (position, (add, key)) in steps.into_iter().enumerate() {
                 if add {
-                    ranking.insert(key);
+                    ranking.replace(None, Some(key));
                     model.insert(key);
                 } else {
-                    ranking.remove(&key);
+                    ranking.replace(Some(key), None);
                     model.remove(&key);
                 }
                 check(&ranking.root);
@@ -253,7 +257,7 @@ mod tests {
     #[test]
     fn tree_depth_is_logarithmic() {
         let mut ranking = Ranking::default();
-        (0..100_000_u32).for_each(|key| ranking.insert(key));
+        (0..100_000_u32).for_each(|key| ranking.replace(None, Some(key)));
         assert!(check(&ranking.root) <= 34);
         assert_eq!(ranking.iter_from(70_000).next(), Some(&70_000));
     }

@@ -8,7 +8,7 @@ use super::rules::{has_bit, set_bit};
 use super::rulings::CLUE_PARTS;
 use super::{Freeze, Hunt, Player, Position, Rules};
 use crate::RejectReason::{self, DefinitionInvalid, IllegalTransition};
-use crate::{HuntDefinition, HuntState, Timestamp};
+use crate::{Clue, HuntDefinition, HuntState, Timestamp};
 
 impl Hunt {
     pub(super) fn reschedule(
@@ -123,17 +123,30 @@ impl Hunt {
             return Err(DefinitionInvalid);
         }
 
-        let (mut players, mut ranking) = (self.players.clone(), self.ranking.clone());
-        let is_concerned = |it: &&Arc<Player>| it.has_played() || it.points != 0;
+        // Most amendments move no index, and so leave nearly all players as they are.
+        let keeps_hints = |(index, clue): (usize, &Clue)| {
+            (0..clue.hints.len()).all(|place| hint(&(index, place)) == Some((index, place)))
+        };
+        let keeps_records = is_identity(&clues)
+            && is_identity(&treasures)
+            && old.clues.iter().enumerate().all(keeps_hints)
+            && old.allow_negative_points == definition.allow_negative_points;
+        let is_concerned = |player: &&Arc<Player>| match keeps_records {
+            // Reindexing also sorts the claims, and snapshots have their order.
+            true => player.gains.iter().any(|gains| !gains.claims.is_sorted()),
+            false => player.has_played() || player.points != 0,
+        };
+        let (mut players, mut rankings) = (self.players.clone(), self.rankings.clone());
         for player in self.players.values().filter(is_concerned) {
             let mut player = Player::clone(player);
-            player.rerank(&mut ranking, |player| {
+            player.rerank(&mut rankings, |player| {
                 player.add_points(0, &rules);
                 (player.reindex(&clues, &treasures, hint)).ok_or(DefinitionInvalid)
             })?;
             players.insert(Arc::clone(&player.id), Arc::new(player));
         }
-        (self.players, self.ranking, self.winners) = (players, ranking, winners);
+        rankings.set_clue_count(clue_count, players.values().map(Arc::as_ref));
+        (self.players, self.rankings, self.winners) = (players, rankings, winners);
         let finishers = (self.players.values()).filter(|it| !it.hidden && it.has_finished(&rules));
         self.finishers = u32::try_from(finishers.count()).unwrap_or(u32::MAX);
         self.clues = moved(&self.clues, &clues, clue_count);
@@ -146,6 +159,10 @@ impl Hunt {
         self.rules = Arc::new(rules);
         Ok(())
     }
+}
+
+fn is_identity(to: &[Option<usize>]) -> bool {
+    to.iter().copied().eq((0..to.len()).map(Some))
 }
 
 /// Returns a list of `count` items that has those of `list` at their new indexes.

@@ -164,7 +164,7 @@ impl Hunt {
                 }
             }
             RulingKind::PointsAdjusted { delta } => {
-                registered(&mut self.players, event.player)?.rerank(&mut self.ranking, |player| {
+                registered(&mut self.players, event.player)?.rerank(&mut self.rankings, |player| {
                     match delta {
                         ..=0 => deduction = player.deduct(delta.unsigned_abs(), &self.rules),
                         _ => player.add_points(delta, &self.rules),
@@ -243,7 +243,7 @@ impl Hunt {
 
     /// Gives an existing solve another place in the log. It keeps its points.
     fn move_solve(&mut self, id: &str, clue: ClueIndex, solve: Solve) -> Result<(), RejectReason> {
-        registered(&mut self.players, id)?.rerank(&mut self.ranking, |player| {
+        registered(&mut self.players, id)?.rerank(&mut self.rankings, |player| {
             let points = player.remove_solve(clue).unwrap_or(solve).points;
             player.add_solve(clue, Solve { points, ..solve });
         });
@@ -292,14 +292,14 @@ impl Hunt {
             *count = count.saturating_sub(player.attempts(clue).into());
             *count += u64::from(progress.attempts);
         }
-        player.rerank(&mut self.ranking, |player| {
+        player.rerank(&mut self.rankings, |player| {
             player.set_attempts(clue, progress.attempts);
             player.hints.splice(player.hints_at(clue), hints);
             if player.allowance(clue).locked_until_ms != progress.locked_until_ms {
                 player.allowance_mut(clue).locked_until_ms = progress.locked_until_ms;
             }
             if let Some(place) = player.place_of(clue) {
-                player.positions[place].points = progress.solve_points;
+                Arc::make_mut(&mut player.positions)[place].points = progress.solve_points;
             }
         });
         Ok(())
@@ -326,7 +326,7 @@ impl Hunt {
             self.clues[clue].1 -= 1;
             self.finishers -= u32::from(player.has_finished(&self.rules));
         }
-        Ok(player.rerank(&mut self.ranking, |player| {
+        Ok(player.rerank(&mut self.rankings, |player| {
             let clues = &self.rules.definition.clues;
             let solve = player.remove_solve(clue);
             // An amendment by the events of level 6 has paid the difference without noting it.
@@ -338,7 +338,7 @@ impl Hunt {
             if let (Some(solve), None, Some(&last)) =
                 (solve, player.last_solve(), player.solved.last())
             {
-                player.positions.push(Solve {
+                Arc::make_mut(&mut player.positions).push(Solve {
                     points: clues[last].points,
                     ..solve
                 });

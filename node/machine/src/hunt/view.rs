@@ -237,7 +237,8 @@ impl Hunt {
     pub fn scoreboard(&self, skip: u64, limit: usize) -> Scoreboard<'_> {
         let rows = match usize::try_from(skip) {
             Ok(skip) => self
-                .ranking
+                .rankings
+                .scoreboard
                 .iter_from(skip)
                 .take(limit)
                 .zip((skip as u64).saturating_add(1)..=u64::MAX)
@@ -247,7 +248,7 @@ impl Hunt {
         };
         Scoreboard {
             rows,
-            total: self.ranking.len() as u64,
+            total: self.rankings.scoreboard.len() as u64,
         }
     }
 }
@@ -341,7 +342,7 @@ impl<'a> PlayerRef<'a> {
     #[must_use]
     pub fn row(&self) -> Option<ScoreboardRow<'a>> {
         self.player.is_ranked().then(|| {
-            let rank = self.hunt.ranking.rank(&self.player.standing());
+            let rank = self.hunt.rankings.scoreboard.rank(&self.player.standing());
             row(self.player, rank as u64 + 1)
         })
     }

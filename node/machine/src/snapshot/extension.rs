@@ -61,7 +61,7 @@ pub(super) fn read_hunt(
 pub(super) fn put_player(out: &mut Vec<u8>, player: &Player) {
     out.put_flag(player.hidden);
     out.put_varint(player.early_by_ms);
-    out.put_list(&player.positions, |out, solve| {
+    out.put_list(player.positions.iter(), |out, solve| {
         put_solve_time(out, solve.at);
         out.put_varint(solve.rejected_position.into());
         out.put_varint(solve.points.into());
@@ -81,7 +81,7 @@ pub(super) fn read_player(
     let what = "player";
     player.hidden = reader.flag(what)?;
     player.early_by_ms = reader.varint(what)?;
-    player.positions = reader.list(what, |reader| {
+    *Arc::make_mut(&mut player.positions) = reader.list(what, |reader| {
         Ok(Solve {
             at: read_solve_time(reader)?,
             rejected_position: reader.varint_u32(what)?,

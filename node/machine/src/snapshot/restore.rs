@@ -339,7 +339,8 @@ impl Parts {
     }
 
     fn close_hunt(&mut self) -> Result<(), DecodeError> {
-        if let Some(hunt) = self.hunt.take() {
+        if let Some(mut hunt) = self.hunt.take() {
+            hunt.share_winner_ids();
             if let Some((end_offset, time_ms)) = self.copy_of.take() {
                 self.frozen = Some(Frozen {
                     hunt,
@@ -503,7 +504,7 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<()
             return contradiction("last solve");
         };
         let points = definition.clues[clue].points;
-        player.positions.push(Solve {
+        Arc::make_mut(&mut player.positions).push(Solve {
             at,
             rejected_position: 0,
             points,

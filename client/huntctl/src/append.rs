@@ -1,11 +1,13 @@
 //! Appending events, and printing their outcomes.
 
+use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
 use huntlog_json::time::format_time;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
+use crate::lookup;
 use crate::output::{self, Format};
 
 /// Appends a batch under `session` and prints the outcomes.
@@ -16,12 +18,22 @@ pub(crate) async fn append_one(
     events: Vec<proto::Event>,
     expected: Vec<proto::ExpectedRevision>,
 ) -> Result<(), Failure> {
-    let producer = open(client, session, &events[0].hunt).await?;
+    let hunt = events[0].hunt.clone();
+    let producer = open(client, session, &hunt).await?;
     let count = client.layout().await?.total();
     let total = events.len();
+    let is_about_hunt = total == 1 && events[0].player.is_empty();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
-    check_none_rejected(print_outcomes(format, &appended, count)?, total)
+    let result = check_none_rejected(print_outcomes(format, &appended, count)?, total);
+    if is_about_hunt
+        && result.is_err()
+        && let Ok(found) = lookup::hunt(client, &hunt).await
+    {
+        let state = huntlog_json::hunt_state(found.state);
+        return result.map_err(|failure| failure.during(&format!("{hunt} is in state {state}")));
+    }
+    result
 }
 
 /// Appends a batch under an idempotency key and prints the outcomes.
@@ -140,12 +152,46 @@ fn describe(outcome: &proto::EventOutcome) -> String {
                 .until
                 .map(|until| format!(" until {}", format_time(&until)));
             format!(
-                "rejected: {}{}",
+                "rejected: {}{} ({})",
                 huntlog_json::reject_reason(rejected.reason()),
-                until.unwrap_or_default()
+                until.unwrap_or_default(),
+                explain(rejected.reason())
             )
         }
         None => "no outcome".to_owned(),
+    }
+}
+
+pub(crate) fn explain(reason: Reason) -> &'static str {
+    match reason {
+        Reason::Unspecified => "this release of huntctl does not know the reason",
+        Reason::HuntUnknown => "there is no such hunt",
+        Reason::HuntExists => "a hunt has this id already",
+        Reason::HuntsFull => "the partition has its maximum number of hunts",
+        Reason::DefinitionInvalid => "the definition would be invalid, or contradict the past",
+        Reason::IllegalTransition => "the state of the hunt or its freeze does not allow this",
+        Reason::HuntDeleted => "the hunt is deleted",
+        Reason::HuntNotRunning => "the hunt has not started, or is paused",
+        Reason::HuntOver => "the hunt is finished or cancelled",
+        Reason::RegistrationClosed => "the hunt is a draft; `hunt open` opens registration",
+        Reason::HuntFull => "the hunt has its maximum number of players",
+        Reason::PlayerUnknown => "the player is not registered in this hunt",
+        Reason::PlayerExists => "a player has this id already",
+        Reason::PlayerWithdrawn => "the player has withdrawn",
+        Reason::PlayerDisqualified => "the player is disqualified",
+        Reason::PlayerErased => "the player is erased",
+        Reason::ClueUnknown => "the hunt has no such clue",
+        Reason::ClueLocked => "the clue is not unlocked for this player",
+        Reason::ClueSolved => "the player has solved the clue already",
+        Reason::ClueNotSolved => "the player has not solved the clue",
+        Reason::AttemptsExhausted => "the player has no attempts left at this clue",
+        Reason::LockedOut => "the player must wait after wrong answers",
+        Reason::HintUnknown => "the clue has no such hint",
+        Reason::HintAlreadyTaken => "the player has this hint already",
+        Reason::TreasureUnknown => "the hunt has no such treasure",
+        Reason::TreasureLocked => "the player has not solved all clues that the treasure requires",
+        Reason::TreasureExhausted => "the treasure has its maximum number of winners",
+        Reason::TreasureAlreadyWon => "the player has this treasure already",
     }
 }
 

@@ -57,9 +57,16 @@ const STORM_TIMEOUT: Duration = Duration::from_mins(1);
 /// The default time limit of `pool add`, which waits until the new partitions take writes.
 const POOL_TIMEOUT: Duration = Duration::from_mins(1);
 
+const FIRST_COMMANDS: &str = "\
+First commands to try:
+  huntctl cluster up  # start three nodes on this machine
+  huntctl play        # play a generated hunt on them
+  huntctl console     # look at it in a browser";
+
 /// Operates a huntlog cluster: hunts, events, nodes.
 #[derive(Debug, Parser)]
-#[command(name = "huntctl", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "huntctl", version, max_term_width = 100)]
+#[command(after_help = format!("{EXIT_CODES}\n\n{FIRST_COMMANDS}"))]
 #[command(next_help_heading = "Global options")]
 pub(crate) struct Arguments {
     #[command(flatten)]
@@ -132,7 +139,7 @@ impl Arguments {
         ) {
             options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
         }
-        // A fold that is cut short would only begin again.
+        // A node before 0.13.0 would begin a fold again if it were cut short.
         if matches!(
             self.command,
             Command::Hunt(
@@ -153,7 +160,7 @@ pub(crate) enum Command {
     /// Create, control, show and correct hunts.
     #[command(subcommand)]
     Hunt(HuntCommand),
-    /// Register, remove and show players.
+    /// Register, show and remove players, and correct their solves and points.
     #[command(subcommand)]
     Player(PlayerCommand),
     /// Manage consumer groups, and run a worker.

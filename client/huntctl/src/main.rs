@@ -79,6 +79,9 @@ fn main() -> anyhow::Result<ExitCode> {
             if !failure.is_silent() {
                 output::print_message(&failure.to_string());
             }
+            if !endpoints_given && failure.to_string().contains("Connection refused") {
+                output::print_message("if you have no cluster, `huntctl cluster up` starts one");
+            }
             failure.exit_code()
         }
     };

@@ -71,6 +71,10 @@ async fn check_commands(live: &[String], group: &str) {
         );
         assert_contains!(text, words);
     }
+    let (_, groups) = ask_text(live, "group list").await;
+    let cells = Vec::from_iter(groups.split_whitespace()).join(" ");
+    assert_contains!(cells, "old - - ");
+    assert_contains!(cells, "lag unknown");
     ask(live, &format!("hunt export {HUNT}"))
         .await
         .failed(4, "may have the start");

@@ -102,7 +102,10 @@ async fn a_deletion_spares_the_tracks_of_a_running_hunt_and_finishes_when_repeat
         hunt delete pier => 2 give --yes
         hunt delete peir --yes => 3 NOT_FOUND
         hunt delete pier --yes => 3 finish or cancel
-        hunt finish pier
+        hunt announce pier Lunch => quiet
+        hunt pause pier
+        hunt start pier => 3 pier is in state paused
+        hunt finish pier => quiet
         hunt start @steps/pier#0
     ";
     transcript(&cluster, steps).await;

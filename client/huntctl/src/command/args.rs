@@ -168,6 +168,8 @@ pub(crate) enum HuntCommand {
     Thaw { hunt: String },
     /// Unlock a clue for every player.
     Release { hunt: String, clue: String },
+    /// Announce something to all players.
+    Announce { hunt: String, text: String },
     /// Open registration.
     Open { hunt: String },
     /// Start play.
@@ -186,13 +188,21 @@ pub(crate) enum HuntCommand {
         #[arg(long, default_value = "")]
         reason: String,
     },
-    /// End the hunt, with its results.
-    Finish { hunt: String },
-    /// Cancel the hunt, without results.
+    /// End the hunt, with its results. This cannot be undone.
+    Finish {
+        hunt: String,
+        /// Do not ask first. Without a terminal, the command never asks.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Cancel the hunt, without results. This cannot be undone.
     Cancel {
         hunt: String,
         #[arg(long, default_value = "")]
         reason: String,
+        /// Do not ask first. Without a terminal, the command never asks.
+        #[arg(long)]
+        yes: bool,
     },
     /// Delete a draft, finished or cancelled hunt and its tracks for good. Safe to repeat.
     Delete {

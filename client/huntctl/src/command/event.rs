@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::args::{EventCommand, Position};
 use super::selection::{Selection, note_skipped, read_partition};
-use super::{export, partitions};
-use crate::append::{append_keyed, check_none_rejected, describe_effect, open, print_outcomes};
+use super::{event_file, export, partitions};
+use crate::append::{append_keyed, append_one, describe_effect};
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::interrupt::interruptible;
@@ -48,7 +48,10 @@ pub(crate) async fn run(
                 return append_keyed(client, format, &key, events).await;
             }
             let session = session.unwrap_or_else(|| destination.throwaway_session());
-            append(client, format, events, session, atomic).await
+            if atomic || events.len() == 1 {
+                return append_one(client, format, &session, events, Vec::new()).await;
+            }
+            event_file::append(client, format, &session, events).await
         }
         EventCommand::Read {
             from,
@@ -201,49 +204,6 @@ async fn read(
         limit = limit.saturating_sub(events);
     }
     Ok(())
-}
-
-async fn append(
-    client: &Client,
-    format: Format,
-    events: Vec<proto::Event>,
-    session: String,
-    atomic: bool,
-) -> Result<(), Failure> {
-    let producer = open(client, &session, &events[0].hunt).await?;
-    let count = client.layout().await?.total();
-    let total = events.len();
-    if atomic {
-        let appended = producer.append_batch(events).await?.await?;
-        return check_none_rejected(print_outcomes(format, &appended, count)?, total);
-    }
-    let mut tickets = Vec::with_capacity(events.len());
-    let mut first_failure = None;
-    for event in events {
-        match producer.append_batch(vec![event]).await {
-            Ok(ticket) => tickets.push(ticket),
-            Err(error) if tickets.is_empty() => return Err(error.into()),
-            // Defer the error, so that the outcomes of the events already submitted are printed
-            // first.
-            Err(error) => {
-                let number = tickets.len() + 1;
-                first_failure = Some(Failure::Refused(format!(
-                    "event {number} of {total} and all after it were not sent: {error}"
-                )));
-                break;
-            }
-        }
-    }
-    let mut rejected = 0;
-    for ticket in tickets {
-        let result = ticket.await.map_err(Failure::from);
-        let result = result.and_then(|appended| print_outcomes(format, &appended, count));
-        match result {
-            Ok(count) => rejected += count,
-            Err(failure) => first_failure = first_failure.or(Some(failure)),
-        }
-    }
-    first_failure.map_or_else(|| check_none_rejected(rejected, total), Err)
 }
 
 /// Reads the events of a file, one per line.

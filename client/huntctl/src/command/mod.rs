@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod cluster;
 mod erasure;
 pub(crate) mod event;
+mod event_file;
 mod export;
 mod guesses;
 pub(crate) mod hunt;

@@ -133,6 +133,7 @@ impl Change<'_> {
         }
         // The counts are only for information, so a failure to get them stops nothing.
         let group = show::fetch(self.client, &request.group).await.ok();
+        let group = group.filter(|group| group.unread_partitions.is_empty());
         let before = group.map(|group| {
             let is_reset = |partition| request.partitions.iter().all(|it| *it == partition);
             let states = group.partitions.iter();

@@ -102,8 +102,12 @@ fn pause_reason(states: &[proto::GroupPartition]) -> Option<String> {
     Some(reason)
 }
 
-/// Returns the figures of some partitions together.
-pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
+/// Returns the figures of a whole group. They leave out the partitions that were not read.
+pub(crate) fn figures(group: &proto::GetGroupResponse) -> Value {
+    figures_of(&group.partitions, !group.unread_partitions.is_empty())
+}
+
+fn figures_of(states: &[proto::GroupPartition], is_partial: bool) -> Value {
     let lags = || states.iter().filter_map(|state| state.lag);
     let sum = |count: fn(&proto::GroupPartition) -> u32| {
         states.iter().map(count).map(u64::from).sum::<u64>()
@@ -123,6 +127,7 @@ pub(crate) fn figures(states: &[proto::GroupPartition]) -> Value {
     let lag_seconds = lags().map(|lag| seconds(lag.age)).fold(0.0, f64::max);
     // Scripts compare `state` with its released values, so only `warnings` has these.
     let troubles = [
+        is_partial.then_some("lag unknown"),
         any(|it| it.workers.is_empty()).then_some("no worker"),
         any(|it| it.retrying_keys > 0).then_some("retrying"),
         any(|it| it.held_keys > 0).then_some("held keys"),
@@ -165,7 +170,7 @@ fn policy_json(policy: &proto::GroupPolicy) -> Value {
 }
 
 fn partition_json(state: &proto::GroupPartition) -> Value {
-    let mut row = figures(std::slice::from_ref(state));
+    let mut row = figures_of(std::slice::from_ref(state), false);
     row["partition"] = state.as_of.map(|it| it.partition).into();
     row["as_of"] = as_of(state.as_of.as_ref());
     row["settled_offset"] = state.settled_offset.into();
@@ -210,7 +215,7 @@ pub(super) async fn get(client: &Client, format: Format, name: &str) -> Result<(
     let policy = policy_json(&group.policy.clone().unwrap_or_default());
     let rows: Vec<_> = group.partitions.iter().map(partition_json).collect();
     if format == Format::Json {
-        let mut whole = figures(&group.partitions);
+        let mut whole = figures(&group);
         (whole["group"], whole["policy"], whole["partitions"]) = (name.into(), policy, rows.into());
         whole["missing_partitions"] = json!(group.missing_partitions);
         whole["differing_partitions"] = json!(group.differing_partitions);
@@ -263,7 +268,10 @@ pub(super) async fn list(client: &Client, format: Format) -> Result<(), Failure>
         output::warn(&Vec::from_iter(
             warnings.iter().map(|it| format!("{name}: {it}")),
         ));
-        let mut row = figures(&group.partitions);
+        let mut row = figures(&group);
+        if format == Format::Table && !group.unread_partitions.is_empty() {
+            (row["lag_events"], row["lag_seconds"]) = (Value::Null, Value::Null);
+        }
         row["group"] = name.into();
         rows.push(row);
     }
@@ -287,7 +295,7 @@ pub(super) async fn watch(
     loop {
         pace.tick().await;
         let group = fetch(client, name).await?;
-        let (row, differences) = (figures(&group.partitions), differences(&group));
+        let (row, differences) = (figures(&group), differences(&group));
         // Scripts read these lines, so they keep the released `state`.
         let keys = FIGURES.map(|(_, key)| if key == "warnings" { "state" } else { key });
         match format {

@@ -109,9 +109,10 @@ fn report(worker: Worker, group: &str, name: &str) -> Worker {
     let worker = worker.observe(move |partition, notice| match notice {
         Notice::Attached(_) => greeted.call_once(|| output::print_message(&greeting)),
         Notice::Rejected(receipt, reason) => output::print_message(&format!(
-            "partition {partition}: offset {} is done, but an event that its command printed was rejected: {}",
+            "partition {partition}: offset {} is done, but an event that its command printed was rejected: {} ({})",
             receipt.first_offset,
-            reason.as_str_name()
+            reason.as_str_name(),
+            crate::append::explain(reason)
         )),
         _ => {}
     });

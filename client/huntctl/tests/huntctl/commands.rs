@@ -1,8 +1,12 @@
 //! Tests of huntctl as a process, against a fake cluster. I2, I3, I5 and I10 are the
 //! invariants of `docs/internals/invariants.md` that the tests cover.
 
+use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::FromRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
+use std::ptr::null_mut;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -10,6 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use crate::peer::Peers;
+use crate::peer::state::refuse;
 
 use crate::assert_says;
 
@@ -522,6 +527,8 @@ async fn exit_codes_distinguish_usage_refused_and_unavailable() {
         );
         assert!(!output.stderr.is_empty(), "{arguments:?}");
     }
+    let told = stdout(&huntctl(&peers, &["hunt", "start", "none"]).await);
+    assert_eq!(told, "rejected: hunt_unknown (there is no such hunt)\n");
     peers.kill(0);
     for arguments in [
         &["--timeout", "300ms", "hunt", "list"][..],
@@ -540,6 +547,14 @@ async fn exit_codes_distinguish_usage_refused_and_unavailable() {
     assert_says(&output, "NOT_APPLIED");
     let help = huntctl(&peers, &["--help"]).await;
     assert!(stdout(&help).contains("Exit codes:"), "{}", stdout(&help));
+    let help = stdout(&help);
+    assert!(
+        help.lines()
+            .rev()
+            .take(3)
+            .all(|line| line.starts_with("  huntctl ")),
+        "{help}"
+    );
 }
 
 /// I10: an event that cannot be sent does not hide the outcomes of those before it.
@@ -552,9 +567,133 @@ async fn an_oversized_event_does_not_hide_earlier_outcomes() {
     let file = space.write("events.jsonl", &lines);
     let output = huntctl(&peers, &["event", "append", "--file", &file]).await;
     let (told, error) = (stdout(&output), stderr(&output));
-    // The first event was answered, with a rejection, because its hunt does not exist.
     assert_eq!(told.lines().count(), 1, "{told}\n{error}");
     assert_eq!(code(&output), 3, "{error}");
     assert!(error.contains("event 2 of 3"), "{error}");
     assert_eq!(peers.state().received.values().sum::<u64>(), 1);
+}
+
+/// Creates the hunt `h`, and returns a file with 100 events of about `bytes` each.
+async fn event_file(peers: &Peers, space: &Workspace, bytes: usize) -> String {
+    let file = space.write("hunt.toml", "[[clues]]\nid = \"c\"\nanswers = [\"a\"]\n");
+    json(peers, &["hunt", "create", "h", "--file", &file]).await;
+    let event =
+        serde_json::json!({"hunt": "h", "custom": {"type": "t", "text": "x".repeat(bytes)}});
+    space.write("events.jsonl", &format!("{event}\n").repeat(100))
+}
+
+#[tokio::test]
+async fn only_a_window_of_a_file_is_submitted_and_uncertain_events_are_named() {
+    for (bytes, window) in [(1, 32), (1 << 16, 16)] {
+        let (peers, space) = (Peers::start(1), Workspace::new());
+        let file = event_file(&peers, &space, bytes).await;
+        peers.state().hold = true;
+        let output = huntctl(
+            &peers,
+            &["event", "append", "--file", &file, "--timeout", "2s"],
+        )
+        .await;
+        assert_eq!(code(&output), 4);
+        for number in 1..peers.state().log.len() {
+            assert_says(
+                &output,
+                &format!("event {number} of 100: unknown whether applied"),
+            );
+        }
+        let next = window + 1;
+        assert_says(
+            &output,
+            &format!("event {next} of 100 and all after it were not sent"),
+        );
+    }
+}
+
+#[tokio::test]
+async fn neither_a_refused_event_nor_a_closed_output_stops_a_file() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    peers.state().faults = [None, Some(refuse("INVALID", true))].into();
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut command = command(&peers, &["event", "append", "--file", &file]);
+    let child = command
+        .stdout(writer)
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("it starts");
+    let output = child.wait_with_output().await.expect("it ends");
+    assert_says(&output, "event 2 of 100: not applied");
+    assert_eq!(code(&output), 3);
+    assert_eq!(peers.state().log.len(), 1 + 99);
+}
+
+/// Returns the user's end and the program's end of a new terminal.
+#[expect(unsafe_code, reason = "std has no pseudo-terminals")]
+fn terminal() -> [File; 2] {
+    let (mut user, mut program) = (0, 0);
+    // SAFETY: the null arguments are optional, and nothing else owns the new descriptors.
+    unsafe {
+        assert_eq!(
+            libc::openpty(
+                &raw mut user,
+                &raw mut program,
+                null_mut(),
+                null_mut(),
+                null_mut()
+            ),
+            0
+        );
+        [File::from_raw_fd(user), File::from_raw_fd(program)]
+    }
+}
+
+#[tokio::test]
+async fn finish_and_cancel_ask_only_at_a_terminal() {
+    for verb in ["finish", "cancel"] {
+        for (typed, flags, sent) in [
+            (Some("\n"), &[][..], 0),
+            (Some("y\n"), &[], 1),
+            (Some("n\n"), &["--yes"], 1),
+            (Some("n\n"), &["-o", "json"], 1),
+            (None, &[], 1),
+        ] {
+            let peers = Peers::start(1);
+            let mut command = command(&peers, &["hunt", verb, "h"]);
+            command.args(flags).stdout(Stdio::null());
+            let [mut user, program] = terminal();
+            command.stderr(program.try_clone().expect("a descriptor"));
+            if let Some(typed) = typed {
+                user.write_all(typed.as_bytes()).expect("writable");
+                command.stdin(program);
+            }
+            command.status().await.expect("it runs");
+            assert_eq!(
+                peers.state().received.values().sum::<u64>(),
+                sent,
+                "{verb} {typed:?} {flags:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_local_cluster_that_is_down_gets_the_advice_to_start_one() {
+    let (mut peers, space) = (Peers::start(1), Workspace::new());
+    let run = async |line: &str| {
+        let mut command = crate::isolated_huntctl();
+        command
+            .env("XDG_CONFIG_HOME", space.0.path())
+            .args(line.split(' '));
+        command.output().await.expect("it runs")
+    };
+    run(&format!(
+        "context add own --endpoints {}",
+        peers.addresses()[0]
+    ))
+    .await;
+    assert_eq!(stderr(&run("hunt list --context own").await), "");
+    peers.kill(0);
+    let output = run("hunt list --context own --timeout 100ms").await;
+    assert_eq!(code(&output), 4);
+    assert_says(&output, "huntctl cluster up");
 }

@@ -29,9 +29,13 @@ fn state(group: &proto::GetGroupResponse, figures: &Value) -> Markup {
     }
 }
 
-fn oldest(figures: &Value) -> String {
+/// Returns the lag in events, and the age of the oldest one.
+fn lag_texts(group: &proto::GetGroupResponse, figures: &Value) -> [String; 2] {
+    if !group.unread_partitions.is_empty() {
+        return ["unknown"; 2].map(str::to_owned);
+    }
     let seconds = figures["lag_seconds"].as_f64().unwrap_or_default();
-    format!("{seconds:.0} s")
+    [number(&figures["lag_events"]), format!("{seconds:.0} s")]
 }
 
 pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
@@ -40,12 +44,13 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
     let names = sources.client.list_groups(request).await?.groups;
     let row = async |name: &String| {
         let group = fetch(&sources.client, name).await?;
-        let figures = figures(&group.partitions);
+        let figures = figures(&group);
+        let [lag, oldest] = lag_texts(&group, &figures);
         Ok::<_, Problem>(cells![
             link(&Query::to(Page::Group).with("group", name), text(name)),
             state(&group, &figures),
-            number(&figures["lag_events"]),
-            oldest(&figures),
+            lag,
+            oldest,
             number(&figures["workers"]),
             number(&figures["retrying_keys"]),
             number(&figures["held_keys"]),
@@ -82,7 +87,8 @@ pub(super) async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup,
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, Problem> {
     let name = query.required("group")?;
     let group = fetch(&sources.client, name).await?;
-    let figures = figures(&group.partitions);
+    let figures = figures(&group);
+    let [lag, oldest] = lag_texts(&group, &figures);
 
     // Keys and parked events are listed by partition. Start with one that needs attention.
     let troubles = |it: &proto::GroupPartition| it.held_keys + it.retrying_keys + it.parked_events;
@@ -108,8 +114,8 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
             p.notice.warning { (text(&warning)) }
         } }
         dl.figures {
-            (figure("Lag in events", number(&figures["lag_events"])))
-            (figure("Oldest waiting event", oldest(&figures)))
+            (figure("Lag in events", lag))
+            (figure("Oldest waiting event", oldest))
             (figure("Retrying keys", number(&figures["retrying_keys"])))
             (figure("Held keys", number(&figures["held_keys"])))
             (figure("Parked events", number(&figures["parked_events"])))
@@ -238,6 +244,15 @@ mod tests {
     }
 
     #[test]
+    fn the_lag_is_unknown_if_a_partition_was_not_read() {
+        let group = proto::GetGroupResponse {
+            unread_partitions: [(0, "no leader".to_owned())].into(),
+            ..Default::default()
+        };
+        assert_eq!(lag_texts(&group, &figures(&group)), ["unknown"; 2]);
+    }
+
+    #[test]
     fn a_group_is_green_only_if_no_partition_has_anything_left() {
         let check = |change: fn(&mut proto::GroupPartition), tone, words| {
             let idle = proto::GroupPartition {
@@ -249,7 +264,7 @@ mod tests {
                 ..Default::default()
             };
             change(&mut group.partitions[1]);
-            let shown = state(&group, &figures(&group.partitions));
+            let shown = state(&group, &figures(&group));
             assert_eq!(shown.0.trim(), badge(tone, words).0);
         };
         check(|_| (), Tone::Good, "up to date");

@@ -1,10 +1,11 @@
 //! Benchmark of a group: its workers consume a backlog, or follow a steady load.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use huntlog_client::limits::IN_FLIGHT_BATCHES_PER_SESSION;
 use huntlog_client::{Delivery, Done, NotDone, Notice, WorkerOptions, event, proto};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -241,9 +242,13 @@ async fn measure(
 ) -> Result<Figures, Failure> {
     load.healthy = 0;
     if bench.rate.is_none() {
-        let mut tickets = Vec::new();
+        let mut tickets = VecDeque::new();
         for _ in 0..bench.events.div_ceil(BATCH.into()) {
-            tickets.push(load.append(bench, Duration::ZERO).await?);
+            tickets.push_back(load.append(bench, Duration::ZERO).await?);
+            // The deadlines of further batches would run while they wait in the client.
+            if tickets.len() >= IN_FLIGHT_BATCHES_PER_SESSION {
+                tickets.pop_front().expect("it is not empty").await?;
+            }
         }
         futures::future::try_join_all(tickets).await?;
     }

@@ -36,6 +36,8 @@ pub(crate) struct Call {
 /// An appender that uses new keys, repeats old ones, and sends other events under them.
 pub(crate) struct KeyedAppender {
     state: Mutex<State>,
+    /// The prefix of the keys, in a cluster that other clients use too; otherwise empty.
+    pub(crate) prefix: String,
 }
 
 struct State {
@@ -64,6 +66,7 @@ impl KeyedAppender {
                 batches: Vec::new(),
                 mismatches: BTreeMap::new(),
             }),
+            prefix: String::new(),
         }
     }
 
@@ -97,17 +100,22 @@ impl KeyedAppender {
             false => Op::Append,
         };
         let pending = PendingBatch::invoke(&mut recordings, appends, op);
-        let key = batch.idempotency_key.as_str();
+        let key = format!("{}{}", self.prefix, batch.idempotency_key);
         let response = if batch.expects_empty_hunt {
             let expected = vec![event::expect_no_event(&batch.hunt)];
-            client.append_keyed_expecting(key, events, expected).await
+            client.append_keyed_expecting(&*key, events, expected).await
         } else {
-            client.append_keyed(key, events).await
+            client.append_keyed(&*key, events).await
         };
+        let is_full = |refusal: &Refusal| refusal.reason == ErrorReason::KeysFull;
         match &response {
             Ok(appended) => {
                 let pending = pending.with_duplicate(appended.duplicate);
                 drop(pending.answered(appended.outcomes.as_ref()));
+            }
+            // Other clients' keys can expire, and so make room for a repeat.
+            Err(error) if !self.prefix.is_empty() && refusal_of(error).is_some_and(is_full) => {
+                pending.unknown(error);
             }
             Err(error) if is_final(error) => pending.not_applied(error),
             Err(error) => pending.unknown(error),

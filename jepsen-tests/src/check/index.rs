@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::invariant::{Invariant, Violation};
 use crate::history::{
-    Append, Claim, Event, History, Kind, Op, Open, Process, Read, StaleRead, Who,
+    Append, Claim, Event, History, Kind, Op, Open, Process, Read, StaleRead, UNFINISHED, Who,
 };
 
 /// An operation: an invocation paired with its completion, if any. `op` holds the answer if the
@@ -142,6 +142,8 @@ pub(super) struct Index<'a> {
     pub(super) keys: BTreeMap<&'a str, Key<'a>>,
     pub(super) treasures: BTreeMap<&'a str, Treasure<'a>>,
     pub(super) opens: BTreeMap<&'a str, Vec<Operation<'a, Open>>>,
+    /// The reasons why the run could not finish its final reads.
+    pub(super) unfinished: Vec<&'a str>,
 }
 
 impl<'a> Index<'a> {
@@ -150,6 +152,14 @@ impl<'a> Index<'a> {
         let mut index = Self::default();
         for (invocation, end) in pairs(events) {
             index.add(invocation, end);
+        }
+        for event in events {
+            if let Op::Fault(fault) = &event.op
+                && fault.name == UNFINISHED
+            {
+                let reason = fault.detail.as_deref().unwrap_or("the run is unfinished");
+                index.unfinished.push(reason);
+            }
         }
         for key in index.keys.values_mut() {
             key.seen.sort_by_key(|seen| seen.event);

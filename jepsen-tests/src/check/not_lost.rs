@@ -14,12 +14,15 @@ pub(super) fn check(
     violations: &mut Vec<Violation>,
     insufficient: &mut Vec<String>,
 ) {
+    insufficient.extend(index.unfinished.iter().map(ToString::to_string));
     for (name, key) in &index.keys {
         if key.appends.is_empty() {
             continue;
         }
         in_final_read(name, key, violations, insufficient);
-        in_drained_subscription(name, key, violations, insufficient);
+        if index.unfinished.is_empty() {
+            in_drained_subscription(name, key, violations, insufficient);
+        }
     }
 }
 

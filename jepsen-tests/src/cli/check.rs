@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::ending::{Ending, Failure};
-use crate::check::{Judgement, Minimum, Verdict, judge};
+use crate::check::{Judgement, Minimum, Verdict, Violation, judge};
 use crate::history::History;
 
 /// The number of violations shown. The first ones are enough to find the cause.
@@ -15,7 +15,7 @@ const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The history: JSON lines, as `run` and `sim` write them.
+    /// The history: JSON lines, as docs/internals/testing.md describes them.
     history: PathBuf,
     /// The minimum number of answered operations needed for a verdict.
     #[arg(long, default_value_t = 1)]
@@ -32,9 +32,25 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
         faults: arguments.min_faults,
     };
     let judgement = judge(&history, minimum);
+    refuse_recorded_retries(&history, &judgement.violations)?;
     // An error here means that the reader of the output is gone.
     let _ = print(&judgement, &mut io::stdout().lock());
     Ok(ending(judgement.verdict()))
+}
+
+/// Refuses a history if recorded retries can explain each of its violations.
+fn refuse_recorded_retries(history: &History, violations: &[Violation]) -> Result<(), Failure> {
+    let retries = history.recorded_retries();
+    let is_retry = |index: &u64| retries.contains(index);
+    let is_explained = |violation: &Violation| violation.events.iter().any(is_retry);
+    match violations.first() {
+        Some(first) if violations.iter().all(is_explained) => Err(Failure::usage(format!(
+            "the history seems to record each retry, but one operation must cover all retries of \
+             a batch or a claim. Record `fail` only if none of them was applied; see \
+             docs/internals/testing.md#histories. As recorded, it would break {first}"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn read(path: &Path) -> Result<History, Failure> {

@@ -11,7 +11,7 @@ use huntlog_ids::PARTITIONS_MAX;
 use super::check;
 use super::ending::{Ending, Failure};
 use crate::interrupt::Interrupts;
-use crate::run::{Nemesis, Outcome, Plan, RunError, Summary, Workload, execute};
+use crate::run::{External, Mix, Nemesis, Outcome, Plan, RunError, Summary, Workload, execute};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
@@ -19,8 +19,8 @@ pub(super) struct Arguments {
     #[arg(long, value_enum)]
     workload: Workload,
     /// The faults to inject.
-    #[arg(long, value_enum)]
-    nemesis: Nemesis,
+    #[arg(long, value_enum, required_unless_present = "endpoints")]
+    nemesis: Option<Nemesis>,
     /// The length of the run in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=86_400))]
     time: u64,
@@ -48,6 +48,8 @@ pub(super) struct Arguments {
     /// Makes the nodes require TLS, and gives each node and client a certificate.
     #[arg(long)]
     tls: bool,
+    #[command(flatten, next_help_heading = "Your own cluster")]
+    external: Option<External>,
 }
 
 pub(super) fn partition_count() -> RangedI64ValueParser<u32> {
@@ -62,10 +64,8 @@ fn nodes(text: &str) -> Result<u64, String> {
 }
 
 pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Ending, Failure> {
-    let why_loopback = match arguments.loopback {
-        true => None,
-        false => Plan::namespaces_missing(),
-    };
+    let wants_namespaces = !arguments.loopback && arguments.external.is_none();
+    let why_loopback = wants_namespaces.then(Plan::namespaces_missing).flatten();
     if let Some(why) = &why_loopback {
         // An error here means that nobody reads standard error.
         let _ = writeln!(
@@ -75,7 +75,7 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
     }
     let plan = Plan {
         workload: arguments.workload,
-        nemesis: arguments.nemesis,
+        nemesis: arguments.nemesis.unwrap_or(Nemesis::Mix(Mix::None)),
         time: Duration::from_secs(arguments.time),
         rate: arguments.rate,
         nodes: arguments.workload.nodes(arguments.nodes),
@@ -84,11 +84,15 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
             .seed
             .unwrap_or_else(|| u64::from(rand::random::<u32>())),
         out: arguments.out,
-        namespaces: !arguments.loopback && why_loopback.is_none(),
+        namespaces: wants_namespaces && why_loopback.is_none(),
         tls: arguments.tls,
     };
     let out = plan.out.clone();
-    let summary = execute(plan, interrupts).map_err(failure)?;
+    let summary = match arguments.external {
+        Some(external) => external.execute(plan, interrupts),
+        None => execute(plan, interrupts),
+    }
+    .map_err(failure)?;
     let mut stdout = io::stdout().lock();
     // An error here means that the reader of the output is gone.
     let _ = print(&summary, &mut stdout);
@@ -98,9 +102,11 @@ pub(super) fn run(arguments: Arguments, interrupts: &Interrupts) -> Result<Endin
 
 pub(super) fn failure(error: RunError) -> Failure {
     match error {
-        RunError::Loopback(_) | RunError::Middlebox | RunError::NoRoom | RunError::NotEmpty(_) => {
-            Failure::usage(error)
-        }
+        RunError::Loopback(_)
+        | RunError::Middlebox
+        | RunError::NoRoom
+        | RunError::NotEmpty(_)
+        | RunError::External(_) => Failure::usage(error),
         _ => Failure::failed(error),
     }
 }
@@ -118,6 +124,9 @@ fn print(summary: &Summary, to: &mut impl Write) -> io::Result<()> {
     for finding in &summary.findings {
         writeln!(to, "{finding}")?;
     }
+    for check in &summary.not_run {
+        writeln!(to, "not run: {check}")?;
+    }
     let latency = summary.latency;
     writeln!(
         to,
@@ -127,7 +136,7 @@ fn print(summary: &Summary, to: &mut impl Write) -> io::Result<()> {
     if let Some(gap) = summary.gap {
         writeln!(
             to,
-            "without an acknowledged write while a quorum ran: {} ms at most, from second {:.1} on",
+            "without an acknowledged write, known quorum losses aside: {} ms at most, from second {:.1} on",
             gap.ms, gap.start_s
         )?;
     }

@@ -47,7 +47,9 @@ pub enum LineError {
     OtherOperation(u64),
     #[error("process {0} goes on after an info; a client goes on under a new number")]
     Retired(u64),
-    #[error("value {v} is appended to {key} twice; each value of a key is its own")]
+    #[error(
+        "value {v} is appended to {key} twice; values are unique, and one operation covers all retries"
+    )]
     ValueTwice { key: String, v: u64 },
     /// The nemesis does a client's operation, or a client injects a fault.
     #[error("only the nemesis has faults, and its events are of type info")]
@@ -71,6 +73,9 @@ struct Line {
     value: Value,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// The writer's assurance that a `fail` holds for every request with this value.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    r#final: bool,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -102,31 +107,39 @@ impl History {
     /// number of the first bad line.
     pub fn read(from: impl BufRead) -> Result<Self, HistoryError> {
         let mut order = Order::default();
-        let mut events = Vec::new();
-        for (position, line) in from.lines().enumerate() {
-            let event = parse(&line?).and_then(|event| {
-                order.admit(&event)?;
-                Ok(event)
-            });
-            events.push(event.map_err(|fault| fault.at(position as u64 + 1))?);
+        let mut history = Self::default();
+        for (number, line) in (1..).zip(from.lines()) {
+            let line = line?;
+            let text = line.trim_start_matches('\u{feff}').trim();
+            if text.is_empty() {
+                continue;
+            }
+            let (event, is_final) = parse(text).map_err(|fault| fault.at(number))?;
+            order.admit(&event).map_err(|fault| fault.at(number))?;
+            if event.kind == Kind::Fail && !is_final {
+                history.unmarked_fails.insert(event.index);
+            }
+            history.events.push(event);
         }
-        if events.is_empty() {
+        if history.events.is_empty() {
             return Err(HistoryError::Empty);
         }
-        Ok(Self { events })
+        Ok(history)
     }
 
     /// Writes the history in the format that [`Self::read`] takes.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         for event in &self.events {
-            serde_json::to_writer(&mut to, &line_of(event))?;
+            let is_final = event.kind == Kind::Fail && !self.unmarked_fails.contains(&event.index);
+            serde_json::to_writer(&mut to, &line_of(event, is_final))?;
             to.write_all(b"\n")?;
         }
         to.flush()
     }
 }
 
-fn parse(text: &str) -> Result<Event, LineError> {
+/// Returns the event of a line, and whether it is marked as final.
+fn parse(text: &str) -> Result<(Event, bool), LineError> {
     let line: Line = from_json(serde_json::from_str(text))?;
     let process = match &line.process {
         Value::String(name) if name == "nemesis" => Process::Nemesis,
@@ -149,14 +162,15 @@ fn parse(text: &str) -> Result<Event, LineError> {
         }),
         Process::Client(_) => client_op(&line.f, line.value)?,
     };
-    Ok(Event {
+    let event = Event {
         index: line.index,
         time_ns: line.time,
         process,
         kind,
         op,
         error: line.error,
-    })
+    };
+    Ok((event, line.r#final))
 }
 
 fn client_op(f: &str, json: Value) -> Result<Op, LineError> {
@@ -207,7 +221,10 @@ fn from_json<T>(parsed: serde_json::Result<T>) -> Result<T, LineError> {
     parsed.map_err(|error| {
         let text = error.to_string();
         let words = text.split(" at line ").next().unwrap_or(&text);
-        LineError::Json(words.to_owned())
+        LineError::Json(match error.is_data() {
+            true => words.to_owned(),
+            false => format!("{words}; each line must be one JSON object"),
+        })
     })
 }
 
@@ -233,7 +250,7 @@ impl fmt::Display for Event {
     }
 }
 
-fn line_of(event: &Event) -> Line {
+fn line_of(event: &Event, is_final: bool) -> Line {
     Line {
         index: event.index,
         time: event.time_ns,
@@ -250,6 +267,7 @@ fn line_of(event: &Event) -> Line {
         f: event.op.f().to_owned(),
         value: value_of(&event.op),
         error: event.error.clone(),
+        r#final: is_final,
     }
 }
 

@@ -6,11 +6,15 @@ mod edn;
 mod format;
 mod op;
 mod recorder;
+mod retries;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashSet;
+
 pub use edn::EdnForm;
 pub use format::{HistoryError, LineError};
+pub(crate) use op::UNFINISHED;
 pub use op::{
     Append, Claim, Fault, KEYED_PREFIX, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name,
 };
@@ -56,6 +60,8 @@ pub struct Event {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct History {
     events: Vec<Event>,
+    /// The indexes of the `fail` events that a file does not mark as final.
+    unmarked_fails: HashSet<u64>,
 }
 
 impl History {
@@ -72,7 +78,10 @@ impl History {
                 .admit(event)
                 .map_err(|fault| fault.at(position as u64 + 1))?;
         }
-        Ok(Self { events })
+        Ok(Self {
+            events,
+            ..Self::default()
+        })
     }
 
     #[must_use]

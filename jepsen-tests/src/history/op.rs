@@ -173,6 +173,9 @@ pub enum Phase {
     Stop,
 }
 
+/// The name of the nemesis event which says that a run could not finish its final reads.
+pub(crate) const UNFINISHED: &str = "unfinished";
+
 /// A fault. `name` is the event's `f`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

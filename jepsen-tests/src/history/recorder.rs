@@ -67,6 +67,7 @@ impl Recorder {
     pub fn history(&self) -> History {
         History {
             events: self.state().events.clone(),
+            ..History::default()
         }
     }
 

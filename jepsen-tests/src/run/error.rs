@@ -25,6 +25,9 @@ pub enum RunError {
     NoRoom,
     #[error("{0} is not empty; name a directory that is, or that does not exist")]
     NotEmpty(PathBuf),
+    /// The user's cluster, or the credentials for it, do not allow the run.
+    #[error("the run cannot start: {0}")]
+    External(String),
     #[error(transparent)]
     Network(#[from] NetworkError),
     #[error(transparent)]

@@ -49,9 +49,17 @@ impl Deadlines {
     }
 }
 
-/// Checks that by the deadline every node is ready and has acknowledged an append in each
-/// partition. The appends are sent by a client that knows only that node.
+/// Checks that by the deadline every node is ready and [`writable`].
 pub(super) async fn live(stage: &Stage, cluster: &Cluster, deadline: Instant) -> Vec<Finding> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    let (ready, writes) = tokio::join!(cluster.wait_ready_within(left), writable(stage, deadline));
+    let ready = ready.err().map(|error| Finding::NotLive(error.to_string()));
+    ready.into_iter().chain(writes).collect()
+}
+
+/// Checks that by the deadline every node has acknowledged an append in each partition. The
+/// appends are sent by a client that knows only that node.
+pub(super) async fn writable(stage: &Stage, deadline: Instant) -> Vec<Finding> {
     let nodes = stage.nodes();
     let appends = nodes.iter().map(async |node| {
         let append = |partition| append_before(stage, &node.client, partition, deadline);
@@ -60,10 +68,7 @@ pub(super) async fn live(stage: &Stage, cluster: &Cluster, deadline: Instant) ->
             .err()?;
         Some(format!("after healing, through node {}, {why}", node.id))
     });
-    let left = deadline.saturating_duration_since(Instant::now());
-    let (ready, appended) = tokio::join!(cluster.wait_ready_within(left), join_all(appends));
-    let ready = ready.err().map(|error| error.to_string());
-    let wrong = ready.into_iter().chain(appended.into_iter().flatten());
+    let wrong = join_all(appends).await.into_iter().flatten();
     wrong.map(Finding::NotLive).collect()
 }
 
@@ -76,7 +81,7 @@ pub(super) async fn append_before(
     deadline: Instant,
 ) -> Result<(), String> {
     let mut last = "it does not answer".to_owned();
-    let prefix = format!("probe-{}", stage.value());
+    let prefix = format!("{}probe-{}", stage.target.prefix, stage.value());
     for name in hunts_in(prefix, partition, stage.plan.partitions) {
         match timeout_at(deadline, append(stage, client, &name)).await {
             Ok(Ok(())) => return Ok(()),

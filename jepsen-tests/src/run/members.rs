@@ -174,8 +174,7 @@ impl Replacer {
     /// Turns the clients from the node `old` to `new`, and ends `old` for good. Returns the
     /// findings about it.
     async fn retire(&self, old: u64, new: &NodeAddress) -> Result<Vec<Finding>, String> {
-        let secrets = self.stage.secrets.as_ref();
-        let node = NodeClient::new(new.node_id, &new.client_address, secrets);
+        let node = NodeClient::new(new.node_id, &new.client_address, &self.stage.target);
         self.stage
             .replace_node(old, node.map_err(|e| e.to_string())?);
         let mut cluster = self.cluster.lock().await;

@@ -3,6 +3,7 @@
 mod data;
 mod error;
 pub(crate) mod expected_failures;
+mod external;
 mod faults;
 mod final_checks;
 mod finding;
@@ -16,17 +17,21 @@ mod prepare;
 mod report;
 mod requirements;
 mod stage;
+mod target;
 mod workload;
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_client::{Client, ClientOptions};
+use tokio::runtime::Runtime;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub use error::{RunError, SetupError};
+pub(crate) use external::External;
 pub use faults::{Fault, Mix, Nemesis};
 pub use finding::Finding;
 pub use links::{LinkError, Links};
@@ -45,7 +50,8 @@ use journal::Journal;
 use members::Replacer;
 use nemesis::Injector;
 use prepare::Prepared;
-use stage::{Stage, client_options};
+use stage::Stage;
+use target::Target;
 use workload::Load;
 
 /// The time-out for a membership change, which waits for disks and possibly for dead
@@ -77,13 +83,7 @@ pub fn execute(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunError>
 fn on_own_thread(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunError> {
     // A signal may have arrived during the requirements check, which cannot be interrupted.
     interrupts.check()?;
-    fs::create_dir_all(&plan.out)
-        .map_err(RunError::io(format!("making {}", plan.out.display())))?;
-    let mut entries =
-        fs::read_dir(&plan.out).map_err(RunError::io(format!("reading {}", plan.out.display())))?;
-    if entries.next().is_some() {
-        return Err(RunError::NotEmpty(plan.out));
-    }
+    create_empty(&plan.out)?;
     let _data = NodeData::under(plan.out.clone());
     LoopDisk::remove_leftovers();
     Network::remove_leftovers();
@@ -95,11 +95,7 @@ fn on_own_thread(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunErro
     if let Some(network) = &network {
         network.enter()?;
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .map_err(RunError::io("starting the runtime"))?;
+    let runtime = runtime()?;
     let result = runtime.block_on(async {
         tokio::select! {
             biased;
@@ -110,6 +106,24 @@ fn on_own_thread(plan: Plan, interrupts: &Interrupts) -> Result<Summary, RunErro
     // Shut down the remaining tasks, so that they release the nodes, disks and network.
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
+}
+
+fn create_empty(out: &Path) -> Result<(), RunError> {
+    let shown = out.display();
+    fs::create_dir_all(out).map_err(RunError::io(format!("making {shown}")))?;
+    let mut entries = fs::read_dir(out).map_err(RunError::io(format!("reading {shown}")))?;
+    match entries.next() {
+        Some(_) => Err(RunError::NotEmpty(out.to_owned())),
+        None => Ok(()),
+    }
+}
+
+fn runtime() -> Result<Runtime, RunError> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .map_err(RunError::io("starting the runtime"))
 }
 
 async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunError> {
@@ -125,9 +139,7 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
     } = prepare::prepare(&plan, network)?;
     cluster.start_all()?;
     cluster.wait_ready().await?;
-    let nodes = cluster.nodes().iter().map(crate::node::NodeProcess::spec);
-    let nodes: Vec<(u64, String)> = nodes.map(|spec| (spec.id, spec.client_address())).collect();
-    let stage = Stage::new(plan.clone(), &nodes, cluster.secrets(), started)?;
+    let stage = Stage::new(plan.clone(), Target::of(&cluster), started)?;
     let mut load = Load::start(&stage).await?;
     let cluster = Arc::new(Mutex::new(cluster));
     let expected_failures = Arc::new(ExpectedFailures::default());
@@ -177,12 +189,22 @@ async fn perform(plan: Plan, network: Option<Network>) -> Result<Summary, RunErr
             findings.extend(final_checks::unexpected_failures(node, &expected_failures));
         }
     }
+    conclude(&stage, findings, &[])
+}
+
+/// Judges the run, and writes its results.
+fn conclude(
+    stage: &Stage,
+    mut findings: Vec<Finding>,
+    not_run: &[&'static str],
+) -> Result<Summary, RunError> {
+    let plan = &stage.plan;
     findings.extend(stage.wrong_answers());
     let history = stage.recorder.history();
     let mut judgement = judge(&history, plan.minimum());
     let lacking = plan.lacking(&judgement.counts);
     judgement.insufficient.extend(lacking);
-    let summary = Summary::new(&plan, &history, judgement, findings);
+    let summary = Summary::new(plan, &history, judgement, findings, not_run);
     report::write(&plan.out, &summary, &history)?;
     Ok(summary)
 }
@@ -194,7 +216,7 @@ fn replacer(stage: &Arc<Stage>, injector: &Injector) -> Result<Option<Replacer>,
     let options = ClientOptions {
         timeout: MEMBER_ANSWER_TIMEOUT * 2,
         answer_timeout: MEMBER_ANSWER_TIMEOUT,
-        ..client_options(stage.secrets.as_ref())
+        ..stage.target.options.clone()
     };
     Ok(Some(Replacer {
         client: Client::connect(stage.client.known_nodes(), options)?,

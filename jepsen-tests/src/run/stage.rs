@@ -12,14 +12,17 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
-use tonic::Status;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 
 use super::finding::Finding;
 use super::plan::Plan;
+use super::target::Target;
 use crate::answers::{fault_of_append, fault_of_call, fault_of_status};
 use crate::history::Recorder;
-use crate::secrets::{Secrets, dial_tls};
+use crate::secrets::dial_tls;
 
 /// The time-out of an append, including retries. It outlasts every fault that leaves the quorum
 /// intact, so that most retried appends get an answer.
@@ -32,14 +35,6 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// the cause.
 const FAULTS: usize = 20;
 
-/// Returns the default options of a client, with a certificate if the cluster has `secrets`.
-pub(super) fn client_options(secrets: Option<&Secrets>) -> ClientOptions {
-    ClientOptions {
-        tls: secrets.map(|secrets| secrets.tls(Some("root"))),
-        ..ClientOptions::default()
-    }
-}
-
 /// The connections to a single node, for requests that this node itself has to answer.
 #[derive(Debug)]
 pub(crate) struct NodeClient {
@@ -47,20 +42,17 @@ pub(crate) struct NodeClient {
     /// The client library, which uses only this node.
     pub(crate) client: Client,
     channel: Channel,
+    authorization: Option<AsciiMetadataValue>,
 }
 
 impl NodeClient {
-    pub(crate) fn new(
-        id: u64,
-        address: &str,
-        secrets: Option<&Secrets>,
-    ) -> Result<Self, ConfigError> {
+    pub(crate) fn new(id: u64, address: &str, target: &Target) -> Result<Self, ConfigError> {
         let options = ClientOptions {
             timeout: NODE_TIMEOUT,
             connect_timeout: Duration::from_secs(1),
             answer_timeout: NODE_TIMEOUT,
             follow_leader: false,
-            ..client_options(secrets)
+            ..target.options.clone()
         };
         let client = Client::connect([address], options)?;
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -70,7 +62,7 @@ impl NodeClient {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2));
-        let channel = match secrets.map(|secrets| secrets.connector(Some("root"))) {
+        let channel = match target.connector.clone() {
             Some(connector) => {
                 endpoint.connect_with_connector_lazy(tower::service_fn(move |uri| {
                     dial_tls(uri, connector.clone())
@@ -82,12 +74,20 @@ impl NodeClient {
             id,
             client,
             channel,
+            authorization: target.authorization.clone(),
         })
     }
 
     /// The node's event service, without the library's retries.
-    pub(crate) fn events(&self) -> EventServiceClient<Channel> {
-        EventServiceClient::new(self.channel.clone())
+    pub(crate) fn events(
+        &self,
+    ) -> EventServiceClient<InterceptedService<Channel, impl Interceptor>> {
+        EventServiceClient::with_interceptor(self.channel.clone(), |mut request: Request<()>| {
+            if let Some(token) = self.authorization.clone() {
+                request.metadata_mut().insert("authorization", token);
+            }
+            Ok(request)
+        })
     }
 }
 
@@ -97,8 +97,7 @@ pub(crate) struct Stage {
     pub(crate) recorder: Arc<Recorder>,
     pub(crate) client: Client,
     pub(crate) plan: Plan,
-    /// The cluster's CA, in a run over TLS.
-    pub(crate) secrets: Option<Secrets>,
+    pub(crate) target: Target,
     nodes: RwLock<Vec<Arc<NodeClient>>>,
     next_value: AtomicU64,
     /// The distinct contract violations found in answers.
@@ -109,28 +108,28 @@ pub(crate) struct Stage {
 impl Stage {
     pub(crate) fn new(
         plan: Plan,
-        nodes: &[(u64, String)],
-        secrets: Option<&Secrets>,
+        target: Target,
         started: Instant,
     ) -> Result<Arc<Self>, ConfigError> {
         let options = ClientOptions {
             timeout: APPEND_TIMEOUT,
             answer_timeout: Duration::from_secs(2),
-            ..client_options(secrets)
+            ..target.options.clone()
         };
+        let nodes = &target.nodes;
         Ok(Arc::new(Self {
             recorder: Recorder::new(move || {
                 u64::try_from(started.elapsed().as_nanos()).unwrap_or(u64::MAX)
             }),
             client: Client::connect(nodes.iter().map(|(_, address)| address), options)?,
             plan,
-            secrets: secrets.cloned(),
             nodes: RwLock::new(
                 nodes
                     .iter()
-                    .map(|(id, address)| NodeClient::new(*id, address, secrets).map(Arc::new))
+                    .map(|(id, address)| NodeClient::new(*id, address, &target).map(Arc::new))
                     .collect::<Result<_, _>>()?,
             ),
+            target,
             next_value: AtomicU64::new(1),
             faults: Mutex::default(),
             stop: watch::Sender::new(false),

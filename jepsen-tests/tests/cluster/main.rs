@@ -14,6 +14,7 @@ mod erasure;
 mod erasure_cli;
 mod expansive;
 mod export;
+mod external_runs;
 mod failover;
 mod foreign_nodes;
 mod forks;

@@ -1,6 +1,7 @@
 //! The tests of the whole system that need neither root nor a system tool.
 
 mod failover;
+mod histories;
 mod manual;
 mod references;
 #[path = "../cluster/support/repository.rs"]

@@ -10,9 +10,9 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::super::target::Target;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::metrics::gauge;
-use crate::secrets::Secrets;
 
 /// The polling interval. Nothing signals when a fault takes effect.
 const POLL: Duration = Duration::from_millis(50);
@@ -81,7 +81,7 @@ impl Injector {
             return false;
         };
         // A node that does not answer shows no effect.
-        let metrics = timeout(ANSWER_LIMIT, metrics(&address, self.stage.secrets.as_ref())).await;
+        let metrics = timeout(ANSWER_LIMIT, metrics(&address, &self.stage.target)).await;
         let metrics = metrics.ok().and_then(Result::ok).unwrap_or_default();
         gauge(&metrics, SKEW)
             .is_some_and(|seconds| (seconds - f64::from(by_seconds)).abs() <= SKEW_SLACK_SECONDS)
@@ -89,12 +89,12 @@ impl Injector {
 }
 
 /// Reads a node's metrics as text.
-async fn metrics(address: &str, secrets: Option<&Secrets>) -> io::Result<String> {
+async fn metrics(address: &str, target: &Target) -> io::Result<String> {
     let stream = TcpStream::connect(address).await?;
-    let Some(secrets) = secrets else {
+    let Some(connector) = &target.connector else {
         return request_metrics(stream, address).await;
     };
-    let mut config = secrets.connector(Some("root")).config().clone();
+    let mut config = connector.config().clone();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let host = stream.peer_addr()?.ip().into();
     let connecting = TlsConnector::from(Arc::new(config)).connect(host, stream);

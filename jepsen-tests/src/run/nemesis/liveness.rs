@@ -8,7 +8,6 @@ use rand::RngExt as _;
 use tokio::time::{Instant, sleep_until};
 
 use super::super::finding::Finding;
-use super::super::stage::client_options;
 use super::injector::{FaultError, Hold, Injected, Injector};
 use crate::liveness::{Graph, Probe, Transfer};
 use crate::network::{Network, NetworkError, Rule};
@@ -105,7 +104,7 @@ impl Injector {
         let hunt = hunts.next().expect("every partition has slots");
         let options = || ClientOptions {
             partition: self.partition,
-            ..client_options(self.stage.secrets.as_ref())
+            ..self.stage.target.options.clone()
         };
         // The cluster may still be recovering from the previous fault.
         let probe = Probe::open(&nodes, hunt, options).await;

@@ -54,6 +54,8 @@ pub struct Summary {
     pub judgement: Judgement,
     /// The findings that the history does not show.
     pub findings: Vec<Finding>,
+    /// The checks that were left out, because the harness did not start the nodes.
+    pub not_run: Vec<&'static str>,
     pub latency: Latency,
     /// The longest time without an acknowledged write while a quorum of nodes ran.
     pub gap: Option<Gap>,
@@ -71,6 +73,7 @@ impl Summary {
         history: &History,
         judgement: Judgement,
         findings: Vec<Finding>,
+        not_run: &[&'static str],
     ) -> Self {
         let harness = |finding: &Finding| matches!(finding, Finding::Harness(_));
         let outcome = match judgement.verdict() {
@@ -102,6 +105,7 @@ impl Summary {
             minimum_of_kinds: plan.minimum_of_kinds(),
             judgement,
             findings,
+            not_run: not_run.to_vec(),
             latency: timeline::latency(history),
             gap: timeline::gap(history, plan.partitions, ends_quorum),
             recovery: Spread::of(windows.iter().map(|window| window.recovery_ms)),

@@ -32,8 +32,27 @@ fn write(page: &mut String, summary: &Summary, svg: &str) -> std::fmt::Result {
     write!(
         page,
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{workload} under {nemesis}</title>\
-         <style>{STYLE}</style><h1>{workload} under {nemesis}: <span class=\"{class}\">{outcome}</span></h1>\
-         <p>{} nodes {}, {} operations a second offered for {} s, seed {}. Repeat with<br>\
+         <style>{STYLE}</style><h1>{workload} under {nemesis}: <span class=\"{class}\">{outcome}</span></h1>"
+    )?;
+    for check in &summary.not_run {
+        write!(page, "<p>Not run: {check}.</p>")?;
+    }
+    if summary.not_run.is_empty() {
+        own_cluster(page, summary)?;
+    }
+    page.push_str(svg);
+    wrong(page, summary)?;
+    operations(page, summary)?;
+    faults(page, summary)?;
+    page.push_str("</html>\n");
+    Ok(())
+}
+
+fn own_cluster(page: &mut String, summary: &Summary) -> std::fmt::Result {
+    let (workload, nemesis) = (name_of(&summary.workload), name_of(&summary.nemesis));
+    write!(
+        page,
+        "<p>{} nodes {}, {} operations a second offered for {} s, seed {}. Repeat with<br>\
          <code>huntlog-jepsen run --workload {workload} --nemesis {nemesis} --nodes {} --partitions {} --rate {} --time {} --seed {}{}{} --out DIR</code></p>",
         summary.nodes,
         if summary.namespaces {
@@ -55,13 +74,7 @@ fn write(page: &mut String, summary: &Summary, svg: &str) -> std::fmt::Result {
             " --loopback"
         },
         if summary.tls { " --tls" } else { "" },
-    )?;
-    page.push_str(svg);
-    wrong(page, summary)?;
-    operations(page, summary)?;
-    faults(page, summary)?;
-    page.push_str("</html>\n");
-    Ok(())
+    )
 }
 
 fn wrong(page: &mut String, summary: &Summary) -> std::fmt::Result {

@@ -90,13 +90,13 @@ fn setup(hunt: &str) -> Vec<Event> {
 
 impl Claims {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
-        let partitions = stage.plan.partitions;
+        let (prefix, partitions) = (&stage.target.prefix, stage.plan.partitions);
         let groups = workers(rate).div_ceil(PLAYERS).next_multiple_of(partitions);
         let claims = usize::try_from(stage.enough_ops(rate)).unwrap_or(usize::MAX);
         let hunts = claims / (TREASURES * (PLAYERS * groups) as usize) + 1;
         let group = |group: u32| Group {
             hunts: Arc::new(
-                hunts_in(format!("c{group}"), group % partitions, partitions)
+                hunts_in(format!("{prefix}c{group}"), group % partitions, partitions)
                     .take(hunts)
                     .collect(),
             ),
@@ -113,7 +113,8 @@ impl Claims {
         stage: &Arc<Stage>,
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
-        let session = stage.client.session("setup-claim").await?;
+        let prefix = &stage.target.prefix;
+        let session = stage.client.session(&format!("{prefix}setup")).await?;
         for hunts in self.groups.iter().flat_map(|group| group.hunts.chunks(20)) {
             let events = hunts.iter().flat_map(|hunt| setup(hunt)).collect();
             session.append_batch(events).await?.await?;
@@ -126,7 +127,7 @@ impl Claims {
                     stage: Arc::clone(stage),
                     client: stage.recorder.client(),
                     random: stage.random(&format!("claim-{number}-{player}")),
-                    name: format!("claimant-{number}-{player}"),
+                    name: format!("{prefix}claimant-{number}-{player}"),
                     openings: 0,
                     session: None,
                 };

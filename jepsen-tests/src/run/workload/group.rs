@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::super::finding::Finding;
-use super::super::stage::{Stage, client_options};
+use super::super::stage::Stage;
 use crate::groups::Scenario;
 
 const WORKERS: u64 = 3;
@@ -40,7 +40,7 @@ impl GroupLoad {
             let connect = move || {
                 let options = ClientOptions {
                     timeout: Duration::from_secs(5),
-                    ..client_options(stage.secrets.as_ref())
+                    ..stage.target.options.clone()
                 };
                 Client::connect(stage.client.known_nodes(), options)
                     .expect("the stage's client has these")

@@ -19,6 +19,8 @@ pub(super) const PADDING_BYTES: usize = 56;
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(crate) name: String,
+    /// The partition offset at which a read of the whole key starts.
+    first_offset: u64,
     state: Mutex<KeyState>,
 }
 
@@ -33,9 +35,10 @@ struct KeyState {
 }
 
 impl Key {
-    pub(super) fn new(name: String) -> Self {
+    pub(super) fn new(name: String, first_offset: u64) -> Self {
         Self {
             name,
+            first_offset,
             state: Mutex::default(),
         }
     }
@@ -69,7 +72,7 @@ impl Key {
 
     fn read_request(&self, from: Option<EntryPosition>, consistency: Option<Level>) -> ReadRequest {
         ReadRequest {
-            from_offset: from.map_or(0, |place| place.in_partition),
+            from_offset: from.map_or(self.first_offset, |place| place.in_partition),
             filter: Some(self.filter()),
             consistency: Some(Consistency { level: consistency }),
             ..ReadRequest::default()
@@ -132,7 +135,7 @@ impl Key {
         };
         let open = client.invoke(Op::StaleRead(op.clone()));
         let stale = Level::Stale(Stale {
-            min_offset: known.map_or(0, |place| place.in_partition + 1),
+            min_offset: known.map_or(self.first_offset, |place| place.in_partition + 1),
         });
         match collect(&node.client, self.read_request(from, Some(stale))).await {
             Ok(events) => {
@@ -151,7 +154,7 @@ impl Key {
 
     /// Continues the key's subscription on this node.
     pub(super) fn subscription(&self, node: &Client) -> Subscription {
-        let start = Start::Offset(self.state().subscribed);
+        let start = Start::Offset(self.state().subscribed.max(self.first_offset));
         node.subscribe(start, Some(self.filter()))
     }
 

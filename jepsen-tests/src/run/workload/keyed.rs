@@ -13,7 +13,8 @@ use crate::keyed::KeyedAppender;
 /// Runs the appender `name`. It uses the run's common client, and those of single nodes.
 pub(super) async fn run(stage: Arc<Stage>, name: String, lane: Arc<Lane>, mut pace: Pace) {
     let mut random = stage.random(&name);
-    let appender = KeyedAppender::new(random.random());
+    let mut appender = KeyedAppender::new(random.random());
+    appender.prefix.clone_from(&stage.target.prefix);
     while pace.next(&stage).await {
         let Some(hunt) = lane.next(1) else {
             return;

@@ -10,6 +10,7 @@ use huntlog_client::event;
 
 use super::super::error::SetupError;
 use super::super::stage::Stage;
+use super::super::target::Target;
 use super::clients::Clients;
 use super::key::Key;
 use crate::values::{definition, hunts_in};
@@ -41,16 +42,19 @@ pub(crate) struct Lane {
 impl Keys {
     /// Creates enough keys for `ops` operations. At least `lanes` keys are in use at a time,
     /// equally many in each partition.
-    pub(super) fn new(prefix: &str, lanes: u32, partitions: u32, ops: u64) -> Self {
+    pub(super) fn new(stem: &str, lanes: u32, target: &Target, ops: u64) -> Self {
+        let partitions = target.partitions();
         let lanes = lanes.next_multiple_of(partitions);
         let per_lane =
             usize::try_from(ops / u64::from(lanes)).unwrap_or(usize::MAX) / OPS_PER_KEY + 2;
         let lane = |lane: u32| {
             let partition = lane % partitions;
-            let names = hunts_in(format!("{prefix}{lane}"), partition, partitions).take(per_lane);
+            let prefix = format!("{}{stem}{lane}", target.prefix);
+            let key = |name| Arc::new(Key::new(name, target.first_offsets[partition as usize]));
+            let names = hunts_in(prefix, partition, partitions).take(per_lane);
             Arc::new(Lane {
                 partition,
-                keys: names.map(|name| Arc::new(Key::new(name))).collect(),
+                keys: names.map(key).collect(),
                 used: AtomicUsize::new(0),
             })
         };
@@ -75,7 +79,7 @@ impl Keys {
         clients: &mut Clients,
     ) -> Result<(), SetupError> {
         let first = &self.lanes[0].keys[0].name;
-        let setup = stage.client.session(&format!("setup-{first}")).await?;
+        let setup = stage.client.session(&format!("{first}-setup")).await?;
         for keys in self
             .lanes
             .iter()
@@ -159,7 +163,11 @@ mod tests {
 
     #[test]
     fn a_key_ends_with_the_batch_that_fills_it() {
-        let keys = Keys::new("h", 1, 1, 10);
+        let target = Target {
+            first_offsets: vec![0],
+            ..Target::default()
+        };
+        let keys = Keys::new("h", 1, &target, 10);
         let lane = keys.lane(0);
         let next = |count| lane.next(count).map(|key| key.name.clone());
         for _ in 0..OPS_PER_KEY / 16 - 1 {

@@ -43,7 +43,7 @@ pub(super) struct Log {
 impl Log {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
         Self {
-            keys: Keys::new("h", LANES, stage.plan.partitions, stage.enough_ops(rate)),
+            keys: Keys::new("h", LANES, &stage.target, stage.enough_ops(rate)),
             rate,
         }
     }
@@ -66,7 +66,7 @@ impl Log {
                 stage: Arc::clone(stage),
                 clients: (0..BATCH_MAX).map(|_| stage.recorder.client()).collect(),
                 random: stage.random(&format!("log-{number}")),
-                name: format!("p{number}"),
+                name: format!("{}p{number}", stage.target.prefix),
                 partition: lane.partition,
                 routes,
                 newest: Arc::clone(&newest),

@@ -38,7 +38,7 @@ pub(super) struct Sessions {
 impl Sessions {
     pub(super) fn new(stage: &Stage, rate: u32) -> Self {
         Self {
-            keys: Keys::new("s", LANES, stage.plan.partitions, stage.enough_ops(rate)),
+            keys: Keys::new("s", LANES, &stage.target, stage.enough_ops(rate)),
             rate,
         }
     }
@@ -61,7 +61,7 @@ impl Sessions {
                 stage: Arc::clone(stage),
                 client: stage.recorder.client(),
                 random: stage.random(&format!("session-{number}")),
-                session: format!("shared-{}", number / per_name),
+                session: format!("{}shared-{}", stage.target.prefix, number / per_name),
                 partition: lane.partition,
             };
             let name = format!("program {number} of {}", program.session);

@@ -50,7 +50,7 @@ impl Callers {
     }
 
     /// Starts three nodes. `leader` and `follower` are those of partition 0, and stay so.
-    pub(super) async fn start_partitioned(partitions: u32, identities: Identities<'_>) -> Self {
+    pub(crate) async fn start_partitioned(partitions: u32, identities: Identities<'_>) -> Self {
         let mut cluster = prepare(3, partitions, STEADY);
         for node in cluster.nodes_mut() {
             node.set_env("HUNTLOG_CLUSTER__BALANCE_AFTER_SECONDS", "0");

@@ -11,7 +11,7 @@ use std::pin::pin;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use huntlog_proto::v1::{ErrorReason, PartitionStatus, Role};
+use huntlog_proto::v1::{ErrorReason, GetStatusResponse, Role};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -37,14 +37,12 @@ pub(super) struct Suspects {
 struct QueriedNode {
     /// The time of the first query since the last response.
     silent_since: Option<Instant>,
-    replicas: Vec<PartitionStatus>,
-    /// The first term that the node has reported, by partition.
-    first_terms: BTreeMap<u32, u64>,
+    status: GetStatusResponse,
 }
 
 impl Cluster {
     /// Awaits a `response` from `address`. Once it is `due`, gives up if another node leads, and
-    /// either has just been elected or this one is silent. The request must be safe to repeat.
+    /// this one is silent to the client or to that leader. The request must be safe to repeat.
     pub(crate) async fn unless_replaced<T>(
         &self,
         partition: u32,
@@ -103,7 +101,7 @@ impl Cluster {
                 // Queries take only a small share of a slow link, or of a busy node's time.
                 let took = asked.elapsed();
                 let pause = (4 * took).clamp(pause_min, limits::PING_INTERVAL);
-                self.end_query(&address, status.partitions);
+                self.end_query(&address, status);
                 // The second pass finds a suspect that was first asked together with this node.
                 for _ in 0..2 {
                     self.judge_suspects(&address, took + pause / 2);
@@ -130,49 +128,46 @@ impl Cluster {
         Some(now)
     }
 
-    fn end_query(&self, address: &Arc<str>, replicas: Vec<PartitionStatus>) {
+    fn end_query(&self, address: &Arc<str>, status: GetStatusResponse) {
         let mut suspects = self.suspects();
-        for replica in replicas.iter().filter(|replica| replica.leader_id != 0) {
+        for replica in status.partitions.iter().filter(|it| it.leader_id != 0) {
             let newest = suspects.terms.entry(replica.partition).or_default();
             *newest = replica.term.max(*newest);
         }
         let node = suspects.nodes.entry(Arc::clone(address)).or_default();
-        for replica in &replicas {
-            node.first_terms
-                .entry(replica.partition)
-                .or_insert(replica.term);
-        }
-        (node.silent_since, node.replicas) = (None, replicas);
+        (node.silent_since, node.status) = (None, status);
     }
 
     /// Moves late requests to the node at `address`, in the partitions that it leads.
     fn judge_suspects(&self, address: &str, silence_max: Duration) {
         let suspects = self.suspects();
         for ((partition, suspect), waiting) in &suspects.requests {
-            let led = suspects.nodes[address].replicas.iter().find(|it| {
+            let led = suspects.nodes[address].status.partitions.iter().find(|it| {
                 let is_newest = suspects.terms.get(partition) == Some(&it.term);
                 it.partition == *partition && it.role() == Role::Leader && is_newest
             });
             let Some(led) = led else { continue };
+            let member = |id: u64| led.members.iter().find(|member| member.node_id == id);
             // An endpoint can be a second address of the leader.
-            let leader = led.members.iter().find(|it| it.node_id == led.leader_id);
-            let advertised = leader.map_or(address, |leader| &leader.client_address);
+            let advertised = member(led.leader_id).map_or(address, |it| &it.client_address);
             if waiting.is_closed() || [address, advertised].contains(&&**suspect) {
                 continue;
             }
             let node = suspects.nodes.get(suspect);
             let silence = node.and_then(|node| Some(node.silent_since?.elapsed()));
             let is_silent = silence >= Some(silence_max);
-            let term = node.and_then(|node| node.first_terms.get(partition));
-            let is_replaced = is_silent || term.is_some_and(|term| *term < led.term);
+            let is_cut_off = node
+                .and_then(|node| member(node.status.node_id))
+                .filter(|member| member.node_id != led.leader_id)
+                .is_some_and(|member| member.since_contact.is_none_or(|ago| ago.seconds > 0));
             if is_silent {
                 self.failed(suspect);
             }
-            if is_replaced || address == advertised {
+            if is_silent || is_cut_off || address == advertised {
                 self.succeeded(address);
                 self.report_leader(*partition, address);
             }
-            if is_replaced {
+            if is_silent || is_cut_off {
                 waiting.send_replace(());
             }
         }

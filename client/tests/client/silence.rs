@@ -99,7 +99,7 @@ async fn a_slow_leader_gets_no_repeats_and_all_requests_share_the_queries() {
 }
 
 #[tokio::test]
-async fn a_request_leaves_a_deposed_leader_that_still_reports_its_status() {
+async fn a_request_leaves_a_node_that_the_client_reaches_but_the_new_leader_does_not() {
     let peers = Peers::start(3);
     let client = introduced_client(&peers).await;
     peers.change(|state| state.hold = true);

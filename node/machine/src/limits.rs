@@ -227,11 +227,12 @@ pub const CHANGED_ANSWERS_PER_CLUE_MAX: usize = 1_024;
 /// The number of answers, over all clues of a hunt, beyond which no change may add any.
 pub const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
 
-/// The most changes that one request about the past reads: a few seconds of one core.
-pub const FOLD_CHANGES_MAX: u64 = 2_000_000;
+/// The most changes that one request about the past reads: some minutes of one core.
+pub const FOLD_CHANGES_MAX: u64 = 100_000_000;
 
-/// The most memory of a hunt that is folded.
-pub const FOLD_STATE_BYTES_MAX: u64 = 32 << 20;
+/// The most memory of a hunt that is folded. 10,000 players with 100 solves each take 73 MiB, and
+/// twice as much during a freeze.
+pub const FOLD_STATE_BYTES_MAX: u64 = 192 << 20;
 
 /// The number of changes after which a fold looks whether its caller is still there.
 pub const FOLD_CHANGES_PER_POLL: u64 = 64;

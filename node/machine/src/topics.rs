@@ -63,6 +63,10 @@ impl Topics {
         self.first_index.is_some_and(|first| first <= log_index)
     }
 
+    pub(crate) fn of_kind(&self, kind: EventType) -> Option<&EntryIndex> {
+        self.entries.get(&kind.number())
+    }
+
     pub(crate) fn of_effect(&self, kind: EffectType) -> EntryIndex {
         let entries = self.entries.get(&(FIRST_EFFECT + kind.number()));
         entries.cloned().unwrap_or_default()

@@ -146,7 +146,7 @@ impl Hunt {
                     }
                 };
                 if reranks_wins {
-                    // The next what-if has to look for wins that are still to be reported.
+                    // The what-ifs of release 0.12.0 look for unreported wins only after this mark.
                     self.mark_amended();
                     won = self
                         .win_by(event.player, clue)

@@ -9,8 +9,8 @@ use crate::limits::{CHECKPOINT_BYTES_PER_CHANGE, CHECKPOINT_CHANGES_MIN};
 use crate::reject::Rejection;
 use crate::ruling::EncodedRuling;
 use crate::{
-    DecodeError, EventRef, Hunt, HuntDefinition, KindRef, LEVEL_AMENDMENTS, Limits, Ruling,
-    Timestamp,
+    DecodeError, EventRef, EventType, Hunt, HuntDefinition, KindRef, LEVEL_AMENDMENTS, Limits,
+    Ruling, Timestamp,
 };
 
 /// A hunt between two entries. It is derived data: losing it only makes a fold longer.
@@ -50,6 +50,13 @@ impl Folded {
     pub(super) fn of(hunt: Hunt) -> Self {
         Self {
             size_bytes: hunt.size_bytes(),
+            ..Self::unmeasured(hunt)
+        }
+    }
+
+    /// Does not visit every player, as [`Self::of`] does.
+    pub(super) fn unmeasured(hunt: Hunt) -> Self {
+        Self {
             hunt: Some(hunt),
             ..Self::default()
         }
@@ -85,8 +92,28 @@ impl Folded {
         if let KindRef::PlayerRegistered { display_name, .. } = event.kind {
             self.size_bytes += (PLAYER_BYTES + event.player.len() + display_name.len()) as u64;
         }
+        if event.kind.event_type() == EventType::ScoreboardFrozen {
+            self.size_bytes = hunt.size_bytes();
+        }
         Ok(Effects::decode(&self.effects, EventNames::of(&event.kind))
             .expect("it has just been encoded"))
+    }
+
+    /// Applies an accepted change as it was recorded.
+    pub(super) fn repeat(
+        &mut self,
+        change: &Change<'_>,
+        at: Position,
+        limits: &Limits,
+    ) -> Result<(), DecodeError> {
+        if let (KindRef::HuntCreated(definition), None) = (change.event.kind, &self.hunt) {
+            *self = Self::created(change.event.hunt, definition.decode()?, at)?;
+            return Ok(());
+        }
+        let applied = self.apply(&change.event, at, limits);
+        applied.map(drop).map_err(|_| DecodeError::Contradiction {
+            what: "recorded outcome",
+        })
     }
 
     /// Applies a ruling that is in no log.
@@ -186,10 +213,7 @@ impl<A: Archive> Past<A> {
             unsaved: 0,
         };
         if self.concerned(point.next_index, false).next().is_none() {
-            let present = Folded {
-                hunt: Some(self.hunt.without_indexes()),
-                ..Folded::default()
-            };
+            let present = Folded::unmeasured(self.hunt.without_indexes());
             return Ok(fold(Origin::Present, self.present.next_index, present));
         }
 
@@ -251,7 +275,7 @@ impl<A: Archive> Past<A> {
         let range = (fold.next_index, point.last_index());
         let mut step = Step {
             fold,
-            end_offset: point.end_offset,
+            point,
             observe,
             is_stopped: false,
         };
@@ -276,7 +300,7 @@ impl<A: Archive> Past<A> {
 /// One call of [`Past::advance`].
 struct Step<'f, O> {
     fold: &'f mut Fold,
-    end_offset: u64,
+    point: Point,
     observe: O,
     is_stopped: bool,
 }
@@ -297,21 +321,14 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
         if change.rejected.is_some() || planted!(ClockLeftOutOfFold) && change.is_of_clock {
             return Ok(ControlFlow::Continue(()));
         }
-        if change.offset >= self.end_offset {
+        if change.offset >= self.point.end_offset {
             return Ok(ControlFlow::Break(()));
         }
         self.fold.next_offset = change.offset + 1;
 
         let at = past.position(change);
         let folded = &mut self.fold.folded;
-        if let (KindRef::HuntCreated(definition), None) = (change.event.kind, &folded.hunt) {
-            *folded = Folded::created(change.event.hunt, definition.decode()?, at)?;
-        } else {
-            let applied = folded.apply(&change.event, at, &past.limits);
-            applied.map_err(|_| DecodeError::Contradiction {
-                what: "recorded outcome",
-            })?;
-        }
+        folded.repeat(change, at, &past.limits)?;
         let effects = Effects::decode(&folded.effects, EventNames::of(&change.event.kind))?;
         let flow = (self.observe)(folded.hunt(), change, effects);
         self.is_stopped = flow.is_break();
@@ -322,6 +339,8 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
         self.fold.next_index = log_index + 1;
         if self.fold.unsaved >= self.fold.folded.changes_per_checkpoint() {
             self.fold.save(&mut past.archive);
+            let ppm = past.progress_ppm(log_index, self.point);
+            past.archive.note_progress(ppm);
         }
     }
 

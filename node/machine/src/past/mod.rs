@@ -9,26 +9,36 @@
 //! | `moment` | from an offset, a revision or a time to a point in the log |
 //! | `fold` | the state at a point |
 //! | `settings` | the answers, points and attempts that amendments make hold from the start |
+//! | `survey` | the organisers' events that affect how earlier play is judged |
 //! | `world` | the recorded events under one definition |
-//! | `what_if` | the differences between two definitions |
+//! | `comparison` | two worlds in step, which can go on to later events |
+//! | `outcomes` | the events that the two worlds judge differently |
+//! | `difference` | the corrections that each player needs |
+//! | `what_if` | the result of a comparison |
 //! | `amendment` | the rulings that bring a what-if about |
 //! | `redefinition` | the players whose open clues or wins a new definition changes |
 //! | `refusal` | the changes that no rulings bring about |
 
 mod amendment;
+mod comparison;
+mod difference;
 mod fold;
 mod moment;
+mod outcomes;
 mod redefinition;
 mod refusal;
 mod settings;
+mod survey;
 mod what_if;
 mod world;
 
 pub use amendment::{Amendment, Caveat};
+pub use comparison::Comparison;
 pub use fold::{Checkpoint, Fold, Origin};
 pub use moment::{Moment, Point};
+pub use outcomes::{ChangedOutcome, Verdict};
 pub use settings::{Question, Setting};
-pub use what_if::{ChangedOutcome, Place, RankChange, Verdict, WhatIf};
+pub use what_if::{Place, RankChange, WhatIf};
 
 pub use crate::record::changes::Change;
 
@@ -41,9 +51,8 @@ use crate::codec::Reader;
 use crate::erasure::blank_entry;
 use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
 use crate::record::changes::{self, Changes};
-use crate::{
-    DecodeError, DefinitionFault, EffectType, EntryIndex, Hunt, Limits, RecordHeader, View,
-};
+use crate::topics::Topics;
+use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
 
 /// The stored log of a partition, and the checkpoints of one of its hunts.
 pub trait Archive {
@@ -72,6 +81,9 @@ pub trait Archive {
 
     /// Returns whether the caller has gone away.
     fn is_abandoned(&self) -> bool;
+
+    /// Reports how much of a replay is done, in parts per million.
+    fn note_progress(&mut self, _ppm: u64) {}
 }
 
 /// The reason why the past cannot be told.
@@ -143,8 +155,7 @@ pub struct Past<A> {
     counted_from: u64,
     level_8_from: u64,
     level_11_from: u64,
-    /// The entries in which any hunt has changed its state.
-    transitions: EntryIndex,
+    topics: Topics,
     bounds: Bounds,
     changes: u64,
 }
@@ -165,7 +176,7 @@ impl<A: Archive> Past<A> {
             counted_from: view.counted_from.unwrap_or(u64::MAX),
             level_8_from: view.level_8_from.unwrap_or(u64::MAX),
             level_11_from: view.level_11_from.unwrap_or(u64::MAX),
-            transitions: view.topics.of_effect(EffectType::HuntStateChanged),
+            topics: view.topics.clone(),
             bounds,
             changes: 0,
         }
@@ -191,6 +202,12 @@ impl<A: Archive> Past<A> {
             .iter_from(0)
             .next()
             .expect("a hunt has its creation")
+    }
+
+    /// Returns how far `log_index` is from the hunt's creation to `point`, in parts per million.
+    fn progress_ppm(&self, log_index: u64, point: Point) -> u64 {
+        let first = self.created_index();
+        (log_index - first) * 1_000_000 / (point.last_index() + 1 - first)
     }
 
     /// Returns the entries from `first` on that may hold changes. Below feature level 5 there is

@@ -2,7 +2,7 @@
 
 use super::{Archive, Past, PastError, damaged};
 use crate::committed::{self, CommittedEvent, Filter};
-use crate::{EventType, Hunt, HuntState, RecordHeader, View};
+use crate::{EffectType, EventType, Hunt, HuntState, RecordHeader, View};
 
 /// A moment of a hunt, as a caller names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,7 +152,8 @@ impl<A: Archive> Past<A> {
         }
         let first = self.archive.first_index().max(self.created_index());
         let has_hunt = |index: &u64| self.hunt.changes.iter_from(*index).next() == Some(*index);
-        let indexes: Vec<u64> = self.transitions.iter_from(first).filter(has_hunt).collect();
+        let transitions = self.topics.of_effect(EffectType::HuntStateChanged);
+        let indexes: Vec<u64> = transitions.iter_from(first).filter(has_hunt).collect();
         let is_end = |committed: &CommittedEvent<'_>| {
             let kind = committed.event.kind.event_type();
             matches!(kind, EventType::HuntFinished | EventType::HuntCancelled)
@@ -165,7 +166,7 @@ impl<A: Archive> Past<A> {
         Ok(None)
     }
 
-    fn header(&mut self, index: u64) -> Found<RecordHeader, A> {
+    pub(super) fn header(&mut self, index: u64) -> Found<RecordHeader, A> {
         let record = self
             .archive
             .record(index, index + 1)
@@ -254,10 +255,10 @@ impl<A: Archive> Past<A> {
     }
 
     /// Returns the offset and the revision of the hunt's first wanted event in an entry.
-    fn find_event(
+    pub(super) fn find_event(
         &mut self,
         index: u64,
-        is_wanted: impl Fn(&CommittedEvent<'_>) -> bool,
+        mut is_wanted: impl FnMut(&CommittedEvent<'_>) -> bool,
     ) -> Found<Option<(u64, u64)>, A> {
         let record = self
             .archive

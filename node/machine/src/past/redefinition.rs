@@ -4,78 +4,94 @@
 //! follows that event with a `PlayerReassessed` for each such player (D105). These can take several
 //! batches, so each what-if first looks for the ones that the last amendment still lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Archive, Moment, Past, PastError};
-use crate::{Hunt, RulingKind};
+use crate::hunt::Player;
+use crate::{Clue, Hunt, HuntDefinition, RulingKind};
 
 /// A hunt just before and just after its definition changed.
+#[derive(Debug)]
 pub(super) struct Redefinition {
-    pub(super) before: Hunt,
-    pub(super) after: Hunt,
-    pub(super) time_ms: u64,
-    /// The players who have been reassessed since.
-    pub(super) reassessed: BTreeSet<String>,
+    before: Hunt,
+    after: Hunt,
+    time_ms: u64,
+    /// The clues that the change can have opened or closed.
+    clues: BTreeSet<String>,
 }
 
 impl Redefinition {
-    /// Returns the players who have not been reassessed.
-    pub(super) fn remaining_players(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.after
+    pub(super) fn new(before: Hunt, after: Hunt, time_ms: u64) -> Self {
+        let moves_start = before.started_ms() != after.started_ms();
+        Self {
+            clues: clues_opened_otherwise(&before.definition(), &after.definition(), moves_start),
+            before,
+            after,
+            time_ms,
+        }
+    }
+
+    /// Returns each player before and after the change.
+    pub(super) fn players(&self) -> impl Iterator<Item = (&Arc<Player>, &Arc<Player>)> {
+        let players = self
+            .before
             .players
-            .keys()
-            .filter(|id| !self.reassessed.contains(&***id))
+            .values()
+            .zip(self.after.players.values());
+        players.take_while(|_| !self.clues.is_empty())
     }
 
     /// Returns the ruling that reports what has changed for a player, if anything has. Clues that the
     /// player has solved in the `present` hunt are left out.
-    pub(super) fn reassessment(&self, id: &str, present: &Hunt) -> Option<RulingKind> {
-        let (before, after) = (self.before.player(id)?, self.after.player(id)?);
-        let open_before: BTreeSet<_> = before.open_clues(self.time_ms).collect();
-        let open_after: BTreeSet<_> = after.open_clues(self.time_ms).collect();
-        let player = present.players.get(id)?;
-        let is_solved = |clue| {
-            present
-                .rules
-                .clue(clue)
-                .is_some_and(|index| player.has_solved(index))
+    pub(super) fn reassessment(
+        &self,
+        before: &Player,
+        after: &Player,
+        present: &Hunt,
+    ) -> Option<RulingKind> {
+        let is_open = |hunt: &Hunt, player, clue: &str| {
+            let index = hunt.rules.clue(clue);
+            index.is_some_and(|index| hunt.is_open(player, index, self.time_ms))
         };
-        let clues: Vec<String> = open_before
-            .symmetric_difference(&open_after)
-            .filter(|clue| !is_solved(**clue))
-            .map(|clue| (*clue).to_owned())
+        let player = || &present.players[&after.id];
+        let clues: Vec<String> = self
+            .clues
+            .iter()
+            .filter(|clue| is_open(&self.before, before, clue) != is_open(&self.after, after, clue))
+            .filter(|clue| {
+                present
+                    .rules
+                    .clue(clue)
+                    .is_none_or(|index| !player().has_solved(index))
+            })
+            .cloned()
             .collect();
 
-        let has_won = |hunt: &Hunt| hunt.players[id].has_finished(&hunt.rules);
-        let win = has_won(&self.before) != has_won(&self.after)
-            && has_won(&self.after) == has_won(present);
+        let has_won = after.has_finished(&self.after.rules);
+        let win = has_won != before.has_finished(&self.before.rules)
+            && has_won == player().has_finished(&present.rules);
         (win || !clues.is_empty()).then_some(RulingKind::PlayerReassessed { clues, win })
     }
 }
 
-impl<A: Archive> Past<A> {
-    /// Folds to both sides of the `DefinitionAmended` at `offset`.
-    pub(super) fn redefinition_at(
-        &mut self,
-        offset: u64,
-        reassessed: BTreeSet<String>,
-    ) -> Result<Redefinition, PastError<A::Error>> {
-        let mut fold_to = |end_offset| {
-            // The bound is on the hunt's changes, not on how often they are read.
-            let changes = self.changes;
-            let point = self.locate(Moment::Offset(end_offset))?;
-            let hunt = self.fold_to(point)?.hunt().clone();
-            self.changes = changes;
-            Ok::<_, PastError<A::Error>>((hunt, point.time_ms))
-        };
-        let (before, _) = fold_to(offset)?;
-        let (after, time_ms) = fold_to(offset + 1)?;
-        Ok(Redefinition {
-            before,
-            after,
-            time_ms,
-            reassessed,
-        })
+/// Returns the clues that are added or removed, or that open under other conditions.
+pub(super) fn clues_opened_otherwise(
+    old: &HuntDefinition,
+    new: &HuntDefinition,
+    moves_start: bool,
+) -> BTreeSet<String> {
+    fn conditions(clue: &Clue) -> (&String, impl PartialEq) {
+        (
+            &clue.id,
+            (&clue.requires, &clue.requires_count, clue.unlock_after_ms),
+        )
     }
+    let concerns_all = moves_start
+        || (old.starts_at, old.time_per_solve_ms) != (new.starts_at, new.time_per_solve_ms);
+    let [old, new]: [BTreeMap<_, _>; 2] =
+        [old, new].map(|definition| definition.clues.iter().map(conditions).collect());
+    let ids = old.keys().chain(new.keys()).copied();
+    ids.filter(|id| concerns_all || old.get(id) != new.get(id))
+        .cloned()
+        .collect()
 }

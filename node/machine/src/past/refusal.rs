@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::HuntState::{Cancelled, Finished, Open, Running};
 use crate::hunt::Position;
-use crate::{Hunt, Timestamp};
+use crate::{Hunt, HuntDefinition, Timestamp};
 
 /// The ends of the keys that can change below feature level 11, if only for earlier play.
 const EARLIER_KEYS: [&str; 12] = [
@@ -23,8 +23,20 @@ const EARLIER_KEYS: [&str; 12] = [
     " (order)",
 ];
 
+/// Returns whether `definition` admits everybody whom `real` has admitted.
+pub(super) fn admits_all(real: &Hunt, definition: &HuntDefinition) -> bool {
+    let (old, new) = (real.rules.definition.max_players, definition.max_players);
+    new == 0 || (1..=new).contains(&old) || real.player_count() <= new.into()
+}
+
 /// Returns those of the changed `keys` that keep `real` from becoming `target`, each with the reason.
-pub(super) fn refusals(real: &Hunt, target: &Hunt, keys: &[String], at: Position) -> Vec<String> {
+pub(super) fn refusals(
+    real: &Hunt,
+    target: &Hunt,
+    definition: &HuntDefinition,
+    keys: &[String],
+    at: Position,
+) -> Vec<String> {
     let (has_started, would_have_started) = (real.state > Open, target.state > Open);
     // The clock starts and finishes a hunt whose new times have passed.
     let is_state_reached = real.state == target.state
@@ -46,7 +58,9 @@ pub(super) fn refusals(real: &Hunt, target: &Hunt, keys: &[String], at: Position
     let reason = |key: &str| {
         Some(match key {
             _ if real.state == Cancelled => "the hunt is cancelled",
-            "max_players" if has_started => "it cannot change once the hunt has started",
+            "max_players" if has_started && !admits_all(real, definition) => {
+                "the hunt has started, and has more players than that"
+            }
             "starts_at" if has_started && (!would_have_started || starts_later) => {
                 "the hunt has started already"
             }

@@ -3,16 +3,13 @@
 //! An amendment fixes single settings, and each answer is one. A change by hand before the
 //! amendment no longer touches those settings. All other changes by hand count from their own time,
 //! so an answer that was replaced was still right until then.
+//!
+//! An amendment that returns to a value which was set by hand takes back the amendments in between.
+//! That value then counts from its own time again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::ControlFlow;
-use std::sync::Arc;
 
-use super::{Archive, Change, Past, PastError, Point, Visitor};
-use crate::{
-    Clue, DecodeError, DefinitionFault, Hunt, HuntDefinition, KindRef, Ruling, RulingKind,
-    Timestamp,
-};
+use crate::{Clue, Hunt, HuntDefinition, Ruling, RulingKind};
 
 /// Something about a clue that rulings can change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,14 +33,30 @@ struct Fixed {
     until_offset: u64,
 }
 
-/// Fixed settings, by clue.
+/// The last change of a setting by hand.
+#[derive(Debug, Clone, Copy)]
+struct ByHand {
+    value: u32,
+    /// What amendments had fixed until then.
+    fixed: Option<Fixed>,
+    /// Whether an amendment has set another value since.
+    was_overridden: bool,
+}
+
 #[derive(Debug, Clone, Default)]
-pub(super) struct Settings(BTreeMap<String, BTreeMap<Setting, Fixed>>);
+pub(super) struct Settings {
+    /// The fixed settings, by clue.
+    fixed: BTreeMap<String, BTreeMap<Setting, Fixed>>,
+    by_hand: BTreeMap<(String, Setting), ByHand>,
+}
+
+/// The estimated memory of one setting.
+pub(super) const SETTING_BYTES: u64 = size_of::<(String, Setting, ByHand)>() as u64;
 
 /// The settings of a clue, without its wrong answers.
-type Values = BTreeMap<Setting, u32>;
+pub(super) type Values = BTreeMap<Setting, u32>;
 
-fn values(clue: &Clue) -> Values {
+pub(super) fn values(clue: &Clue) -> Values {
     let answers = clue.answer_hashes.iter();
     let numbers = [
         (Setting::Points, clue.points),
@@ -55,7 +68,7 @@ fn values(clue: &Clue) -> Values {
     .collect()
 }
 
-fn values_of_ruling(kind: &RulingKind) -> Vec<(Setting, u32)> {
+pub(super) fn values_of_ruling(kind: &RulingKind) -> Vec<(Setting, u32)> {
     match kind {
         RulingKind::AnswersChanged { add, remove } => {
             let removed = remove.iter().map(|hash| (Setting::Answer(*hash), 0));
@@ -118,7 +131,7 @@ impl Settings {
     }
 
     /// Fixes the settings in which `clue` differs from the `old` values.
-    fn fix_changes(&mut self, old: &Values, clue: &Clue, until_offset: u64) {
+    pub(super) fn fix_changes(&mut self, old: &Values, clue: &Clue, until_offset: u64) {
         let new = values(clue);
         let settings = old.keys().chain(new.keys());
         for setting in settings.filter(|it| old.get(it) != new.get(it)) {
@@ -127,35 +140,64 @@ impl Settings {
         }
     }
 
-    fn fix(&mut self, clue: &str, setting: Setting, value: u32, until_offset: u64) {
-        let fixed = Fixed {
+    /// Notes an amendment of a setting.
+    pub(super) fn fix(&mut self, clue: &str, setting: Setting, value: u32, until_offset: u64) {
+        let mut fixed = Some(Fixed {
             value,
             until_offset,
+        });
+        let key = (clue.to_owned(), setting);
+        match self.by_hand.get_mut(&key) {
+            Some(by_hand) if by_hand.value != value => by_hand.was_overridden = true,
+            Some(by_hand) if by_hand.was_overridden => fixed = by_hand.fixed,
+            // The amendment extends the change by hand to the past.
+            _ => _ = self.by_hand.remove(&key),
+        }
+        let of_clue = self.fixed.entry(key.0).or_default();
+        match fixed {
+            Some(fixed) => of_clue.insert(setting, fixed),
+            None => of_clue.remove(&setting),
         };
-        let of_clue = self.0.entry(clue.to_owned()).or_default();
-        of_clue.insert(setting, fixed);
+    }
+
+    pub(super) fn note_change_by_hand(&mut self, clue: &str, setting: Setting, value: u32) {
+        let by_hand = ByHand {
+            value,
+            fixed: self.get(clue, setting),
+            was_overridden: false,
+        };
+        self.by_hand.insert((clue.to_owned(), setting), by_hand);
+    }
+
+    /// Returns whether amending a setting to `value` brings back a change by hand.
+    pub(super) fn restores(&self, clue: &str, setting: Setting, value: u32) -> bool {
+        let by_hand = self.by_hand.get(&(clue.to_owned(), setting));
+        by_hand.is_some_and(|by_hand| by_hand.was_overridden && by_hand.value == value)
+    }
+
+    fn get(&self, clue: &str, setting: Setting) -> Option<Fixed> {
+        self.fixed.get(clue)?.get(&setting).copied()
+    }
+
+    /// Returns each fixed setting, with its clue and its value.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&str, Setting, u32)> {
+        self.fixed.keys().flat_map(|clue| {
+            self.of_clue(clue)
+                .map(move |(setting, value)| (clue.as_str(), setting, value))
+        })
     }
 
     fn of_clue(&self, clue: &str) -> impl Iterator<Item = (Setting, u32)> {
-        let fixed = self.0.get(clue).into_iter().flatten();
+        let fixed = self.fixed.get(clue).into_iter().flatten();
         fixed.map(|(setting, fixed)| (*setting, fixed.value))
     }
 
     pub(super) fn has_clue(&self, clue: &str) -> bool {
-        self.0.contains_key(clue)
+        self.fixed.contains_key(clue)
     }
 
     pub(super) fn value(&self, clue: &str, setting: Setting) -> Option<u32> {
-        Some(self.0.get(clue)?.get(&setting)?.value)
-    }
-
-    /// Returns these settings, overridden by `later` ones.
-    pub(super) fn then(&self, later: &Self) -> Self {
-        let mut both = self.clone();
-        for (clue, fixed) in &later.0 {
-            both.0.entry(clue.clone()).or_default().extend(fixed);
-        }
-        both
+        Some(self.get(clue, setting)?.value)
     }
 
     /// Gives `clue` its first settings: the fixed ones, and otherwise those it was `created` with.
@@ -177,7 +219,7 @@ impl Settings {
     /// Returns a change by hand at `offset` without the settings that are fixed then; `None` if
     /// nothing is left of it.
     pub(super) fn unfixed(&self, ruling: &Ruling, offset: u64) -> Option<RulingKind> {
-        let fixed = self.0.get(&ruling.clue);
+        let fixed = self.fixed.get(&ruling.clue);
         let is_open = |(setting, _): &(Setting, u32)| {
             let fixed = fixed.and_then(|it| it.get(setting));
             fixed.is_none_or(|it| it.until_offset <= offset)
@@ -201,204 +243,8 @@ impl Settings {
     }
 }
 
-impl<A: Archive> Past<A> {
-    /// Returns what the organisers have changed in `real` up to `point`. Fails if
-    /// `changed` makes an answer wrong that has never been right, which is likely a typing error.
-    pub(super) fn survey(
-        &mut self,
-        point: Point,
-        real: &Hunt,
-        changed: &Settings,
-    ) -> Result<Amended, PastError<A::Error>> {
-        let mut survey = Survey {
-            point,
-            amended: Amended::default(),
-            unseen: changed.clone(),
-            state_bytes: 0,
-        };
-        let is_wrong = |setting: &Setting, fixed: &mut Fixed| {
-            matches!(setting, Setting::Answer(_)) && fixed.value == 0
-        };
-        (survey.unseen.0.values_mut()).for_each(|fixed| fixed.retain(is_wrong));
-        survey.see_definition(&real.rules.definition);
-        if !real.amended.is_empty() || survey.first_unseen().is_some() {
-            // The bound is on the hunt's changes, not on how often they are read.
-            let before = self.changes;
-            let _ = self.walk((0, point.last_index()), false, &mut survey)?;
-            self.changes = before;
-        }
-        match survey.first_unseen() {
-            None => Ok(survey.amended),
-            Some(clue) => Err(PastError::Definition(vec![DefinitionFault {
-                path: "remove_answers".to_owned(),
-                message: format!("one of them has never been a correct answer of `{clue}`"),
-            }])),
-        }
-    }
-}
-
-/// The events in a hunt's history that affect how the events before them are judged.
-#[derive(Debug, Default)]
-pub(super) struct Amended {
-    /// The settings that amendments have fixed.
-    pub(super) settings: Settings,
-    /// The last settings of each clue, also of a removed one.
-    latest: BTreeMap<String, Values>,
-    /// The offset of the last replacement of the definition.
-    pub(super) replaced_offset: Option<u64>,
-    /// The offset of each reopening, with the end that it has replaced.
-    reopenings: BTreeMap<u64, Timestamp>,
-    /// The last end.
-    ends_at: Option<Timestamp>,
-    /// The offset of the last amendment of the whole definition.
-    pub(super) redefined_offset: Option<u64>,
-    /// The players who have been reassessed since.
-    pub(super) reassessed: BTreeSet<String>,
-    /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
-    credited: BTreeMap<String, (String, u64)>,
-}
-
-impl Amended {
-    /// Returns the players whose last credit was not of their last solve, and so had no effect of a win.
-    pub(super) fn credited_early(&self, real: &Hunt) -> BTreeSet<Arc<str>> {
-        let players = self.credited.iter().filter_map(|(id, (credited, offset))| {
-            let player = real.players.get(id.as_str())?;
-            let (clue, solve) = player.solves(&real.rules).last()?;
-            (clue != credited && solve?.at.offset <= *offset).then(|| Arc::clone(&player.id))
-        });
-        players.collect()
-    }
-
-    /// Returns whether `change` came after the hunt's end, and before that was reopened.
-    pub(super) fn is_before_reopening(&self, change: &Change<'_>) -> bool {
-        let next = self.reopenings.range(change.offset..).next();
-        next.is_some_and(|(_, ended_at)| ended_at.due_ms() <= change.time_ms)
-    }
-
-    /// Returns the fixed settings, with those of the clues that `definition` adds to `real`.
-    pub(super) fn with_added(&self, real: &Hunt, definition: &HuntDefinition) -> Settings {
-        let (mut settings, none) = (self.settings.clone(), Values::new());
-        for clue in definition.clues.iter().filter(|it| !real.has_clue(&it.id)) {
-            settings.fix_changes(self.latest.get(&clue.id).unwrap_or(&none), clue, u64::MAX);
-        }
-        settings
-    }
-}
-
-/// A pass over a hunt's changes of its definition.
-struct Survey {
-    point: Point,
-    amended: Amended,
-    /// The answers that the hunt has not had so far.
-    unseen: Settings,
-    state_bytes: u64,
-}
-
-impl Survey {
-    fn see(&mut self, clue: &str, setting: Setting) {
-        if let Some(unseen) = self.unseen.0.get_mut(clue) {
-            unseen.remove(&setting);
-        }
-    }
-
-    fn see_definition(&mut self, definition: &HuntDefinition) {
-        self.amended.ends_at = definition.ends_at;
-        for clue in &definition.clues {
-            for hash in &clue.answer_hashes {
-                self.see(&clue.id, Setting::Answer(*hash));
-            }
-        }
-    }
-
-    /// Notes the definition that a hunt has from its beginning.
-    fn begin(&mut self, definition: &HuntDefinition) {
-        self.see_definition(definition);
-        let clues = definition.clues.iter();
-        self.amended.latest = clues.map(|it| (it.id.clone(), values(it))).collect();
-        self.amended.settings = Settings::default();
-    }
-
-    fn see_ruling(&mut self, ruling: &Ruling, player: &str, offset: u64) {
-        let fixed_bytes = size_of::<(Setting, Fixed)>() as u64;
-        match &ruling.kind {
-            RulingKind::DefinitionReplaced(definition) => {
-                self.begin(definition);
-                self.amended.replaced_offset = Some(offset);
-            }
-            RulingKind::DefinitionAmended { definition, .. } => {
-                self.see_definition(definition);
-                self.amended.redefined_offset = Some(offset);
-                self.amended.reassessed.clear();
-                for clue in &definition.clues {
-                    let new = values(clue);
-                    let old = self.amended.latest.entry(clue.id.clone()).or_default();
-                    self.amended.settings.fix_changes(old, clue, offset);
-                    let added = new.keys().filter(|it| !old.contains_key(it));
-                    self.state_bytes += added.count() as u64 * fixed_bytes;
-                    *old = new;
-                }
-            }
-            RulingKind::PlayerReassessed { win, .. } => {
-                self.amended.reassessed.insert(player.to_owned());
-                if *win {
-                    self.amended.credited.remove(player);
-                }
-            }
-            RulingKind::ClueCredited { .. } if ruling.of_amendment => {
-                self.amended
-                    .credited
-                    .insert(player.to_owned(), (ruling.clue.clone(), offset));
-            }
-            RulingKind::HuntRescheduled { ends_at } => self.amended.ends_at = Some(*ends_at),
-            RulingKind::HuntReopened { ends_at } => {
-                let ended_at = self.amended.ends_at.replace(*ends_at);
-                (self.amended.reopenings).extend(ended_at.map(|it| (offset, it)));
-            }
-            _ => {}
-        }
-        for (setting, value) in values_of_ruling(&ruling.kind) {
-            self.see(&ruling.clue, setting);
-            let latest = self.amended.latest.entry(ruling.clue.clone()).or_default();
-            match setting {
-                Setting::Answer(_) if value == 0 => latest.remove(&setting),
-                _ => latest.insert(setting, value),
-            };
-            if ruling.of_amendment {
-                (self.amended.settings).fix(&ruling.clue, setting, value, offset);
-                self.state_bytes += fixed_bytes;
-            }
-        }
-    }
-
-    fn first_unseen(&self) -> Option<&str> {
-        let mut clues = self.unseen.0.iter();
-        Some(clues.find(|(_, unseen)| !unseen.is_empty())?.0)
-    }
-}
-
-impl<A: Archive> Visitor<A> for Survey {
-    fn visit(&mut self, _: &Past<A>, change: &Change<'_>) -> Result<ControlFlow<()>, DecodeError> {
-        if self.point.is_before(change.offset) {
-            return Ok(ControlFlow::Break(()));
-        }
-        match change.event.kind {
-            _ if change.rejected.is_some() => {}
-            KindRef::HuntCreated(definition) => self.begin(&definition.decode()?),
-            KindRef::Ruling(ruling) => {
-                self.see_ruling(&ruling.decode()?, change.event.player, change.offset)
-            }
-            _ => {}
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    fn state_bytes(&self) -> u64 {
-        self.state_bytes
-    }
-}
-
 /// The question that a what-if answers.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     pub definition: HuntDefinition,
     /// Settings of clues that count as changed although they equal the hunt's, so that a change by

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::amendment::credit;
 use super::fold::Folded;
 use super::settings::Settings;
 use super::{Change, Verdict};
@@ -13,8 +12,9 @@ use crate::{
 };
 
 /// The hunt under one definition.
-pub(super) struct World<'d> {
-    definition: &'d HuntDefinition,
+#[derive(Debug)]
+pub(super) struct World {
+    definition: HuntDefinition,
     /// The settings that hold from the start. Others change when a ruling says so.
     fixed: Settings,
     /// Whether `max_players` decides who is admitted. Otherwise the record does.
@@ -24,11 +24,14 @@ pub(super) struct World<'d> {
     pub(super) folded: Folded,
     /// The log's time of the last entry.
     time_ms: u64,
+    /// The players and clues of credits by hand that came when this world had the solve already,
+    /// and whether each has named an attempt.
+    needless_credits: BTreeMap<(String, String), bool>,
 }
 
-impl<'d> World<'d> {
+impl World {
     pub(super) fn new(
-        definition: &'d HuntDefinition,
+        definition: HuntDefinition,
         fixed: Settings,
         real: &Hunt,
         judges_limit: bool,
@@ -41,6 +44,7 @@ impl<'d> World<'d> {
             started_ms: real.started_ms().filter(|_| starts_alike),
             folded: Folded::default(),
             time_ms: 0,
+            needless_credits: BTreeMap::new(),
         }
     }
 
@@ -84,10 +88,43 @@ impl<'d> World<'d> {
         self.time_ms = at.time_ms;
     }
 
-    /// Returns the verdict on a client's event; `None` if the event is left out.
+    /// Returns a copy of the hunt with the events that are due until `end`; `None` before its creation.
+    pub(super) fn at_end(&mut self, end: Position, limits: &Limits) -> Option<Hunt> {
+        let (hunt, time_ms) = (self.folded.hunt.clone()?, self.time_ms);
+        self.run_clock(end, None, limits);
+        self.time_ms = time_ms;
+        self.folded.hunt.replace(hunt)
+    }
+
+    /// Returns whether `ruling` only takes back a credit that has given nothing in this world.
+    fn revokes_needless_credit(&mut self, player: &str, ruling: &Ruling, gave_solve: bool) -> bool {
+        let key = || (player.to_owned(), ruling.clue.clone());
+        let has_solve = || has_solved(self.folded.hunt(), player, &ruling.clue) == Some(true);
+        let credits = &mut self.needless_credits;
+        match (&ruling.kind, ruling.of_amendment) {
+            (RulingKind::ClueRevoked, false) => return credits.remove(&key()).is_some(),
+            (RulingKind::ClueCredited { attempt_offset, .. }, false)
+                if gave_solve && has_solve() =>
+            {
+                credits.insert(key(), attempt_offset.is_some());
+            }
+            // From here on the real solve is the one by the attempt, and a revocation means that one.
+            (RulingKind::ClueCredited { .. }, true) => _ = credits.remove(&key()),
+            // The same holds for a credit that has named the attempt, and so needs no correction.
+            (RulingKind::AnswersChanged { .. }, true) => {
+                credits.retain(|(_, clue), names_attempt| *clue != ruling.clue || !*names_attempt);
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Returns the verdict on a client's event; `None` if the event is left out. `gave_solve` says of
+    /// a credit that it has not merely moved a real solve.
     pub(super) fn judge(
         &mut self,
         change: &Change<'_>,
+        gave_solve: bool,
         at: Position,
         limits: &Limits,
     ) -> Result<Option<Verdict>, DecodeError> {
@@ -100,6 +137,9 @@ impl<'d> World<'d> {
         }
         if let KindRef::Ruling(encoded) = event.kind {
             let ruling = encoded.decode()?;
+            if self.revokes_needless_credit(event.player, &ruling, gave_solve) {
+                return Ok(Some(Verdict::Accepted));
+            }
             if ruling.of_amendment || changes_definition(&ruling.kind) {
                 if is_accepted && let Some(kind) = self.own_form(&ruling, at) {
                     let _ = self
@@ -195,7 +235,22 @@ impl<'d> World<'d> {
     }
 }
 
-fn changes_definition(kind: &RulingKind) -> bool {
+/// Returns the ruling that gives a player `solve`, at its place in the order of the log.
+pub(super) fn credit(solve: &Solve) -> RulingKind {
+    RulingKind::ClueCredited {
+        attempt_offset: Some(solve.at.offset),
+        rejected_position: solve.rejected_position,
+        solved_ms: Some(solve.at.time_ms),
+        without_points: solve.points == 0,
+    }
+}
+
+/// Returns `None` if the hunt lacks the player or the clue.
+pub(super) fn has_solved(hunt: &Hunt, player: &str, clue: &str) -> Option<bool> {
+    Some(hunt.players.get(player)?.has_solved(hunt.rules.clue(clue)?))
+}
+
+pub(super) fn changes_definition(kind: &RulingKind) -> bool {
     matches!(
         kind,
         RulingKind::AnswersChanged { .. }

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::{Trial, credit};
+use super::Trial;
 use crate::hunt::{Player, Solve};
 use crate::past::redefinition::Redefinition;
+use crate::past::world::credit;
 use crate::{Hunt, LEVEL_CORRECTION_EFFECTS, RulingKind};
 
 /// The difference between the wins in a trial's hunt and those that effects have reported.
@@ -34,25 +35,21 @@ impl Wins {
     }
 }
 
-/// Returns the solves whose place is known, each with its player and its clue.
-fn solves_of<'a>(
-    hunt: &'a Hunt,
-    player: &'a Player,
-) -> impl Iterator<Item = (&'a Player, &'a str, &'a Solve)> {
-    player
-        .solves(&hunt.rules)
-        .filter_map(move |(clue, solve)| Some((player, clue, solve?)))
-}
-
 impl Trial<'_> {
     /// Reports what a new definition has changed. New wins wait for their turn among the credits.
-    pub(super) fn reassess(&mut self, redefinition: &Redefinition) {
+    pub(super) fn reassess(&mut self, redefinition: &Redefinition, reassessed: &BTreeSet<String>) {
         if self.level < LEVEL_CORRECTION_EFFECTS || planted!(RedefinitionWithoutEffects) {
             return;
         }
-        for id in redefinition.remaining_players() {
-            let hunt = self.folded.hunt();
-            let Some(kind) = redefinition.reassessment(id, hunt) else {
+        for (before, after) in redefinition
+            .players()
+            .filter(|(_, player)| !reassessed.contains(&*player.id))
+        {
+            if self.is_full() {
+                return;
+            }
+            let (id, hunt) = (&after.id, self.folded.hunt());
+            let Some(kind) = redefinition.reassessment(before, after, hunt) else {
                 continue;
             };
             let is_of_win = matches!(kind, RulingKind::PlayerReassessed { win: true, .. });
@@ -66,24 +63,23 @@ impl Trial<'_> {
     }
 
     /// Moves solves to later attempts, the latest first, so that no rank counts a win that will move.
-    pub(super) fn postpone_solves(&mut self, players: &[(&Player, &Player)]) {
-        let (hunt, target) = (self.folded.hunt(), self.target);
-        let mut solves: Vec<_> = players
-            .iter()
-            .flat_map(|(_, wanted)| solves_of(target, wanted))
-            .collect();
-        solves.retain(|(wanted, clue, solve)| {
-            let known = hunt
-                .rules
-                .clue(clue)
-                .and_then(|index| hunt.players[&wanted.id].position(index));
-            known.is_some_and(|known| known.order() < solve.order())
-        });
+    pub(super) fn postpone_solves(&mut self) {
+        let mut solves = Vec::new();
+        for difference in self.differences() {
+            for (clue, solve, known) in &difference.solves {
+                if known.is_some_and(|known| known < solve.order()) {
+                    solves.push((&difference.wanted, clue, solve));
+                }
+            }
+        }
         if !solves.is_empty() {
             self.announce_all_wins();
         }
         solves.sort_by_key(|(_, _, solve)| solve.order());
         for (wanted, clue, solve) in solves.into_iter().rev() {
+            if self.is_full() {
+                return;
+            }
             let hunt = self.folded.hunt();
             let finish = hunt.finish_of(&hunt.players[&wanted.id]);
             let delays_win = finish.is_some_and(|(last, _)| last < Some(solve.order()));
@@ -97,21 +93,35 @@ impl Trial<'_> {
         }
     }
 
-    /// Credits the solves that the `players` lack or have too late, and reports all wins that are due.
-    pub(super) fn give_solves(&mut self, players: &[(&Player, &Player)]) {
+    /// Credits the solves that players lack or have too late, and reports all wins that are due.
+    pub(super) fn give_solves(&mut self) {
         self.wins.due.append(&mut self.wins.unmoved);
-        let (present, target) = (self.folded.hunt().clone(), self.target);
-        let mut solves: Vec<_> = players
-            .iter()
-            .flat_map(|(_, wanted)| solves_of(target, wanted))
-            .collect();
-        let affected: BTreeSet<_> = players.iter().map(|(_, wanted)| &wanted.id).collect();
-        for id in self.wins.due.iter().filter(|id| !affected.contains(id)) {
-            solves.extend(solves_of(&present, &present.players[id]).last());
+        let (present, pending) = (
+            self.folded.hunt().clone(),
+            &self.comparison.differences.pending,
+        );
+        let mut solves: Vec<(&Player, &str, &Solve)> = Vec::new();
+        for difference in pending.values() {
+            for (clue, solve, _) in &difference.solves {
+                solves.push((&difference.wanted, clue, solve));
+            }
+        }
+        for id in &self.wins.due {
+            let player = &present.players[id];
+            if pending
+                .get(id)
+                .is_none_or(|difference| difference.solves.is_empty())
+                && let Some((clue, Some(solve))) = player.solves(&present.rules).last()
+            {
+                solves.push((player, clue, solve));
+            }
         }
         solves.sort_by_key(|(_, _, solve)| solve.order());
 
         for (wanted, clue, solve) in solves {
+            if self.is_full() {
+                return;
+            }
             let hunt = self.folded.hunt();
             let Some(index) = hunt.rules.clue(clue) else {
                 continue;
@@ -157,10 +167,8 @@ impl Trial<'_> {
     pub(super) fn announce_all_wins(&mut self) {
         let hunt = self.folded.hunt();
         let mut due: Vec<_> = self.wins.due.iter().cloned().collect();
-        due.sort_by_key(|id| hunt.finish_of(&hunt.players[id]));
-        for id in due {
-            self.announce_win(&id);
-        }
+        due.sort_by_cached_key(|id| hunt.finish_of(&hunt.players[id]));
+        self.each(&due, Self::announce_win);
     }
 
     /// Reports a player's win, if that is due.
@@ -188,7 +196,7 @@ impl Trial<'_> {
     }
 
     fn note_win(&mut self, id: &Arc<str>) {
-        if is_winner(self.folded.hunt(), id) {
+        if self.folded.hunt().finish_rank(id) == 1 {
             self.wins.announced_winner = Some(Arc::clone(id));
         }
     }
@@ -201,10 +209,4 @@ fn winner(hunt: &Hunt) -> Option<Arc<str>> {
         .values()
         .filter_map(|player| Some((hunt.finish_of(player)?, &player.id)));
     finishes.min().map(|(_, id)| Arc::clone(id))
-}
-
-/// Agrees with [`winner`], but mostly looks at only a few players.
-fn is_winner(hunt: &Hunt, id: &str) -> bool {
-    let player = &hunt.players[id];
-    hunt.finish_of(player).is_some() && hunt.finished_before(player).next().is_none()
 }

@@ -32,7 +32,7 @@ fn accepting_only(answer: &str, mut clue: Clue) -> Clue {
     accepting(answer, clue)
 }
 
-fn started(limits: Limits, definition: HuntDefinition) -> Game {
+pub(super) fn started(limits: Limits, definition: HuntDefinition) -> Game {
     let mut game = Game::with_limits(limits, LATEST_LEVEL, definition);
     game.append(
         0,

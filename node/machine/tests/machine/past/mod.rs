@@ -5,10 +5,12 @@ pub(crate) mod effects;
 pub(crate) mod erasure;
 mod fold;
 mod keys;
+mod live;
 mod model;
 pub(crate) mod plays;
 mod redefinition;
 mod twins;
+mod undo;
 pub(crate) mod what_if;
 
 use std::cell::{Cell, RefCell};
@@ -31,6 +33,8 @@ pub(crate) struct Shelf<'a> {
     checkpoints: Rc<RefCell<BTreeMap<u64, Checkpoint>>>,
     entries_read: Rc<Cell<u64>>,
     is_abandoned: Rc<Cell<bool>>,
+    /// The caller goes away after so many questions whether it has.
+    polls_left: Rc<Cell<u64>>,
 }
 
 impl<'a> Shelf<'a> {
@@ -42,6 +46,7 @@ impl<'a> Shelf<'a> {
             checkpoints: Rc::default(),
             entries_read: Rc::default(),
             is_abandoned: Rc::default(),
+            polls_left: Rc::new(Cell::new(u64::MAX)),
         }
     }
 
@@ -109,7 +114,10 @@ impl Archive for Shelf<'_> {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.is_abandoned.get()
+        let polls_left = self
+            .polls_left
+            .replace(self.polls_left.get().saturating_sub(1));
+        self.is_abandoned.get() || polls_left == 0
     }
 }
 

@@ -101,7 +101,7 @@ fn an_amendment_with_impossible_keys_names_them_and_has_no_events() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(9_000, vec![attempt(HUNT, "p", "a", "a")]);
     let changed = with(|it| {
-        (it.starts_at, it.max_players, it.title) = (seconds(30), 9, "new".to_owned());
+        (it.starts_at, it.max_players, it.title) = (seconds(30), 2, "new".to_owned());
         it.clues[0].points = 70;
         it.clues[1].is_exact = true;
         it.clues.push(clue("f", &[]));

@@ -22,9 +22,9 @@ use super::what_if::{amend, board, is_nothing, what_if};
 use crate::support::{attempt, claim, event};
 
 /// An index into [`KEYS`], and the arguments of that change.
-type Change = (usize, usize, u32);
+pub(super) type Change = (usize, usize, u32);
 
-fn any_change() -> impl Strategy<Value = Change> {
+pub(super) fn any_change() -> impl Strategy<Value = Change> {
     let position = |key| KEYS.iter().position(|it| it.0 == key).unwrap();
     // These have events of their own.
     let settings = [
@@ -38,7 +38,11 @@ fn any_change() -> impl Strategy<Value = Change> {
 }
 
 /// Makes the `changes` that leave the definition valid at `level`, and returns their keys.
-fn apply(definition: &mut HuntDefinition, changes: &[Change], level: u32) -> Vec<&'static str> {
+pub(super) fn apply(
+    definition: &mut HuntDefinition,
+    changes: &[Change],
+    level: u32,
+) -> Vec<&'static str> {
     let make = |&(key, clue, number): &Change| {
         let mut changed = definition.clone();
         KEYS[key].1(&mut changed, clue, number);
@@ -62,7 +66,7 @@ fn any_other_play() -> impl Strategy<Value = Event> {
 }
 
 /// Generates the organisers' events that name no offset, and no setting that an amendment fixes.
-fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
+pub(super) fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
     use RulingKind::*;
     let of_player = prop_oneof![
         2 => any::<bool>().prop_map(|without_points| ClueCredited {
@@ -89,7 +93,9 @@ fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
     ]
 }
 
-fn entries_with(rulings: impl Strategy<Value = Event> + 'static) -> impl Strategy<Value = Entries> {
+pub(super) fn entries_with(
+    rulings: impl Strategy<Value = Event> + 'static,
+) -> impl Strategy<Value = Entries> {
     let events = prop::collection::vec(
         prop_oneof![5 => any_play(), 1 => any_other_play(), 1 => rulings],
         0..12,
@@ -146,7 +152,7 @@ fn solves(hunt: &Hunt) -> BTreeSet<(String, String)> {
 }
 
 /// Returns all that players and organisers see of a hunt, without offsets.
-fn state(game: &Game) -> Vec<String> {
+pub(super) fn state(game: &Game) -> Vec<String> {
     let (hunt, time_ms) = (game.hunt(), game.time_ms);
     let players = hunt.players().map(|it| {
         let (progress, lockouts) = (
@@ -181,7 +187,7 @@ fn state(game: &Game) -> Vec<String> {
 }
 
 /// Appends events `step_ms` later. As on a node, the clock gets an entry whenever something is due.
-fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
+pub(super) fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
     let time_ms = game.time_ms + step_ms;
     while let Some(due_ms) = game.replica.machine.view().next_due_ms()
         && due_ms <= time_ms
@@ -197,7 +203,7 @@ fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
 }
 
 /// Returns the entries without the rejected events that no amendment judges again.
-fn play(game: &mut Game, entries: &Entries) -> Entries {
+pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
     let mut judged = entries.clone();
     for (step_ms, events) in &mut judged {
         let mut rejections = append(game, *step_ms, events.clone()).into_iter();
@@ -208,6 +214,22 @@ fn play(game: &mut Game, entries: &Entries) -> Entries {
         });
     }
     judged
+}
+
+/// Counts the credits by hand that a revocation of the same solve follows.
+fn revoked_credits(entries: &Entries) -> usize {
+    let (mut credited, mut count) = (BTreeSet::new(), 0);
+    for event in entries.iter().flat_map(|(_, events)| events) {
+        if let EventKind::Ruling(ruling) = &event.kind {
+            let solve = (&event.player, &ruling.clue);
+            match ruling.kind {
+                RulingKind::ClueCredited { .. } => _ = credited.insert(solve),
+                RulingKind::ClueRevoked => count += usize::from(credited.remove(&solve)),
+                _ => {}
+            }
+        }
+    }
+    count
 }
 
 /// The kinds of events and the keys that the amendments of some cases have had.
@@ -276,7 +298,11 @@ fn run(case: Case, covered: &mut Covered) {
         applied.extend(keys);
     }
     let mut twin = created(last);
-    play(&mut twin, &judged);
+    let accepted = play(&mut twin, &judged);
+    // The twin's organisers would not have taken back a credit that it has rejected. `undo` tests that.
+    if revoked_credits(&accepted) != revoked_credits(&judged) {
+        return;
+    }
     assert_eq!(state(&game), state(&twin));
 
     for (step_ms, events) in case.further {

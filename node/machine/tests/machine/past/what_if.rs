@@ -44,11 +44,11 @@ pub(super) fn what_if_at_level(
     past.what_if(past.present(), &real, &question).unwrap()
 }
 
-fn answer(text: &str) -> Setting {
+pub(super) fn answer(text: &str) -> Setting {
     Setting::Answer(answer_hash(b"salt", text))
 }
 
-fn keeps_solves(what_if: &WhatIf) -> bool {
+pub(super) fn keeps_solves(what_if: &WhatIf) -> bool {
     let mut caveats = what_if.amendment.caveats.iter();
     caveats.any(|it| matches!(it, Caveat::SolvesKept(_)))
 }

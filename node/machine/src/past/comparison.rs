@@ -1,0 +1,459 @@
+//! The recorded events of a hunt, rejected ones included, under another definition.
+//!
+//! The history is folded twice in step: under the hunt's own definition, and under the changed one.
+//! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
+//! from the start, and the amendment's corrections are left out. So amendments build on each other,
+//! and one can take back another. Of the rejected events, only attempts and claims can come to count:
+//! nobody pays for a hint that was refused. Play before a replacement of the definition never counts,
+//! and neither does play that was rejected between an end and a reopening.
+//!
+//! Nothing can tell how players would have gone on after another answer. A clue that would have
+//! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
+//! they cost no solve: the player could not know of them.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use super::difference::Differences;
+use super::fold::Folded;
+use super::outcomes::{Outcomes, Verdict};
+use super::redefinition::Redefinition;
+use super::refusal::admits_all;
+use super::settings::{Question, Setting, Settings};
+use super::survey::Survey;
+use super::world::{World, changes_definition, credit, has_solved};
+use super::{Archive, Change, Past, PastError, Point, Visitor, damaged};
+use crate::hunt::Position;
+use crate::{
+    DecodeError, DefinitionFault, Event, EventKind, EventType, Hunt, HuntDefinition, HuntState,
+    LEVEL_AMENDMENTS, LEVEL_RANKS, Limits, RejectReason, Ruling, Timestamp,
+};
+
+/// The share of the progress that stands for comparing the players, after the replay.
+const PLAYERS_PPM: u64 = 100_000;
+
+/// A what-if that can go on to later points, at the cost of the new events only.
+#[derive(Debug)]
+pub struct Comparison {
+    pub(super) question: Question,
+    pub(super) changed: Settings,
+    pub(super) limits: Limits,
+    pub(super) survey: Survey,
+    /// The clues at which the changed limits may cost a solve.
+    tightened: BTreeSet<String>,
+    needs_replay: bool,
+    /// The numbers of changes of the definition, and of erasures, that the replay supposes.
+    definition_changes: usize,
+    erasures: usize,
+
+    /// The hunt under its own definition, and under the changed one.
+    worlds: [World; 2],
+    /// The hunt as it was recorded, until the replay reaches the last redefinition.
+    recorded: Option<Folded>,
+    pub(super) redefinition: Option<Redefinition>,
+    pub(super) outcomes: Outcomes,
+    /// The number of solves that the changed definition alone would have rejected.
+    pub(super) solves_kept: u64,
+    /// The replay has judged the entries below this index, and `judged_in_entry` changes of this one.
+    next_index: u64,
+    judged_in_entry: u64,
+    /// The changes of that entry that the current walk has read.
+    read_in_entry: u64,
+    /// The log index and the position of the last change.
+    last: Option<(u64, Position)>,
+    /// The changes since the size of the state was measured.
+    unmeasured: u64,
+
+    /// The latest point, with the real hunt and copies of both worlds at that point.
+    point: Point,
+    pub(super) real: Hunt,
+    pub(super) own: Folded,
+    pub(super) target: Folded,
+    pub(super) differences: Differences,
+    /// The players who have to be compared again; `None` stands for all.
+    stale: Option<BTreeSet<Arc<str>>>,
+    /// The players whom [`Self::keep_later_solves`] has to credit in every new copy of the worlds.
+    with_later_solves: BTreeSet<Arc<str>>,
+}
+
+impl<A: Archive> Past<A> {
+    /// Returns a comparison that has judged no event yet. `real` is the hunt at `point`.
+    ///
+    /// # Errors
+    /// As [`Self::what_if`].
+    pub fn begin_comparison(
+        &mut self,
+        point: Point,
+        real: &Hunt,
+        question: &Question,
+    ) -> Result<Comparison, PastError<A::Error>> {
+        let definition = &question.definition;
+        let faults = definition.faults();
+        if !faults.is_empty() {
+            return Err(PastError::Definition(faults));
+        }
+        let changed = Settings::changed(real, definition, &question.named);
+        let mut survey = Survey::new(real, &changed);
+        let needs_replay = question.needs_replay(real, point.time_ms);
+        if needs_replay {
+            if !self.is_whole() {
+                return Err(self.too_early()?);
+            }
+            self.survey(&mut survey, 0, point)?;
+        }
+        // This is likely a typing error.
+        if let Some((clue, _)) = survey.unseen.first() {
+            return Err(PastError::Definition(vec![DefinitionFault {
+                path: "remove_answers".to_owned(),
+                message: format!("one of them has never been a correct answer of `{clue}`"),
+            }]));
+        }
+
+        // Such a change is refused, but its what-if still shows who would have been admitted.
+        let judges_limit = definition.max_players != real.rules.definition.max_players
+            && (real.state > HuntState::Open && !admits_all(real, definition)
+                || question.level < LEVEL_AMENDMENTS);
+        let worlds = [
+            (real.definition(), survey.settings.clone()),
+            (
+                definition.clone(),
+                survey.settings_after(real, definition, &changed),
+            ),
+        ];
+        Ok(Comparison {
+            question: question.clone(),
+            limits: self.limits.clone(),
+            tightened: tightened_clues(real, definition, &changed),
+            needs_replay,
+            definition_changes: survey.definition_changes,
+            erasures: self.hunt.erased.offsets.len(),
+            worlds: worlds
+                .map(|(definition, fixed)| World::new(definition, fixed, real, judges_limit)),
+            recorded: survey.redefined_offset.map(|_| Folded::default()),
+            redefinition: None,
+            outcomes: Outcomes::default(),
+            solves_kept: 0,
+            next_index: 0,
+            judged_in_entry: 0,
+            read_in_entry: 0,
+            last: None,
+            unmeasured: 0,
+            point,
+            real: real.clone(),
+            own: Folded::unmeasured(real.clone()),
+            target: Folded::unmeasured(real.clone()),
+            differences: Differences::default(),
+            stale: None,
+            with_later_solves: BTreeSet::new(),
+            changed,
+            survey,
+        })
+    }
+
+    /// Takes `comparison` on to `point`, where the hunt is `real`. Returns `false` if it has to begin
+    /// again, as after somebody else has changed the definition.
+    ///
+    /// # Errors
+    /// As [`Self::fold_to`]. After [`PastError::Abandoned`], a later call goes on.
+    pub fn advance_comparison(
+        &mut self,
+        comparison: &mut Comparison,
+        point: Point,
+        real: &Hunt,
+    ) -> Result<bool, PastError<A::Error>> {
+        let reached = comparison.point;
+        if (point.next_index, point.end_offset) < (reached.next_index, reached.end_offset) {
+            return Ok(false);
+        }
+        let redefined_offset = comparison.survey.redefined_offset;
+        if point.end_offset > reached.end_offset {
+            self.survey(&mut comparison.survey, reached.next_index, point)?;
+        }
+        if comparison.survey.definition_changes != comparison.definition_changes
+            || self.hunt.erased.offsets.len() != comparison.erasures
+            || real.started_ms() != comparison.real.started_ms()
+        {
+            return Ok(false);
+        }
+        if comparison.survey.redefined_offset != redefined_offset {
+            comparison.recorded = Some(Folded::unmeasured(comparison.real.clone()));
+        }
+        (comparison.point, comparison.real) = (point, real.clone());
+        if !comparison.needs_replay {
+            comparison.own = Folded::unmeasured(real.clone());
+            comparison.target = Folded::unmeasured(real.clone());
+            return Ok(!comparison.question.needs_replay(real, point.time_ms));
+        }
+
+        comparison.read_in_entry = 0;
+        let _ = self.walk(
+            (comparison.next_index, point.last_index()),
+            true,
+            comparison,
+        )?;
+        self.compare_players(comparison)?;
+        Ok(true)
+    }
+
+    fn compare_players(&mut self, comparison: &mut Comparison) -> Result<(), PastError<A::Error>> {
+        let end = comparison.end();
+        let [Some(own), Some(target)] = comparison
+            .worlds
+            .each_mut()
+            .map(|world| world.at_end(end, &self.limits))
+        else {
+            let what = "list of changes";
+            return Err(damaged(self.created_index())(DecodeError::Contradiction {
+                what,
+            }));
+        };
+        let everybody = || {
+            own.players
+                .keys()
+                .chain(target.players.keys())
+                .cloned()
+                .collect()
+        };
+        let stale = comparison.stale.get_or_insert_with(everybody);
+        stale.append(&mut comparison.with_later_solves);
+        let mut left = stale.len() as u64;
+        let total = left.max(target.player_count());
+        (comparison.own, comparison.target) = (Folded::unmeasured(own), Folded::unmeasured(target));
+
+        while let Some(id) = comparison.stale.as_mut().and_then(BTreeSet::pop_first) {
+            comparison.keep_later_solves(&id);
+            let hunts = [
+                &comparison.real,
+                comparison.own.hunt(),
+                comparison.target.hunt(),
+            ];
+            let (is_redefined, changed) = (comparison.survey.is_redefined, &comparison.changed);
+            comparison
+                .differences
+                .update(&id, hunts, is_redefined, changed, end.time_ms);
+            left -= 1;
+            self.archive
+                .note_progress(1_000_000 - PLAYERS_PPM * left / total);
+            if self.archive.is_abandoned() {
+                return Err(PastError::Abandoned);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Question {
+    /// Returns whether the change can alter an outcome up to `time_ms`. A question without a change asks
+    /// for what an interrupted amendment has left.
+    #[must_use]
+    pub fn needs_replay(&self, real: &Hunt, time_ms: u64) -> bool {
+        let (old, new) = (real.definition(), &self.definition);
+        let is_ahead = |end: Option<Timestamp>| end.is_none_or(|end| end.due_ms() > time_ms);
+        let is_harmless = |key: &String| match key.as_str() {
+            "ends_at" => {
+                real.state < HuntState::Finished && is_ahead(old.ends_at) && is_ahead(new.ends_at)
+            }
+            "max_players" => admits_all(real, new) && self.level >= LEVEL_AMENDMENTS,
+            key => key == "title" || key.ends_with("].title"),
+        };
+        let keys = old.differences(new);
+        keys.is_empty() || !self.named.is_empty() || !keys.iter().all(is_harmless)
+    }
+}
+
+/// Returns the clues whose limits on attempts the change may make stricter.
+fn tightened_clues(
+    real: &Hunt,
+    definition: &HuntDefinition,
+    changed: &Settings,
+) -> BTreeSet<String> {
+    let clues = definition.clues.iter().filter(|clue| {
+        let Some(index) = real.rules.clue(&clue.id) else {
+            return false;
+        };
+        let old = &real.rules.definition.clues[index];
+        let is_looser = |max: u32| max == 0 || (1..max).contains(&old.max_attempts);
+        let max = changed.value(&clue.id, Setting::Attempts);
+        clue.lockout != old.lockout || !max.is_none_or(is_looser)
+    });
+    clues.map(|clue| clue.id.clone()).collect()
+}
+
+impl Comparison {
+    #[must_use]
+    pub fn question(&self) -> &Question {
+        &self.question
+    }
+
+    #[must_use]
+    pub fn needs_replay(&self) -> bool {
+        self.needs_replay
+    }
+
+    /// Notes that these events of the comparison's own amendment are in the log. Afterwards the
+    /// comparison serves only to finish that amendment.
+    pub fn note_appended(&mut self, events: &[Event]) {
+        let is_change = |event: &&Event| matches!(&event.kind, EventKind::Ruling(ruling) if changes_definition(&ruling.kind));
+        self.definition_changes += events.iter().filter(is_change).count();
+    }
+
+    /// Returns the position of an event after the latest point.
+    pub(super) fn end(&self) -> Position {
+        Position {
+            offset: self.point.end_offset,
+            revision: self.point.revision + 1,
+            time_ms: self.point.time_ms,
+            rejected_position: 0,
+            is_counted: true,
+            is_level_8: self.question.level >= LEVEL_RANKS,
+            is_level_11: self.question.level >= LEVEL_AMENDMENTS,
+        }
+    }
+
+    /// Finds the hunt on both sides of the last redefinition, without a replay of its own.
+    fn follow_record(&mut self, change: &Change<'_>, at: Position) -> Result<(), DecodeError> {
+        let (Some(recorded), None) = (&mut self.recorded, change.rejected) else {
+            return Ok(());
+        };
+        let is_reached = self.survey.redefined_offset == Some(change.offset);
+        let before = is_reached.then(|| recorded.hunt().clone());
+        recorded.repeat(change, at, &self.limits)?;
+        if let Some(before) = before {
+            self.redefinition = Some(Redefinition::new(
+                before,
+                recorded.hunt().clone(),
+                at.time_ms,
+            ));
+            self.recorded = None;
+        }
+        Ok(())
+    }
+
+    /// Credits both worlds with a player's real solves that neither has, so that no amendment revokes
+    /// them. An earlier amendment of something that rulings cannot change has credited such a solve, or
+    /// has let the player make it.
+    fn keep_later_solves(&mut self, id: &Arc<str>) {
+        let (end, mut worlds) = (self.end(), [&mut self.own, &mut self.target]);
+        let player = self.real.players.get(id);
+        for (clue, solve) in player
+            .iter()
+            .flat_map(|player| player.solves(&self.real.rules))
+        {
+            let is_missing = worlds
+                .iter()
+                .all(|world| has_solved(world.hunt(), id, clue) == Some(false));
+            let Some(solve) = solve.filter(|_| is_missing) else {
+                continue;
+            };
+            self.with_later_solves.insert(Arc::clone(id));
+            let credit = Ruling::new(clue, credit(solve));
+            for world in &mut worlds {
+                // A world in which the hunt has not opened has no solves.
+                let _ = world.rule(id, &credit, solve.at.occurred_at, end, &self.limits);
+            }
+        }
+    }
+}
+
+impl<A: Archive> Visitor<A> for Comparison {
+    fn visit(
+        &mut self,
+        past: &Past<A>,
+        change: &Change<'_>,
+    ) -> Result<ControlFlow<()>, DecodeError> {
+        if self.point.is_before(change.offset) {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.read_in_entry += 1;
+        if self.read_in_entry <= self.judged_in_entry {
+            return Ok(ControlFlow::Continue(()));
+        }
+        self.judged_in_entry += 1;
+        self.follow_record(change, past.position(change))?;
+        if let Some(stale) = &mut self.stale
+            && !stale.contains(change.event.player)
+        {
+            stale.insert(change.event.player.into());
+        }
+
+        // Rejected events share the offset of the next accepted one, so they are also numbered.
+        let mut at = past.position(change);
+        at.is_counted = true;
+        if change.rejected.is_some() {
+            let earlier = self.last.filter(|(_, last)| last.offset == at.offset);
+            at.rejected_position = earlier.map_or(0, |(_, last)| last.rejected_position) + 1;
+        }
+        let is_replaced = Some(change.offset) <= self.survey.replaced_offset;
+        let last = self.last.replace((change.log_index, at));
+        if !is_replaced && last.is_none_or(|(index, _)| index != change.log_index) {
+            let [own, other] = &mut self.worlds;
+            let recorded = Vec::from_iter(own.folded.hunt.as_ref().and_then(Hunt::due));
+            own.run_clock(at, Some(&recorded), &past.limits);
+            other.run_clock(at, Some(&recorded), &past.limits);
+        }
+        if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
+            return Ok(ControlFlow::Continue(()));
+        }
+        let kind = change.event.kind.event_type();
+        let is_final = |reason: &RejectReason| match reason {
+            _ if is_replaced => true,
+            RejectReason::HuntOver if self.survey.is_before_reopening(change) => true,
+            RejectReason::HuntFull => !self.worlds[0].judges_limit,
+            _ => !matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed),
+        };
+        if let Some(reason) = change.rejected.filter(is_final) {
+            self.outcomes.add(
+                change,
+                &self.question.listed,
+                Verdict::Rejected(reason),
+                Verdict::Rejected(reason),
+            );
+            return Ok(ControlFlow::Continue(()));
+        }
+        if is_replaced && kind.is_play() {
+            return Ok(ControlFlow::Continue(()));
+        }
+
+        let [own, other] = &mut self.worlds;
+        let (event, limits) = (&change.event, &past.limits);
+        let gave_solve = !self.survey.moves.contains(&change.offset);
+        let mut before = own.judge(change, gave_solve, at, limits)?;
+        let mut after = other.judge(change, gave_solve, at, limits)?;
+        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
+            let solve = (self.real.players.get(event.player))
+                .and_then(|player| player.position(self.real.rules.clue(clue)?));
+            solve.is_some_and(|solve| solve.order() == at.order())
+        });
+        let is_kept = other.keep_solve(event, &mut after, at, limits, |clue| {
+            before == Some(Verdict::Solved) && !self.tightened.contains(clue)
+        });
+        self.solves_kept += u64::from(is_kept && !was_kept);
+        self.unmeasured += 1;
+        if let (true, Some(hunt)) = (
+            self.unmeasured >= other.folded.changes_per_checkpoint(),
+            &other.folded.hunt,
+        ) {
+            (other.folded.size_bytes, self.unmeasured) = (hunt.size_bytes(), 0);
+        }
+        if let (Some(before), Some(after)) = (before, after) {
+            self.outcomes
+                .add(change, &self.question.listed, before, after);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
+        (self.next_index, self.read_in_entry, self.judged_in_entry) = (log_index + 1, 0, 0);
+        let ppm = past.progress_ppm(log_index, self.point);
+        past.archive
+            .note_progress(ppm * (1_000_000 - PLAYERS_PPM) / 1_000_000);
+    }
+
+    fn state_bytes(&self) -> u64 {
+        self.worlds[0]
+            .folded
+            .size_bytes
+            .max(self.worlds[1].folded.size_bytes)
+    }
+}

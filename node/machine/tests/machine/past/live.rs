@@ -1,0 +1,234 @@
+//! Amendments in several batches, with play between them, from one replay.
+
+use huntlog_machine::past::{Comparison, PastError, Question};
+use huntlog_machine::{EventOutcome, HuntDefinition, LATEST_LEVEL, Limits, RulingKind};
+use proptest::prelude::*;
+
+use super::Shelf;
+use super::consumer::Consumer;
+use super::effects::{any_rounds, started};
+use super::plays::{Game, HUNT, any_play, definition, ruling, seconds};
+use super::twins::{any_change, append, apply, entries_with, play, state};
+use super::what_if::{amend, is_nothing, keeps_solves, what_if};
+use crate::support::{attempt, clue, create};
+
+fn question(definition: &HuntDefinition) -> Question {
+    Question {
+        definition: definition.clone(),
+        named: Default::default(),
+        listed: 0..1_000,
+        level: LATEST_LEVEL,
+    }
+}
+
+fn begin(game: &Game, definition: &HuntDefinition) -> Comparison {
+    let mut past = Shelf::of(&game.replica).past(HUNT);
+    past.begin_comparison(past.present(), game.hunt(), &question(definition))
+        .unwrap()
+}
+
+/// Returns the number of changes read; `None` if the comparison is outdated.
+fn advance(game: &Game, comparison: &mut Comparison) -> Option<u64> {
+    let mut past = Shelf::of(&game.replica).past(HUNT);
+    let is_current = past.advance_comparison(comparison, past.present(), game.hunt());
+    is_current.unwrap().then_some(past.changes_read())
+}
+
+/// Amends as a leader does, and calls `between` before each batch. Returns `None` if that is refused.
+fn amend_live(
+    game: &mut Game,
+    definition: &HuntDefinition,
+    size: usize,
+    mut between: impl FnMut(&mut Game),
+) -> Option<Comparison> {
+    let mut comparison = begin(game, definition);
+    advance(game, &mut comparison).unwrap();
+    for _ in 0..1_000 {
+        let started_ms = game.hunt().started_ms();
+        between(game);
+        if advance(game, &mut comparison).is_none() {
+            comparison = begin(game, definition);
+            advance(game, &mut comparison).unwrap();
+        }
+        let next = comparison.next_events(size);
+        if !next.refusals.is_empty() {
+            return None;
+        }
+        let outcomes = game.append(0, next.events.clone());
+        assert!(
+            outcomes
+                .iter()
+                .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
+        );
+        if next.event_count == next.events.len() as u64 {
+            return Some(comparison);
+        }
+        comparison.note_appended(&next.events);
+        assert!(
+            advance(game, &mut comparison).is_some() || started_ms != game.hunt().started_ms(),
+            "its own batch has caused a replay"
+        );
+    }
+    panic!("the amendment does not end");
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_hunt_amended_during_play_equals_its_twin(
+        before in entries_with(any_play()),
+        mut during in entries_with(any_play()),
+        changes in prop::collection::vec(any_change(), 1..4),
+        size in 1..5_usize,
+    ) {
+        let mut changed = HuntDefinition { ends_at: seconds(120), ..definition() };
+        let mut game = Game::new(LATEST_LEVEL, changed.clone());
+        apply(&mut changed, &changes, LATEST_LEVEL);
+        let mut judged = play(&mut game, &before);
+        let comparison = amend_live(&mut game, &changed, size, |game| {
+            judged.extend(play(game, &Vec::from_iter(during.pop())));
+            append(game, 0, Vec::new());
+        });
+        prop_assume!(comparison.is_some_and(|last| !keeps_solves(&last.what_if())) && changed.max_players == 0);
+        append(&mut game, 0, Vec::new());
+        let mut twin = Game::new(LATEST_LEVEL, changed.clone());
+        play(&mut twin, &judged);
+        prop_assert_eq!(state(&game), state(&twin));
+        prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
+    }
+
+    #[test]
+    fn a_consumer_agrees_with_the_queries_after_an_amendment_during_play((first, rounds) in any_rounds()) {
+        let mut game = started(Limits::default(), first);
+        let mut consumer = Consumer::of_queries(&game);
+        for (play, changed, size, mut during) in rounds {
+            game.append(20_000, play);
+            let between = |game: &mut Game| drop(game.append(0, Vec::from_iter(during.pop())));
+            if amend_live(&mut game, &changed, size.unwrap_or(0) + 1, between).is_none() {
+                break;
+            }
+            consumer.follow(&game);
+            prop_assert_eq!(&consumer, &Consumer::of_queries(&game));
+        }
+    }
+}
+
+fn guessed(count: usize) -> Game {
+    let mut game = Game::new(
+        LATEST_LEVEL,
+        HuntDefinition {
+            max_players: 9,
+            ..definition()
+        },
+    );
+    game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
+    game.append(0, vec![attempt(HUNT, "p", "b", "x"); count]);
+    game
+}
+
+#[test]
+fn a_comparison_reads_each_change_once_also_after_a_redefinition() {
+    let mut game = guessed(500);
+    let mut changed = game.hunt().definition();
+    changed.clues.push(clue("f", &[]));
+    amend(&mut game, &changed, &[]);
+    changed.clues[0].points = 70;
+    let mut comparison = begin(&game, &changed);
+    assert!((500..520).contains(&advance(&game, &mut comparison).unwrap()));
+    game.append(0, vec![attempt(HUNT, "q", "a", "a"); 3]);
+    assert_eq!(advance(&game, &mut comparison), Some(3));
+    let fresh = what_if(&game.replica, HUNT, &changed, &[]);
+    assert_eq!(format!("{:?}", comparison.what_if()), format!("{fresh:?}"));
+}
+
+#[test]
+fn an_abandoned_comparison_goes_on_within_its_entry() {
+    let game = guessed(500);
+    let mut changed = game.hunt().definition();
+    changed.clues[0].points = 70;
+    let mut comparison = begin(&game, &changed);
+    let shelf = Shelf::of(&game.replica);
+    shelf.polls_left.set(3);
+    let mut past = shelf.past(HUNT);
+    let stopped = past.advance_comparison(&mut comparison, past.present(), game.hunt());
+    assert!(matches!(stopped, Err(PastError::Abandoned)) && past.changes_read() > 100);
+    advance(&game, &mut comparison).unwrap();
+    let fresh = what_if(&game.replica, HUNT, &changed, &[]);
+    assert_eq!(format!("{:?}", comparison.what_if()), format!("{fresh:?}"));
+}
+
+#[test]
+fn another_organisers_change_or_an_erasure_outdates_a_comparison() {
+    let (points, max_attempts) = (Some(1), None);
+    for event in [
+        ruling(
+            "",
+            "b",
+            RulingKind::ClueChanged {
+                points,
+                max_attempts,
+            },
+        ),
+        ruling("p", "", RulingKind::PlayerErased),
+    ] {
+        let mut game = guessed(1);
+        let mut comparison = begin(&game, &game.hunt().definition());
+        advance(&game, &mut comparison).unwrap();
+        game.append(0, vec![event]);
+        assert_eq!(advance(&game, &mut comparison), None);
+    }
+}
+
+#[test]
+fn the_deleted_rulings_of_another_hunt_are_not_read() {
+    let mut game = guessed(1);
+    let (points, max_attempts) = (Some(1), None);
+    game.append(
+        0,
+        vec![ruling(
+            "",
+            "b",
+            RulingKind::ClueChanged {
+                points,
+                max_attempts,
+            },
+        )],
+    );
+    let first_index = game.replica.log.len() as u64;
+    game.append(0, vec![create("next", definition())]);
+    let mut past = Shelf {
+        first_index,
+        ..Shelf::of(&game.replica)
+    }
+    .past("next");
+    let real = past.hunt().clone();
+    assert!(is_nothing(
+        &past
+            .what_if(past.present(), &real, &question(&definition()))
+            .unwrap()
+    ));
+}
+
+#[test]
+fn titles_a_later_end_and_more_players_need_no_history() {
+    let mut game = guessed(500);
+    let mut changed = HuntDefinition {
+        title: "new".to_owned(),
+        ends_at: seconds(900),
+        max_players: 10,
+        ..game.hunt().definition()
+    };
+    changed.clues[1].title = "new".to_owned();
+    let shelf = Shelf {
+        first_index: u64::MAX,
+        ..Shelf::of(&game.replica)
+    };
+    let mut past = shelf.past(HUNT);
+    let what_if = past
+        .what_if(past.present(), game.hunt(), &question(&changed))
+        .unwrap();
+    assert_eq!(past.changes_read(), 0);
+    game.append(0, what_if.amendment.events);
+    assert_eq!(game.hunt().definition(), changed);
+}

@@ -1,0 +1,181 @@
+//! Taking back an amendment, or a credit.
+
+use huntlog_machine::past::Setting;
+use huntlog_machine::{Event, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash};
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::plays::{CLUES, Game, HUNT, PLAYERS, definition, ruling, seconds};
+use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
+use super::what_if::{amend, answer, is_nothing, points_of, what_if};
+use crate::support::attempt;
+
+fn replaced(clue: &str, old: &str, new: &str) -> Event {
+    let [remove, add] = [old, new].map(|text| vec![answer_hash(b"salt", text)]);
+    ruling("", clue, RulingKind::AnswersChanged { add, remove })
+}
+
+fn any_change_by_hand() -> impl Strategy<Value = Event> {
+    let numbers = (
+        select(&CLUES[..]),
+        prop::option::of(0..20_u32),
+        prop::option::of(0..4_u32),
+    );
+    prop_oneof![
+        any_ruling_by_hand(),
+        select(&CLUES[..]).prop_map(|clue| replaced(clue, clue, "x")),
+        numbers.prop_map(|(clue, points, max_attempts)| ruling(
+            "",
+            clue,
+            RulingKind::ClueChanged {
+                points,
+                max_attempts
+            }
+        )),
+    ]
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+
+    #[test]
+    fn amending_back_restores_the_hunt(
+        entries in entries_with(any_change_by_hand()),
+        is_from_stale_file: bool,
+        changes in prop::collection::vec(any_change(), 0..3),
+    ) {
+        let first = HuntDefinition { ends_at: seconds(120), ..definition() };
+        let [mut game, mut untouched] = [(); 2].map(|()| Game::new(LATEST_LEVEL, first.clone()));
+        for game in [&mut game, &mut untouched] {
+            append(game, 5_000, Vec::new());
+            play(game, &entries);
+        }
+        let previous = game.hunt().definition();
+        let mut mistaken = if is_from_stale_file { first } else { previous.clone() };
+        apply(&mut mistaken, &changes, LATEST_LEVEL);
+        amend(&mut game, &mistaken, &[]);
+        append(&mut game, 0, Vec::new());
+        prop_assume!(amend(&mut game, &previous, &[]).amendment.refusals.is_empty());
+        prop_assert_eq!(state(&game), state(&untouched));
+        prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &previous, &[])));
+
+        // A revocation shows what each solve is worth.
+        for clue in CLUES {
+            let revocations = PLAYERS.map(|player| ruling(player, clue, RulingKind::ClueRevoked));
+            game.append(0, revocations.to_vec());
+            untouched.append(0, revocations.to_vec());
+            prop_assert_eq!(state(&game), state(&untouched));
+        }
+    }
+}
+
+#[test]
+fn a_replaced_answer_survives_a_stale_file_and_a_repeated_repair() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    let events = [
+        attempt(HUNT, "p", "a", "a"),
+        replaced("a", "a", "x"),
+        attempt(HUNT, "q", "a", "a"),
+        attempt(HUNT, "s", "a", "x"),
+    ];
+    game.append(5_000, events.into());
+    let points = |game: &Game| ["p", "q", "s"].map(|player| points_of(game, player));
+    let previous = game.hunt().definition();
+    amend(&mut game, &definition(), &[]);
+    assert_eq!(points(&game), [10, 10, 0]);
+    for _ in 0..2 {
+        amend(
+            &mut game,
+            &previous,
+            &[("a", answer("a")), ("a", answer("x"))],
+        );
+        assert_eq!(points(&game), [10, 0, 10]);
+    }
+}
+
+#[test]
+fn a_higher_limit_of_players_and_an_unfinished_change_of_points_can_be_undone() {
+    let first = HuntDefinition {
+        max_players: 5,
+        ..definition()
+    };
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
+    let mut changed = first.clone();
+    changed.clues[0].points = 7;
+    let events = what_if(&game.replica, HUNT, &changed, &[]).amendment.events;
+    game.append(0, events[..2].to_vec());
+    assert_eq!(points_of(&game, "p"), 7);
+    amend(&mut game, &first, &[("a", Setting::Points)]);
+    assert_eq!(points_of(&game, "p"), 10);
+
+    for max_players in [200, 5] {
+        amend(
+            &mut game,
+            &HuntDefinition {
+                max_players,
+                ..first.clone()
+            },
+            &[],
+        );
+        assert_eq!(game.hunt().definition().max_players, max_players);
+    }
+}
+
+fn credit(attempt_offset: Option<u64>) -> Event {
+    ruling(
+        "p",
+        "a",
+        RulingKind::ClueCredited {
+            attempt_offset,
+            rejected_position: 0,
+            solved_ms: None,
+            without_points: false,
+        },
+    )
+}
+
+fn accepting_x() -> HuntDefinition {
+    let mut changed = definition();
+    changed.clues[0]
+        .answer_hashes
+        .push(answer_hash(b"salt", "x"));
+    changed
+}
+
+#[test]
+fn a_credit_that_was_taken_back_does_not_block_an_amendment() {
+    // With the right answer, the credit only moves a real solve, and the revocation takes that one.
+    for (guess, attempt_offset, points) in [("x", None, 10), ("x", Some(8), 10), ("a", Some(8), 0)]
+    {
+        let mut game = Game::new(LATEST_LEVEL, definition());
+        let revocation = ruling("p", "a", RulingKind::ClueRevoked);
+        game.append(
+            5_000,
+            vec![
+                attempt(HUNT, "p", "a", guess),
+                credit(attempt_offset),
+                revocation,
+            ],
+        );
+        amend(&mut game, &accepting_x(), &[]);
+        assert_eq!(points_of(&game, "p"), points, "{guess} {attempt_offset:?}");
+    }
+}
+
+#[test]
+fn a_revocation_after_the_amendment_stays() {
+    for attempt_offset in [None, Some(8)] {
+        let mut game = Game::new(LATEST_LEVEL, definition());
+        game.append(
+            5_000,
+            vec![attempt(HUNT, "p", "a", "x"), credit(attempt_offset)],
+        );
+        let mut changed = accepting_x();
+        amend(&mut game, &changed, &[]);
+        game.append(0, vec![ruling("p", "a", RulingKind::ClueRevoked)]);
+        changed.clues[0].points = 70;
+        amend(&mut game, &changed, &[]);
+        assert_eq!(points_of(&game, "p"), 0, "{attempt_offset:?}");
+    }
+}

@@ -1,40 +1,114 @@
 //! The calls about a hunt's past, other than those with a moment.
 
+use std::sync::Arc;
+
 use huntlog_proto::v1;
-use tonic::Response;
+use tonic::{Status, Streaming};
 
 use crate::Client;
 use crate::cluster::Repeat;
 use crate::error::CallError;
+use crate::status::{is_transient, refusal_of_status};
+
+/// The number of times that a stream of a replay begins again after it has broken.
+const RESTARTS_MAX: u32 = 8;
 
 /// The highest feature level that has added kinds of events.
 const EVENTS_LEVEL: u32 = 12;
 
 impl Client {
+    /// Lets this client and its clones call `observer` with the percentage that a long replay has
+    /// reached. Only the first observer is kept.
+    pub fn observe_replays(&self, observer: fn(u64)) {
+        let _ = self.cluster.replay_observer.set(observer);
+    }
+
     /// Returns all frames of a scoreboard's history. If the stream breaks, it begins again.
     ///
     /// # Errors
-    /// NOT_FOUND, OUT_OF_RANGE, or not all frames within
-    /// [`answer_timeout`](crate::ClientOptions::answer_timeout).
+    /// NOT_FOUND, OUT_OF_RANGE, or no first frame in time.
     pub async fn scoreboard_history(
         &self,
         mut request: v1::GetScoreboardHistoryRequest,
     ) -> Result<Vec<v1::ScoreboardFrame>, CallError> {
         self.fill_consistency(&mut request.consistency);
-        self.at(self.likely_partition(&request.hunt).await?)
-            .ask(Repeat::Idempotent, request, |attempt, request| async move {
-                let (headers, mut messages, extensions) = attempt
-                    .hunts()
-                    .get_scoreboard_history(request)
-                    .await?
-                    .into_parts();
-                let mut frames = Vec::new();
-                while let Some(message) = messages.message().await? {
-                    frames.extend(message.frames);
+        let client = self.at(self.likely_partition(&request.hunt).await?);
+        let (mut frames, mut restarts) = (Vec::new(), 0);
+        loop {
+            let opening = client.ask(
+                Repeat::Idempotent,
+                request.clone(),
+                rpc!(hunts.get_scoreboard_history),
+            );
+            let receive = |message: v1::GetScoreboardHistoryResponse| {
+                // Even a short history sends its first frame alone.
+                if !frames.is_empty() {
+                    self.cluster.report_replay(message.progress_ppm);
                 }
-                Ok(Response::from_parts(headers, frames, extensions))
-            })
-            .await
+                frames.extend(message.frames);
+            };
+            match read_all(opening.await?, receive).await {
+                Ok(()) => return Ok(frames),
+                Err(status) => self.before_restart(&status, &mut restarts).await?,
+            }
+            frames.clear();
+        }
+    }
+
+    /// Lets the leader compute a what-if, and append its events if the request confirms them. Calls
+    /// `observe` with each report, and returns the last. If the leader changes, the next one goes on.
+    ///
+    /// # Errors
+    /// As [`Self::what_if`], and those of an append. Some batches may have been applied then.
+    /// UNIMPLEMENTED from a release before 0.13.0.
+    pub async fn amend(
+        &self,
+        mut request: v1::AmendRequest,
+        mut observe: impl FnMut(&v1::AmendResponse),
+    ) -> Result<v1::AmendResponse, CallError> {
+        let what_if = request.what_if.get_or_insert_default();
+        if what_if.feature_level == 0 {
+            what_if.feature_level = EVENTS_LEVEL;
+        }
+        let client = self.at(self.likely_partition(&what_if.hunt).await?);
+        let (mut last, mut restarts) = (v1::AmendResponse::default(), 0);
+        loop {
+            let opening = client.ask(Repeat::Idempotent, request.clone(), rpc!(amendments.amend));
+            let appended_before = last.appended;
+            let receive = |report| {
+                last = report;
+                last.appended += appended_before;
+                observe(&last);
+            };
+            let status = match read_all(opening.await?, receive).await {
+                Ok(()) if last.what_if.is_some() => return Ok(last),
+                Ok(()) => Status::unavailable("the leader has stopped"),
+                Err(status) => status,
+            };
+            if last.appended > appended_before {
+                restarts = 0;
+            }
+            self.before_restart(&status, &mut restarts).await?;
+        }
+    }
+
+    /// Waits until a broken stream may begin again, or returns its error.
+    async fn before_restart(&self, status: &Status, restarts: &mut u32) -> Result<(), CallError> {
+        let refusal = refusal_of_status(status);
+        *restarts += 1;
+        if !is_transient(&refusal) {
+            return Err(CallError::Refused(Arc::new(refusal)));
+        }
+        if *restarts > RESTARTS_MAX {
+            let (timeout, attempts) = (self.timeout(), *restarts);
+            return Err(CallError::Unavailable {
+                timeout,
+                attempts,
+                last: self.cluster.last_word(refusal),
+            });
+        }
+        tokio::time::sleep(self.cluster.backoff().next(refusal.retry_after) * *restarts).await;
+        Ok(())
     }
 
     /// Judges a hunt's history by another definition. To bring the result about, append its events
@@ -54,6 +128,14 @@ impl Client {
             .ask(Repeat::Idempotent, request, rpc!(hunts.what_if))
             .await
     }
+}
+
+/// Reads a stream without a deadline. The connection's keepalive ends it if the node falls silent.
+async fn read_all<M>(mut stream: Streaming<M>, mut receive: impl FnMut(M)) -> Result<(), Status> {
+    while let Some(message) = stream.message().await? {
+        receive(message);
+    }
+    Ok(())
 }
 
 /// Refuses the response of a release before 0.6.0 to a request with a moment: it is the present.

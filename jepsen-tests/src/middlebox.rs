@@ -314,6 +314,7 @@ async fn keep_pinging(mut pings: PingPong) -> Infallible {
 
 fn is_stream(path: &str) -> bool {
     [
+        "/Amend",
         "/AppendStream",
         "/Work",
         "/GetScoreboardHistory",

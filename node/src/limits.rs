@@ -809,6 +809,18 @@ pub const FOLD_SLICE: Duration = Duration::from_micros(250);
 pub const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
 /// Maximum memory of the checkpoints of all hunts, counted as if they shared nothing.
 pub const CHECKPOINTS_BYTES_MAX: u64 = 64 << 20;
+/// The number of checkpoints that stay whatever their size, so that interrupted folds can continue.
+pub(crate) const CHECKPOINTS_MIN: usize = FOLDS_MAX + 1;
+/// Maximum number of what-ifs that are kept for a repeat of their request. Each has up to three folded hunts.
+pub(crate) const KEPT_WHAT_IFS_MAX: usize = 2;
+/// The time for which a what-if is kept, and so for which an organiser can confirm it without a new replay.
+pub(crate) const KEPT_WHAT_IF_LIFETIME: Duration = Duration::from_mins(10);
+/// The events in each batch of an amendment that is too large for one. Appends wait for each batch.
+pub(crate) const AMENDMENT_BATCH_EVENTS: usize = 1_024;
+/// The longest time for which appends are held while an amendment's next batch is computed.
+pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(1);
+/// The number of changes after which a history sends its frames so far, and frees its turn.
+pub(crate) const HISTORY_CHANGES_PER_TURN: u64 = 100_000;
 /// Maximum number of histories of scoreboards under way. Each holds a folded hunt.
 pub const HISTORIES_MAX: usize = 8;
 /// Maximum number of frames of a history by count or by interval.

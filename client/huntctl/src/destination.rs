@@ -86,6 +86,7 @@ impl Destination {
     /// Creates a client with connections of its own.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let client = Client::connect(&self.context.endpoints, self.options.clone())?;
+        client.observe_replays(crate::progress::show_replay);
         Ok(if self.is_stale {
             client.stale()
         } else {

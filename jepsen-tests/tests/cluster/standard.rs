@@ -80,6 +80,7 @@ async fn health_reflection_metrics_and_probes_answer() {
         "grpc.reflection.v1.ServerReflection",
         "grpc.reflection.v1alpha.ServerReflection",
         "huntlog.v1.AdminService",
+        "huntlog.v1.AmendmentService",
         "huntlog.v1.DebugService",
         "huntlog.v1.EventService",
         "huntlog.v1.GroupService",

@@ -51,6 +51,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.AdminService/TakeSnapshot", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/TransferLeader", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/WatchCluster", Rule(Connect, Neither)),
+    ("huntlog.v1.AmendmentService/Amend", Rule(Produce, Both)),
     ("huntlog.v1.DebugService/DescribeHost", Rule(Operate, Neither)),
     ("huntlog.v1.DebugService/GetDiagnostics", Rule(Operate, Neither)),
     ("huntlog.v1.DebugService/ListAuditLines", Rule(Operate, OnlyUnlimited)),

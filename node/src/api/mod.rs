@@ -1,10 +1,12 @@
 //! The handlers of the public gRPC services.
 //!
-//! Any node takes any request. It forwards a write to the leader, at most once. It serves a read
+//! Any node takes any request. It forwards a write to the leader, in one hop. It serves a read
 //! itself, or relays it if it has no replica. A node with a replica forwards a read if only another
 //! one still has the events.
 
 mod admin;
+mod amendment;
+mod amendment_service;
 mod append;
 mod append_stream;
 mod debug_service;
@@ -24,6 +26,7 @@ mod scoreboard_history;
 mod work_stream;
 
 pub(crate) use admin::AdminApi;
+pub(crate) use amendment_service::AmendmentApi;
 pub(crate) use debug_service::DebugApi;
 pub(crate) use event_service::EventApi;
 pub(crate) use group_service::GroupApi;

@@ -4,23 +4,24 @@
 //! history passes the question on to one that keeps more, in one hop.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use huntlog_machine::past::{self, Bounds, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS};
+use huntlog_machine::past::{self, Bounds, Comparison, Fold, Moment, Past, PastError, Point};
+use huntlog_machine::{Hunt, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS, View};
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, Peers, blocking};
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
 use super::reading::{check_not_pooled, read_view};
 use crate::consumer::unreachable_offsets;
 use crate::errors::{ApiError, Resource};
-use crate::limits;
 use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
-    consistency_from_proto, find_hunt, timestamp_of_ms, what_if_to_proto,
+    consistency_from_proto, find_hunt, listed_outcomes, timestamp_of_ms, what_if_to_proto,
 };
 
 pub(super) type Queried<T> = Result<T, QueryError>;
@@ -118,18 +119,7 @@ pub(super) async fn what_if(
     call: &Call,
 ) -> Queried<v1::WhatIfResponse> {
     let at = at_from_proto(request.at, "at")?;
-    let outcomes_max = match request.outcomes_max as usize {
-        0 => limits::PAGE_ITEMS_DEFAULT,
-        max @ ..=limits::PAGE_ITEMS_MAX => max,
-        max => {
-            let message = format!(
-                "{max} are too many, at most {} are allowed",
-                limits::PAGE_ITEMS_MAX
-            );
-            return Err(InvalidRequest::of_field("outcomes_max", message).into());
-        }
-    };
-    let listed = request.outcomes_skip..request.outcomes_skip.saturating_add(outcomes_max as u64);
+    listed_outcomes(&request)?;
     let (question, past) = Question::open(
         context,
         partition,
@@ -140,33 +130,101 @@ pub(super) async fn what_if(
     )
     .await?;
 
-    let present = question.as_of;
-    let level = (question.partition.level()).min(request.feature_level.max(LEVEL_GROUP_CONTROLS));
-    let now_ms = question.partition.replica().log_time_ms();
+    let (partition, present, runtime) = (
+        question.partition.clone(),
+        question.as_of,
+        Handle::current(),
+    );
     let judge = move |past: &mut Past<LogArchive>| {
-        let moment = at.map(|at| at.moment);
-        let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
-        let fold = past.fold_to(point)?;
-        let (definition, named) = changed_definition(fold.hunt(), request.change)?;
-        let asked = past::Question {
-            definition,
-            named,
-            listed,
-            level,
-        };
-        // The log's time stands still between entries, but a new start or end may have passed.
-        let mut end = point;
-        end.time_ms = moment.map_or(now_ms.max(point.time_ms), |_| point.time_ms);
-        let what_if = past.what_if(end, fold.hunt(), &asked)?;
-        Ok(what_if_to_proto(
-            what_if,
-            as_of_fold(present, past, &fold, point, moment),
-        ))
+        let (comparison, response) = compare(past, &partition, present, &request, &runtime)?;
+        partition
+            .folds()
+            .keep_what_if(&request.hunt, comparison, &runtime);
+        Ok(response)
     };
     question
         .run_for_call(Work::WhatIf, past, call, judge)
         .await
         .map(|(_, response)| response)
+}
+
+/// Computes a what-if, or continues one that the node has kept. Keeps a what-if that is interrupted.
+pub(super) fn compare(
+    past: &mut Past<LogArchive>,
+    partition: &Partition,
+    present: v1::AsOf,
+    request: &v1::WhatIfRequest,
+    runtime: &Handle,
+) -> Result<(Comparison, v1::WhatIfResponse), ApiError> {
+    let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
+    let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
+    let fold = past.fold_to(point)?;
+    let asked = question_of(request, fold.hunt(), partition)?;
+    let end = if moment.is_some() {
+        point
+    } else {
+        now(past, partition)
+    };
+
+    let mut kept = partition.folds().take_what_if(&request.hunt, &asked);
+    loop {
+        // A new comparison is never outdated, so there are two rounds at most.
+        let mut comparison = match kept.take() {
+            Some(comparison) => comparison,
+            None => past.begin_comparison(end, fold.hunt(), &asked)?,
+        };
+        let is_current = past.advance_comparison(&mut comparison, end, fold.hunt());
+        if let Err(error @ PastError::Abandoned) = is_current {
+            partition
+                .folds()
+                .keep_what_if(&request.hunt, comparison, runtime);
+            return Err(error.into());
+        }
+        if is_current? {
+            let as_of = as_of_fold(present, past, &fold, point, moment);
+            let response = what_if_to_proto(comparison.what_if(), as_of);
+            return Ok((comparison, response));
+        }
+    }
+}
+
+pub(super) fn question_of(
+    request: &v1::WhatIfRequest,
+    hunt: &Hunt,
+    partition: &Partition,
+) -> Result<past::Question, ApiError> {
+    let (definition, named) = changed_definition(hunt, request.change.clone())?;
+    Ok(past::Question {
+        definition,
+        named,
+        listed: listed_outcomes(request)?,
+        level: partition
+            .level()
+            .min(request.feature_level.max(LEVEL_GROUP_CONTROLS)),
+    })
+}
+
+/// Returns the present at the clock's time. The log's time stands still between entries, but a new
+/// start or end may have passed.
+pub(super) fn now(past: &Past<LogArchive>, partition: &Partition) -> Point {
+    let mut point = past.present();
+    point.time_ms = point.time_ms.max(partition.replica().log_time_ms());
+    point
+}
+
+/// Waits until all entries of `view` can be read: apply changes the view before it stores the record.
+pub(super) async fn await_records(
+    partition: &Partition,
+    view: &View,
+    call: &Call,
+) -> Result<(), ApiError> {
+    if let Some(last) = view.last_applied() {
+        let stored = partition
+            .replica()
+            .wait_applied(last.index, call.deadline.into_std());
+        stored.await.map_err(|_| ApiError::Deadline)?;
+    }
+    Ok(())
 }
 
 /// A question about the past that this node has admitted.
@@ -177,6 +235,7 @@ pub(super) struct Question {
     pub(super) as_of: v1::AsOf,
     /// Whether the caller has asked for this node's own copy.
     is_stale: bool,
+    progress_ppm: Arc<AtomicU64>,
     /// Stops the fold when the request is dropped.
     _abandon: DropGuard,
 }
@@ -206,6 +265,7 @@ impl Question {
             });
         }
         let (view, as_of) = read_view(context, id, consistency, call).await?;
+        await_records(&partition, &view, call).await?;
         // The question may be passed on, and an earlier release would respond with the present.
         partition.check_level(LEVEL_RULINGS)?;
         check_not_pooled(&view, hunt)?;
@@ -228,9 +288,14 @@ impl Question {
             partition,
             as_of,
             is_stale: consistency_from_proto(consistency) != ReadLevel::Linearizable,
+            progress_ppm: archive.progress_ppm.clone(),
             _abandon: archive.abandoned.clone().drop_guard(),
         };
         Ok((question, Past::new(&view, hunt, archive, Bounds::default())))
+    }
+
+    pub(super) fn progress_ppm(&self) -> u64 {
+        self.progress_ppm.load(Ordering::Relaxed)
     }
 
     /// Runs `fold` within the call's deadline. Finds another node if this one lacks the history.
@@ -241,8 +306,14 @@ impl Question {
         call: &Call,
         fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
     ) -> Queried<(Past<LogArchive>, T)> {
-        let folded = timeout_at(call.deadline, self.run(work, past, fold)).await;
-        match folded.unwrap_or(Err(ApiError::Deadline)) {
+        // The report of progress has to reach the caller in time, also over a slow link.
+        let deadline = call.deadline - call.time_left() / 5;
+        let folded = timeout_at(deadline, self.run(work, past, fold)).await;
+        let too_late = match self.progress_ppm() {
+            0 => ApiError::Deadline,
+            progress_ppm => ApiError::ReplayUnfinished { progress_ppm },
+        };
+        match folded.unwrap_or(Err(too_late)) {
             Err(error @ ApiError::Past(PastError::NotKept { .. })) if call.may_seek_history() => {
                 Err(self
                     .find_holder()

@@ -97,7 +97,11 @@ pub(super) async fn start_history(
                     .first()
                     .and_then(|frame| frame.as_of)
                     .map_or(0, |as_of| as_of.offset);
-                let sent = sender.send(Ok(v1::GetScoreboardHistoryResponse { frames }));
+                let progress_ppm = builder.progress_ppm();
+                let sent = sender.send(Ok(v1::GetScoreboardHistoryResponse {
+                    frames,
+                    progress_ppm,
+                }));
                 let sent = timeout(limits::READER_STALL_MAX, sent)
                     .await
                     .map_err(|_| ApiError::Stalled { next_offset })?;
@@ -230,11 +234,19 @@ impl FrameBuilder {
         self.last.is_none()
     }
 
+    fn progress_ppm(&self) -> u64 {
+        let revision = self.fold.hunt().revision();
+        self.last
+            .map_or(1_000_000, |(last, _)| revision * 1_000_000 / last.revision)
+    }
+
     /// Makes the frames of the next message.
     fn go_on(mut self, past: &mut Past<LogArchive>) -> Result<Self, ApiError> {
         self.shown.bytes = 0;
+        let changes_max = past.changes_read() + limits::HISTORY_CHANGES_PER_TURN;
         while let Some((last, last_ms)) = self.last
             && !self.shown.is_full()
+            && past.changes_read() < changes_max
         {
             let time_ms = self.times_ms.pop_front();
             let point = time_ms

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Subject};
+use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Permission, Rule, Scopes, Subject};
 use huntlog_machine::groups::Policy;
 use huntlog_proto::v1;
 use huntlog_raft::NodeId;
@@ -105,6 +105,14 @@ impl Caller {
     pub(crate) fn check_filter(&self, filter: Option<&v1::Filter>) -> Result<(), ApiError> {
         let mut hunts = filter.iter().flat_map(|filter| &filter.hunts).enumerate();
         hunts.try_for_each(|(at, hunt)| self.check_hunt(hunt, format_args!("filter.hunts[{at}]")))
+    }
+
+    /// Checks that a producer may also ask for what-ifs, and append their events.
+    pub(crate) fn check_amendment(&self) -> Result<(), ApiError> {
+        let what_if = Rule(Permission::ReadAnswers, Scopes::Hunts);
+        let decided = self.identity.decide(what_if, Subject::Method);
+        decided.map_err(|lack| self.forbid(lack, None))?;
+        self.check(Subject::OrganiserEvent, None)
     }
 
     /// Checks that a session to be opened is in scope.

@@ -109,6 +109,8 @@ pub(crate) enum ApiError {
     HolderLost { holder: NodeId, cause: String },
     #[error("the deadline has passed")]
     Deadline,
+    #[error("the deadline has passed after {} % of the hunt's replay", progress_ppm / 10_000)]
+    ReplayUnfinished { progress_ppm: u64 },
     #[error(transparent)]
     ReadIndex(#[from] ReadIndexError),
     #[error("this node has applied everything below offset {end}, and the read asks for {asked}")]

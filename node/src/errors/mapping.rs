@@ -184,6 +184,9 @@ impl ErrorMapping {
                 ..Self::not_here(hunt, *partition, *partitions)
             },
             ApiError::HolderLost { .. } | ApiError::Relayed(_) => table::HOLDER_LOST.into(),
+            ApiError::ReplayUnfinished { progress_ppm } => {
+                table::REPLAY_UNFINISHED.with("progress_ppm", progress_ppm)
+            }
             ApiError::Deadline => table::DEADLINE.into(),
             ApiError::ReadIndex(error) => Self::read_index(error),
             ApiError::Behind { asked, end } => {

@@ -117,6 +117,7 @@ table! {
     MOMENT_IN_FUTURE: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or an earlier one";
     MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or a later one; a what-if needs the history since the hunt's creation";
     MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
+    REPLAY_UNFINISHED: Deadline, DeadlineExceeded, NOT, SOON, "repeat the request at this node, which then continues";
     HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and replay them yourself; to correct such a hunt, append `answers_changed` and use `huntctl player credit`";
 
     // An operator's requests about leadership, snapshots and time.

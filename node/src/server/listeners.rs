@@ -11,6 +11,7 @@ use huntlog_proto::encoded::event_service_server::EventServiceServer;
 use huntlog_proto::encoded::group_service_server::GroupServiceServer;
 use huntlog_proto::peer::peer_service_server::PeerServiceServer;
 use huntlog_proto::v1::admin_service_server::AdminServiceServer;
+use huntlog_proto::v1::amendment_service_server::AmendmentServiceServer;
 use huntlog_proto::v1::debug_service_server::DebugServiceServer;
 use huntlog_proto::v1::hunt_service_server::HuntServiceServer;
 use huntlog_proto::{FILE_DESCRIPTOR_SET, keepalive};
@@ -26,7 +27,7 @@ use tower::util::MapRequestLayer;
 use super::error::NodeError;
 use super::tasks::Tasks;
 use crate::admission::Capacity;
-use crate::api::{AdminApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
+use crate::api::{AdminApi, AmendmentApi, DebugApi, EventApi, GroupApi, HealthApi, HuntApi};
 use crate::auth::Security;
 use crate::cluster::MemberChanger;
 use crate::consumer::Coordinators;
@@ -42,9 +43,10 @@ use crate::transport::{
 };
 
 /// The services of the client port.
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "huntlog.v1.EventService",
     "huntlog.v1.HuntService",
+    "huntlog.v1.AmendmentService",
     "huntlog.v1.GroupService",
     "huntlog.v1.AdminService",
     "huntlog.v1.DebugService",
@@ -225,6 +227,7 @@ fn public_routes(
 ) -> Routes {
     Routes::new(events(context))
         .add_service(hunts(context))
+        .add_service(amendments(context))
         .add_service(groups(context, coordinators))
         .add_service(admin(context, changer))
 }
@@ -239,6 +242,7 @@ fn forwarded_routes(
     let guard = ForwardGuard::new(context.peers().clone());
     Routes::new(InterceptedService::new(events(context), guard.clone()))
         .add_service(InterceptedService::new(hunts(context), guard.clone()))
+        .add_service(InterceptedService::new(amendments(context), guard.clone()))
         .add_service(InterceptedService::new(
             groups(context, coordinators),
             guard.clone(),
@@ -249,6 +253,12 @@ fn forwarded_routes(
 fn hunts(context: &Arc<NodeContext>) -> HuntServiceServer<HuntApi> {
     HuntServiceServer::new(HuntApi::new(context.clone()))
         .max_decoding_message_size(limits::QUESTION_BYTES_MAX)
+}
+
+fn amendments(context: &Arc<NodeContext>) -> AmendmentServiceServer<AmendmentApi> {
+    AmendmentServiceServer::new(AmendmentApi::new(context.clone())).max_decoding_message_size(
+        limits::QUESTION_BYTES_MAX + limits::TEXT_BYTES_MAX + 2 * limits::ID_BYTES_MAX,
+    )
 }
 
 fn groups(

@@ -108,6 +108,7 @@ metric_set! {
             "Time from forwarding a request to the leader to its response or failure";
         digests_uncomparable: Counter = "digests_uncomparable",
             "Digests of the leader that are too old, or too new, to be compared here";
+        amendment_hold_seconds: Seconds = "amendment_hold" in Unit::Seconds, "Time for which appends were held for one batch of an amendment";
         fold_seconds: Seconds = "fold" in Unit::Seconds, "Duration of one step of replaying a hunt's past, excluding queue time";
         changes_folded: Counter = "changes_folded", "Changes of hunts read for queries about the past";
         folds_refused: Counter = "folds_refused", "Queries about the past refused because too many are queued or the hunt is too large";

@@ -33,6 +33,7 @@ impl Method {
     /// about latency.
     pub fn is_stream(self) -> bool {
         let streams = [
+            "/Amend",
             "/AppendStream",
             "/Beats",
             "/GetScoreboardHistory",

@@ -48,7 +48,8 @@ pub use outcome::{append_response, effect_to_proto};
 pub(crate) use page::foreign_token;
 pub use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
 pub(crate) use past::{
-    At, Frames, HistoryRequest, as_of_point, at_from_proto, changed_definition, history_from_proto,
+    At, Frames, HistoryRequest, amendment_from_proto, as_of_point, at_from_proto,
+    changed_definition, corrections_to_proto, history_from_proto, listed_outcomes,
     what_if_to_proto,
 };
 pub(crate) use placement::{

@@ -1,6 +1,7 @@
 //! The requests about a hunt's past, and the answer of a what-if.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use huntlog_machine::past::{
     ChangedOutcome, Fold, Moment, Origin, Place, Point, Setting, Verdict, WhatIf,
@@ -161,6 +162,40 @@ pub(crate) fn history_from_proto(
     faults.finish(checked)
 }
 
+/// Checks an amendment before its replay, and returns its what-if.
+pub(crate) fn amendment_from_proto(
+    request: &v1::AmendRequest,
+) -> Result<v1::WhatIfRequest, InvalidRequest> {
+    let what_if = request.what_if.clone().unwrap_or_default();
+    let mut faults = Faults::default();
+    faults.id(&what_if.hunt, "what_if.hunt");
+    faults.id(&request.session, "session");
+    faults.bytes(request.reason.len(), limits::TEXT_BYTES_MAX, "reason");
+    if what_if.at.is_some() || what_if.consistency.is_some() {
+        faults.add(
+            "what_if",
+            "an amendment concerns the present, so leave `at` and `consistency` unset",
+        );
+    }
+    faults.finish(what_if)
+}
+
+/// Returns the numbers of the changed outcomes that a what-if lists.
+pub(crate) fn listed_outcomes(request: &v1::WhatIfRequest) -> Result<Range<u64>, InvalidRequest> {
+    let outcomes_max = match request.outcomes_max as usize {
+        0 => limits::PAGE_ITEMS_DEFAULT,
+        max @ ..=limits::PAGE_ITEMS_MAX => max,
+        max => {
+            let message = format!(
+                "{max} are too many, at most {} are allowed",
+                limits::PAGE_ITEMS_MAX
+            );
+            return Err(InvalidRequest::of_field("outcomes_max", message));
+        }
+    };
+    Ok(request.outcomes_skip..request.outcomes_skip.saturating_add(outcomes_max as u64))
+}
+
 /// Returns the definition that a what-if asks for, and the settings that the request names.
 pub(crate) fn changed_definition(
     hunt: &Hunt,
@@ -304,11 +339,6 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
         solved: u32::try_from(place.solved).unwrap_or(u32::MAX),
     };
     let listed = ranks.iter().take(limits::WHAT_IF_RANKS_MAX);
-    let mut bytes = 0;
-    let has_room = |event: &v1::Event| {
-        bytes += event.encoded_len();
-        bytes <= limits::WHAT_IF_EVENTS_BYTES_MAX
-    };
     let refusals = first_keys(amendment.refusals);
     let caveats = amendment.caveats.iter().map(ToString::to_string);
     v1::WhatIfResponse {
@@ -324,12 +354,7 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
         rank_count: ranks.len() as u64,
         outcomes: outcomes.into_iter().map(outcome_to_proto).collect(),
         outcome_count,
-        events: amendment
-            .events
-            .into_iter()
-            .map(correction_to_proto)
-            .take_while(has_room)
-            .collect(),
+        events: corrections_to_proto(&amendment.events, ""),
         event_count: amendment.event_count,
         state_revision: amendment.state_revision,
         caveats: refusals.iter().cloned().chain(caveats).collect(),
@@ -346,23 +371,26 @@ fn first_keys(mut keys: Vec<String>) -> Vec<String> {
     keys
 }
 
-fn correction_to_proto(
-    Event {
-        hunt,
-        player,
-        occurred_at,
-        kind,
-    }: Event,
-) -> v1::Event {
-    let EventKind::Ruling(ruling) = kind else {
-        unreachable!("an amendment consists of rulings");
+/// Converts as many of an amendment's events as fit into a batch.
+pub(crate) fn corrections_to_proto(events: &[Event], reason: &str) -> Vec<v1::Event> {
+    let convert = |event: &Event| {
+        let EventKind::Ruling(mut ruling) = event.kind.clone() else {
+            unreachable!("an amendment consists of rulings");
+        };
+        reason.clone_into(&mut ruling.reason);
+        v1::Event {
+            hunt: event.hunt.clone(),
+            player: event.player.clone(),
+            occurred_at: event.occurred_at.map(timestamp_to_proto),
+            kind: Some(ruling_to_proto(*ruling)),
+        }
     };
-    v1::Event {
-        hunt,
-        player,
-        occurred_at: occurred_at.map(timestamp_to_proto),
-        kind: Some(ruling_to_proto(*ruling)),
-    }
+    let mut bytes = 0;
+    let has_room = |event: &v1::Event| {
+        bytes += event.encoded_len();
+        bytes <= limits::WHAT_IF_EVENTS_BYTES_MAX
+    };
+    events.iter().map(convert).take_while(has_room).collect()
 }
 
 fn outcome_to_proto(outcome: ChangedOutcome) -> v1::ChangedOutcome {

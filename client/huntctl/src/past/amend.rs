@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_client::{Client, event};
+use huntlog_client::{CallError, Client, event};
 use huntlog_ids::composed;
 use serde_json::json;
+use tonic::Code;
 
 use super::args::AmendArguments;
 use super::what_if::{note_cuts, print, request_of, to_json};
@@ -15,7 +16,7 @@ use crate::append::{check_none_rejected, count_rejected, open};
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::{confirm, lookup};
+use crate::{confirm, lookup, progress};
 
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
@@ -83,7 +84,7 @@ pub(super) async fn judge_again(
     session: &str,
     hunt: &str,
     reason: String,
-) -> Result<usize, Failure> {
+) -> Result<u64, Failure> {
     let amendment = Amendment {
         client,
         session,
@@ -138,13 +139,82 @@ impl Amendment<'_> {
         }
     }
 
+    fn leader_request(&self, confirmation: Vec<u8>) -> proto::AmendRequest {
+        proto::AmendRequest {
+            what_if: Some(self.request.clone()),
+            session: self.session.to_owned(),
+            reason: self.reason.clone(),
+            confirmation: confirmation.into(),
+        }
+    }
+
+    /// Returns the what-if, and its confirmation if the leader can append the events. A leader cannot if it
+    /// has a release before 0.13.0, or if only another node keeps the hunt's history.
+    async fn preview(&self) -> Result<(proto::WhatIfResponse, Option<Vec<u8>>), Failure> {
+        let observe =
+            |report: &proto::AmendResponse| progress::show_replay(report.progress_ppm / 10_000);
+        match self
+            .client
+            .amend(self.leader_request(Vec::new()), observe)
+            .await
+        {
+            Ok(response) => Ok((
+                response.what_if.unwrap_or_default(),
+                Some(response.confirmation.into()),
+            )),
+            // A refusal of rights has more advice if it comes from the step that needs them.
+            Err(CallError::Refused(refusal))
+                if matches!(
+                    refusal.code,
+                    Code::Unimplemented | Code::OutOfRange | Code::PermissionDenied
+                ) =>
+            {
+                Ok((self.client.what_if(self.request.clone()).await?, None))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Lets the leader bring about a confirmed what-if. Returns its own, if the amendment is complete.
+    async fn append_by_leader(
+        &self,
+        confirmation: Vec<u8>,
+        event_count: u64,
+        appended: &mut u64,
+    ) -> Result<Option<proto::WhatIfResponse>, Failure> {
+        let request = self.leader_request(confirmation);
+        let before = *appended;
+        let observe = |report: &proto::AmendResponse| {
+            *appended = before + report.appended;
+            progress::show_replay(report.progress_ppm / 10_000);
+            if (1..event_count).contains(&report.appended) {
+                progress::show(&format!(
+                    "{} of about {event_count} events appended",
+                    report.appended
+                ));
+            }
+        };
+        let response = self.client.amend(request, observe).await?;
+        Ok(response.what_if.filter(|_| response.complete))
+    }
+
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
     /// confirmed again unless they are the same.
-    async fn append_all(&self, appended: &mut usize) -> Result<proto::WhatIfResponse, Failure> {
+    async fn append_all(&self, appended: &mut u64) -> Result<proto::WhatIfResponse, Failure> {
         let (client, request, hunt) = (self.client, &self.request, &self.request.hunt);
         let (mut producer, mut confirmed, mut conflicts) = (None, None, 0);
         loop {
-            let response = client.what_if(request.clone()).await?;
+            if conflicts == TRIES_MAX {
+                return Err(Failure::Conflict(format!(
+                    "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again"
+                )));
+            }
+            if conflicts > 0 {
+                output::print_message(
+                    "the hunt has changed meanwhile; computing the amendment again",
+                );
+            }
+            let (response, confirmation) = self.preview().await?;
             if !response.refusals.is_empty() {
                 let keys = response.refusals.join("\n");
                 return Err(Failure::Refused(format!(
@@ -182,13 +252,23 @@ impl Amendment<'_> {
                 if response.events.is_empty() {
                     return Ok(response);
                 }
-                let events = output::counted(response.events.len(), "event");
+                let events = output::counted(response.event_count, "event");
                 confirm::ask(self.yes, &format!("Append {events} to {hunt}?")).await?;
                 confirmed = proposed;
                 // A new start or end may have passed while the question was open.
-                if !self.yes {
+                if !self.yes && confirmation.is_none() {
                     continue;
                 }
+            }
+            if let Some(confirmation) = confirmation {
+                match self
+                    .append_by_leader(confirmation, response.event_count, appended)
+                    .await?
+                {
+                    Some(last) => return Ok(last),
+                    None => conflicts += 1,
+                }
+                continue;
             }
 
             let producer = match &producer {
@@ -210,19 +290,11 @@ impl Amendment<'_> {
                 Ok(outcomes) => {
                     // The clock may have passed a new end meanwhile.
                     check_none_rejected(count_rejected(&outcomes), response.events.len())?;
-                    (*appended, conflicts) = (*appended + response.events.len(), 0);
+                    (*appended, conflicts) = (*appended + response.events.len() as u64, 0);
                 }
-                Err(Failure::Conflict(_)) if conflicts + 1 < TRIES_MAX => {
-                    output::print_message(
-                        "the hunt has changed meanwhile; computing the amendment again",
-                    );
+                Err(Failure::Conflict(_)) => {
                     conflicts += 1;
                     continue;
-                }
-                Err(Failure::Conflict(why)) => {
-                    return Err(Failure::Conflict(format!(
-                        "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again: {why}"
-                    )));
                 }
                 Err(failure) => return Err(failure),
             }

@@ -152,9 +152,11 @@ impl Board {
         let mut changes = self.standings.subscribe();
         while changes.wait_for(Option::is_some).await.is_ok() {
             match History::read(&client, &hunt).await {
-                Ok(history) => {
+                Ok((history, took)) => {
                     *self.history.lock() = history;
-                    let _ = tokio::join!(sleep(limits::HISTORY_INTERVAL), changes.changed());
+                    // Each read replays the whole hunt, which may take a tenth of a core at most.
+                    let pause = limits::HISTORY_INTERVAL.max(took * 9);
+                    let _ = tokio::join!(sleep(pause), changes.changed());
                 }
                 Err(ReadError::Call(CallError::Refused(it)))
                     if it.reason == ErrorReason::HuntTooLarge =>

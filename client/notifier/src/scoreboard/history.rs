@@ -2,6 +2,7 @@
 //! hidden player leaves the chart and the table together.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, get_scoreboard_history_request::Frames};
@@ -21,7 +22,8 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) async fn read(client: &Client, hunt: &str) -> Result<Self, ReadError> {
+    /// Returns the history, and the time that the node has needed for it.
+    pub(super) async fn read(client: &Client, hunt: &str) -> Result<(Self, Duration), ReadError> {
         // A node makes only a few histories at once, and organisers need them too.
         static TURN: Semaphore = Semaphore::const_new(1);
         let _turn = TURN.acquire().await;
@@ -32,7 +34,9 @@ impl History {
             public_view: true,
             ..Default::default()
         };
-        Self::of_frames(&client.scoreboard_history(request).await?)
+        let began = Instant::now();
+        let frames = client.scoreboard_history(request).await?;
+        Ok((Self::of_frames(&frames)?, began.elapsed()))
     }
 
     pub(super) fn of_frames(frames: &[proto::ScoreboardFrame]) -> Result<Self, ReadError> {

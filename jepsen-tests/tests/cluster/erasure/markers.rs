@@ -86,6 +86,7 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("ListPlayers", &["renamed", "hidden", "keptname"]),
     ("GetScoreboard", &["renamed", "trialname", "keptname"]),
     ("GetScoreboardHistory", &["trialname", "keptname"]),
+    ("Amend", &["wrongagain", "rejected", "keptwrongagain"]),
     ("WhatIf", &["wrongagain", "rejected", "keptwrongagain"]),
     ("/v1/hunts/{hunt}/players", &["renamed", "hidden"]),
     ("/v1/hunts/{hunt}/players/{player}", &["renamed"]),

@@ -174,6 +174,14 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
             })
         }),
         "WhatIf" => Vec::from(["cove", "trial"].map(|hunt| what_if(hunt).encode_to_vec())),
+        "Amend" => Vec::from(["cove", "trial"].map(|hunt| {
+            v1::AmendRequest {
+                what_if: Some(what_if(hunt)),
+                session: "search".to_owned(),
+                ..Default::default()
+            }
+            .encode_to_vec()
+        })),
         "GetGroup" => vec![
             v1::GetGroupRequest {
                 group: group(),

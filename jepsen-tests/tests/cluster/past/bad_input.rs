@@ -139,19 +139,26 @@ pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
         ],
     )
     .await;
-    let mut revision = 2;
-    let refused = loop {
+    let players = 140_000;
+    for first in (0..players).step_by(4_000) {
         let register = |number| {
             event::player_registered("large", &format!("{number:0>128}"), &"n".repeat(256))
         };
-        append(client, (revision..revision + 4_000).map(register).collect()).await;
-        revision += 4_000;
-        if let refused @ Err(_) =
-            scoreboard_at(client, "large", Moment::Revision(revision - 1), None).await
-        {
-            break refusal(refused, "HUNT_TOO_LARGE");
-        }
-    };
+        append(client, (first..first + 4_000).map(register).collect()).await;
+    }
+    // A freeze doubles the state. The fold measures it at the next checkpoint.
+    let freeze = event::of_kind(
+        "large",
+        "",
+        huntlog_client::proto::event::Kind::ScoreboardFrozen(Default::default()),
+    );
+    append(client, vec![event::hunt_started("large"), freeze]).await;
+    for player in ["late", "last"] {
+        append(client, vec![event::player_registered("large", player, "")]).await;
+    }
+    let at = |revision| scoreboard_at(client, "large", Moment::Revision(revision), None);
+    at(players + 4).await.expect("the moment of the freeze");
+    let refused = refusal(at(players + 5).await, "HUNT_TOO_LARGE");
     assert!(
         refused.number("state_bytes") > refused.number("state_bytes_max"),
         "{refused:?}"

@@ -1,15 +1,13 @@
 //! The commands of an organiser, through huntctl.
 
-use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::{self, what_if_request::Change};
 use huntlog_client::{AppendError, event};
-use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use serde_json::json;
 
 use super::{Played, definition, rows_of};
-use crate::support::{append, assert_contains, huntctl_on, run};
+use crate::support::{append, run};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_form_of_a_moment_gives_the_same_state() {
@@ -241,62 +239,4 @@ async fn what_if_accepts_treasures_and_times_and_pages_its_outcomes() {
     assert_eq!(all["ranks"][0]["after"]["points"], 0, "{all}");
     assert!(all["outcomes"][2].is_object(), "{all}");
     assert_eq!(part["outcomes"], json!([all["outcomes"][2]]));
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_amendment_is_recomputed_after_a_conflict_and_for_each_batch() {
-    let played = Played::start(1, "").await;
-    let mut events = vec![
-        event::hunt_created("big", definition()),
-        event::hunt_opened("big"),
-    ];
-    let players = Vec::from_iter((0..4_200).map(|number| format!("p{number}")));
-    events.extend(
-        players
-            .iter()
-            .map(|id| event::player_registered("big", id, "")),
-    );
-    events.push(event::hunt_started("big"));
-    events.extend(
-        players
-            .iter()
-            .map(|id| event::clue_attempted("big", id, "a", "aye")),
-    );
-    for events in events.chunks(4_000) {
-        append(&played.client, events.to_vec()).await;
-    }
-
-    let line = "-o json hunt amend big --accept a=aye --yes";
-    let mut amend = huntctl_on(&played.cluster, line);
-    let amend = amend.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut amend = amend.expect("huntctl starts");
-    let mut output = BufReader::new(amend.stderr.take().expect("piped")).lines();
-    let producer = played.client.session("busy").await.expect("opened");
-    let guess = async {
-        loop {
-            let guessed = producer
-                .append(event::clue_attempted("big", "p0", "a", "no"))
-                .await;
-            guessed.expect("room").await.expect("appended");
-        }
-    };
-    let line = tokio::select! {
-        line = output.next_line() => line.expect("text").unwrap_or_default(),
-        never = guess => never,
-    };
-    assert_contains!(line, "computing the amendment again");
-    let told = amend
-        .wait_with_output()
-        .await
-        .expect("a child of ours")
-        .stdout;
-    assert_eq!(
-        serde_json::from_slice::<Value>(&told).expect("JSON")["appended"],
-        4_202,
-        "4,200 credits, the attempts of p0, and the answer"
-    );
-    assert_eq!(
-        run(&played.cluster, "player get big p999").await.done()["points"],
-        1
-    );
 }

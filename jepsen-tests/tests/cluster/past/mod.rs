@@ -3,6 +3,7 @@
 mod bad_input;
 mod changes;
 mod commands;
+mod live;
 mod moments;
 mod scores;
 

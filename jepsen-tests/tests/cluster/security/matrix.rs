@@ -58,6 +58,7 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.HuntService/ListPlayers", READERS, Members),
     ("huntlog.v1.HuntService/GetScoreboardHistory", WATCHERS, Members),
     ("huntlog.v1.HuntService/WhatIf", &["judge"], Members),
+    ("huntlog.v1.AmendmentService/Amend", PRODUCERS, Members),
     ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
     ("huntlog.v1.GroupService/CreateGroup", &["operator"], Members),
     ("huntlog.v1.GroupService/UpdateGroup", &["operator"], Members),

@@ -12,7 +12,7 @@ use crate::support::{huntctl, until};
 
 const SCOPED: (&str, &str) = (
     "scoped",
-    "roles = ['producer', 'reader', 'operator', 'admin', 'backup']\nanswers = true\n\
+    "roles = ['producer', 'reader', 'operator', 'admin', 'backup']\nanswers = true\nlifecycle = true\n\
      hunts = ['own']\nsessions = ['own', 'group/own/*', 'group/foreign/own', 'group/all/own']",
 );
 
@@ -20,7 +20,7 @@ const SCOPED: (&str, &str) = (
 fn limits_of(method: &str) -> Option<(bool, bool)> {
     Some(match method {
         "ListAuditLines" | "ListLogLines" | "ReadLog" | "RecordBackup" => return None,
-        "Append" | "AppendStream" | "Work" => (true, true),
+        "Amend" | "Append" | "AppendStream" | "Work" => (true, true),
         "OpenSession" | "ListSessions" => (false, true),
         "Read"
         | "Subscribe"
@@ -123,6 +123,13 @@ async fn is_allowed(
         }),
         "GetScoreboardHistory" => call!(GetScoreboardHistoryRequest { hunt: name }),
         "ListPlayers" => call!(ListPlayersRequest { hunt: name }),
+        "Amend" => call!(AmendRequest {
+            what_if: v1::WhatIfRequest {
+                hunt: name.into(),
+                ..Default::default()
+            },
+            session: session
+        }),
         "WhatIf" => call!(WhatIfRequest { hunt: name }),
         "LocateHunt" => {
             call_method(

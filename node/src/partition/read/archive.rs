@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -30,6 +31,10 @@ pub(crate) struct LogArchive {
     yielded: Instant,
     /// Cancelled when the caller has gone away.
     pub(crate) abandoned: CancellationToken,
+    /// The part of the replay that a repeat of the request can skip, in parts per million.
+    pub(crate) progress_ppm: Arc<AtomicU64>,
+    /// Whether the fold keeps its core, because appends wait for it.
+    pub(crate) is_urgent: bool,
 }
 
 impl LogArchive {
@@ -48,13 +53,15 @@ impl LogArchive {
             entries: VecDeque::new(),
             yielded: Instant::now(),
             abandoned: CancellationToken::new(),
+            progress_ppm: Arc::default(),
+            is_urgent: false,
         }
     }
 
     /// Offers the core to other threads now and then. A low priority alone is not enough: a thread
     /// that wakes up still waits for the end of the fold's time slice, at every step of an append.
     fn give_way(&mut self) {
-        if self.yielded.elapsed() >= limits::FOLD_SLICE {
+        if !self.is_urgent && self.yielded.elapsed() >= limits::FOLD_SLICE {
             std::thread::yield_now();
             self.yielded = Instant::now();
         }
@@ -182,6 +189,12 @@ impl Archive for LogArchive {
                     None
                 })
             })
+    }
+
+    fn note_progress(&mut self, ppm: u64) {
+        if self.uses_cache {
+            self.progress_ppm.store(ppm, Ordering::Relaxed);
+        }
     }
 
     fn is_abandoned(&self) -> bool {

@@ -1,12 +1,15 @@
-//! The node's means for questions about the past: turns to fold, and checkpoints in memory.
+//! The node's means for questions about the past: turns to fold, and checkpoints and what-ifs in memory.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use huntlog_machine::past::Checkpoint;
-use huntlog_raft::PartitionId;
+use huntlog_machine::past::{Checkpoint, Comparison, Question};
+use huntlog_raft::{PartitionId, blocking};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::limits;
 
@@ -15,6 +18,16 @@ pub(crate) enum Work {
     Fold,
     /// A what-if can take seconds, so only one runs at a time and folds keep a turn.
     WhatIf,
+    /// The replay of an amendment, which has the turn of [`Folds::wait_to_amend`].
+    Amendment,
+}
+
+struct KeptWhatIf {
+    hunt: String,
+    question: Question,
+    /// Empty once the timer has expired.
+    comparison: Arc<Mutex<Option<Comparison>>>,
+    _timer: AbortOnDropHandle<()>,
 }
 
 /// The turns and the checkpoints of one node.
@@ -22,6 +35,11 @@ pub(crate) struct Folds {
     waiting: Semaphore,
     running: Arc<Semaphore>,
     what_ifs: Arc<Semaphore>,
+    /// The turns of amendments without a replay, and with one.
+    amendments: [Arc<Semaphore>; 2],
+    waiting_to_amend: Semaphore,
+    /// The latest what-ifs, oldest first.
+    kept: Mutex<Vec<KeptWhatIf>>,
     histories: Arc<Semaphore>,
     public_histories: Arc<Semaphore>,
     pub(super) checkpoints: Mutex<Checkpoints>,
@@ -33,6 +51,9 @@ impl Default for Folds {
             waiting: Semaphore::new(limits::FOLDS_WAITING_MAX),
             running: Arc::new(Semaphore::new(limits::FOLDS_MAX)),
             what_ifs: Arc::new(Semaphore::new(1)),
+            amendments: [(); 2].map(|()| Arc::new(Semaphore::new(1))),
+            waiting_to_amend: Semaphore::new(limits::FOLDS_WAITING_MAX),
+            kept: Mutex::default(),
             histories: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
             public_histories: Arc::new(Semaphore::new(1)),
             checkpoints: Mutex::default(),
@@ -43,12 +64,60 @@ impl Default for Folds {
 impl Folds {
     /// Waits for a turn, which lasts until the result is dropped. `None` if too many wait.
     pub(crate) async fn take_turn(&self, work: Work) -> Option<impl Send + use<>> {
+        if work == Work::Amendment {
+            return Some((None, None));
+        }
         let _waiting = self.waiting.try_acquire().ok()?;
         let alone = match work {
             Work::WhatIf => self.what_ifs.clone().acquire_owned().await.ok(),
-            Work::Fold => None,
+            Work::Fold | Work::Amendment => None,
         };
-        Some((alone, self.running.clone().acquire_owned().await.ok()?))
+        Some((alone, self.running.clone().acquire_owned().await.ok()))
+    }
+
+    /// Waits until no other amendment runs, since two of one hunt would undo each other's batches.
+    /// A later end waits for no replay, and no amendment waits for readers. `None` if too many wait.
+    pub(crate) async fn wait_to_amend(&self, needs_replay: bool) -> Option<OwnedSemaphorePermit> {
+        let _waiting = self.waiting_to_amend.try_acquire().ok()?;
+        self.amendments[usize::from(needs_replay)]
+            .clone()
+            .acquire_owned()
+            .await
+            .ok()
+    }
+
+    pub(crate) fn take_what_if(&self, hunt: &str, question: &Question) -> Option<Comparison> {
+        let mut kept = self.kept.lock();
+        let place = kept
+            .iter()
+            .position(|kept| kept.hunt == hunt && kept.question == *question)?;
+        kept.remove(place).comparison.lock().take()
+    }
+
+    /// Keeps a what-if for a repeat of its request. Blocks while it frees the oldest one.
+    pub(crate) fn keep_what_if(&self, hunt: &str, comparison: Comparison, runtime: &Handle) {
+        if !comparison.needs_replay() {
+            return;
+        }
+        let question = comparison.question().clone();
+        let comparison = Arc::new(Mutex::new(Some(comparison)));
+        let expiring = Arc::downgrade(&comparison);
+        let timer = runtime.spawn(async move {
+            sleep(limits::KEPT_WHAT_IF_LIFETIME).await;
+            blocking::spawn_blocking(move || {
+                drop(expiring.upgrade().map(|kept| kept.lock().take()))
+            });
+        });
+        let mut kept = self.kept.lock();
+        if kept.len() == limits::KEPT_WHAT_IFS_MAX {
+            kept.remove(0);
+        }
+        kept.push(KeptWhatIf {
+            hunt: hunt.to_owned(),
+            question,
+            comparison,
+            _timer: AbortOnDropHandle::new(timer),
+        });
     }
 
     /// Reserves a place for a history, which holds a folded hunt between its turns.
@@ -101,6 +170,7 @@ impl Checkpoints {
         self.by_use.insert(self.uses, place.clone());
         self.by_place.insert(place, (checkpoint, self.uses));
         while self.size_bytes > limits::CHECKPOINTS_BYTES_MAX
+            && self.by_place.len() > limits::CHECKPOINTS_MIN
             && let Some((_, oldest)) = self.by_use.pop_first()
             && let Some((checkpoint, _)) = self.by_place.remove(&oldest)
         {

@@ -120,7 +120,20 @@ struct Proposed {
 
 /// Guard that keeps new commands from being proposed. Nothing is in flight while it exists.
 pub(crate) struct HeldAppends {
+    proposer: Proposer,
     _places: OwnedSemaphorePermit,
+}
+
+impl HeldAppends {
+    /// Ends the hold, and proposes `command` before the commands that have waited.
+    pub(crate) fn submit_first(
+        self,
+        command: EncodedCommand,
+    ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
+        let response = self.proposer.enqueue(command, None, VecDeque::push_front)?;
+        self.proposer.shared.wake.notify_one();
+        Ok(response)
+    }
 }
 
 /// Handle for submitting commands. Cheap to clone.
@@ -177,7 +190,7 @@ impl Proposer {
         command: EncodedCommand,
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
-        self.enqueue(command, trace)
+        self.enqueue(command, trace, VecDeque::push_back)
             .inspect(|_| self.shared.wake.notify_one())
     }
 
@@ -188,7 +201,7 @@ impl Proposer {
         command: EncodedCommand,
         delay_max: Duration,
     ) -> WriteResult {
-        let mut response = self.enqueue(command, None)?;
+        let mut response = self.enqueue(command, None, VecDeque::push_back)?;
         if !delay_max.is_zero()
             && let Ok(response) = tokio::time::timeout(delay_max, &mut response).await
         {
@@ -203,6 +216,7 @@ impl Proposer {
         &self,
         command: EncodedCommand,
         trace: Option<Box<AppendTrace>>,
+        push: fn(&mut VecDeque<Submission>, Submission),
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         let budget = self.reserve_append(command.bytes().len())?;
         let (response, receiver) = oneshot::channel();
@@ -221,7 +235,7 @@ impl Proposer {
             return Err(WriteError::Stopping);
         }
         queue.arrivals.note(overlaps);
-        queue.waiting.push_back(submission);
+        push(&mut queue.waiting, submission);
         Ok(receiver)
     }
 
@@ -245,7 +259,10 @@ impl Proposer {
         let applied = self.shared.in_flight.clone().acquire_many_owned(ALL_PLACES);
         let held = tokio::time::timeout(limits::HELD_APPENDS_WAIT_MAX, applied).await;
         let places = held.ok()?.expect("this semaphore is never closed");
-        Some(HeldAppends { _places: places })
+        Some(HeldAppends {
+            proposer: self.clone(),
+            _places: places,
+        })
     }
 
     /// Fails the queued commands as NOT_APPLIED, once they can no longer be proposed. Commands

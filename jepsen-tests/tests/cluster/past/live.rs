@@ -1,0 +1,235 @@
+//! Amendments of several batches during play, with deaths and with two organisers.
+
+use std::time::Duration;
+
+use huntlog_client::proto::hunt_service_client::HuntServiceClient;
+use huntlog_client::proto::{self, what_if_request::Change};
+use huntlog_client::{Client, event};
+use tokio::sync::Notify;
+use tonic_types::StatusExt as _;
+
+use super::{Played, definition};
+use crate::support::{
+    append, channel_to, direct_client, hunt_request, metric_of, run, scoreboard_request, spec_of,
+};
+
+/// A change of points takes two events for each player, which is more than one batch.
+const PLAYERS: usize = 2_100;
+const FOLDED: &str = "huntlog_changes_folded_total";
+
+/// Starts the hunt `big`. Everybody has solved `a`, and has then answered `aye` to `b`.
+async fn start(nodes: u64) -> Played {
+    let played = Played::start(nodes, "").await;
+    let opening = vec![
+        event::hunt_created("big", definition()),
+        event::hunt_opened("big"),
+        event::hunt_started("big"),
+    ];
+    append(&played.client, opening).await;
+    let mut events = Vec::new();
+    for id in (0..PLAYERS).map(|number| format!("p{number}")) {
+        events.push(event::player_registered("big", &id, ""));
+        events.extend(
+            [("a", "yes"), ("b", "aye")]
+                .map(|(clue, answer)| event::clue_attempted("big", &id, clue, answer)),
+        );
+    }
+    for events in events.chunks(300) {
+        append(&played.client, events.to_vec()).await;
+    }
+    played
+}
+
+/// Runs `work` while new players arrive and do the same.
+async fn during_play<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    let producer = client.session("busy").await.expect("opened");
+    let play = async {
+        for id in (PLAYERS..usize::MAX).map(|number| format!("p{number}")) {
+            let events = vec![
+                event::player_registered("big", &id, ""),
+                event::clue_attempted("big", &id, "a", "yes"),
+                event::clue_attempted("big", &id, "b", "aye"),
+            ];
+            producer
+                .append_batch(events)
+                .await
+                .expect("room")
+                .await
+                .expect("appended");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! {
+        done = work => done,
+        () = play => unreachable!("players keep coming"),
+    }
+}
+
+/// Checks that all have these points, and rank in the order of their attempts.
+async fn check_standings(client: &Client, points: u64) {
+    let request = proto::GetScoreboardRequest {
+        page_size: 10_000,
+        ..scoreboard_request("big")
+    };
+    let rows = client.scoreboard(request).await.expect("read").rows;
+    assert!(rows.len() > PLAYERS);
+    for (number, row) in rows.into_iter().enumerate() {
+        assert_eq!((row.player, row.points), (format!("p{number}"), points));
+    }
+}
+
+fn seven_points() -> proto::AmendRequest {
+    let mut changed = definition();
+    changed.clues[0].points = 7;
+    proto::AmendRequest {
+        what_if: Some(proto::WhatIfRequest {
+            hunt: "big".to_owned(),
+            feature_level: 12,
+            change: Some(Change::Definition(changed)),
+            ..Default::default()
+        }),
+        session: "organiser".to_owned(),
+        ..Default::default()
+    }
+}
+
+async fn confirmed(client: &Client) -> proto::AmendRequest {
+    let preview = client
+        .amend(seven_points(), |_| {})
+        .await
+        .expect("computed");
+    assert_eq!((preview.appended, preview.complete), (0, false));
+    proto::AmendRequest {
+        confirmation: preview.confirmation,
+        ..seven_points()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_organisers_amend_at_once_during_play() {
+    let Played { cluster, client } = start(1).await;
+    let outdated = confirmed(&client).await;
+    let commands = async {
+        tokio::join!(
+            run(&cluster, "hunt amend big --points a=7 --yes"),
+            run(&cluster, "hunt amend big --accept b=aye --yes")
+        )
+    };
+    let (points, answer) = during_play(&client, commands).await;
+    points.done();
+    answer.done();
+    // A third organiser has not seen the new answer, and would take it back.
+    let late = client.amend(outdated, |_| {}).await.expect("computed");
+    assert_eq!((late.appended, late.complete), (0, false));
+    check_standings(&client, 8).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_replays_once_and_finishes_without_its_caller() {
+    let Played { cluster, client } = start(1).await;
+    let request = confirmed(&client).await;
+
+    let begun = Notify::new();
+    let work = async {
+        let observe = |report: &proto::AmendResponse| {
+            if report.appended > 0 {
+                begun.notify_one()
+            }
+        };
+        tokio::select! {
+            ended = client.amend(request, observe) => panic!("{ended:?}"),
+            () = begun.notified() => {}
+        }
+        let is_amended = async || {
+            let hunt = client.hunt(hunt_request("big")).await.expect("read").hunt;
+            hunt.and_then(|hunt| hunt.definition)
+                .expect("a definition")
+                .clues[0]
+                .points
+                == 7
+        };
+        let wait = async {
+            while !is_amended().await {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_mins(2), wait)
+            .await
+            .expect("amended");
+        run(&cluster, "hunt amend big --ends-at 2126-01-01T00:00Z --yes")
+            .await
+            .done();
+    };
+    during_play(&client, work).await;
+    check_standings(&client, 7).await;
+    let events = run(&cluster, "hunt get big").await.done()["revision"]
+        .as_f64()
+        .expect("a number");
+    let folded = metric_of(spec_of(&cluster, 1), FOLDED).await;
+    assert!(
+        (3.0 * PLAYERS as f64..=events).contains(&folded),
+        "{folded} of {events}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_next_leader_completes_an_amendment_through_a_follower() {
+    let Played {
+        mut cluster,
+        client,
+    } = start(3).await;
+    let request = confirmed(&client).await;
+    let leader = cluster.leader().await.expect("elected");
+    let follower = direct_client(&cluster.endpoints()[usize::from(leader == 1)]);
+    let begun = Notify::new();
+    let observe = |report: &proto::AmendResponse| {
+        if report.appended > 0 {
+            begun.notify_one()
+        }
+    };
+    let kill = async {
+        begun.notified().await;
+        cluster.node(leader).kill().await.expect("killed");
+    };
+    let work = async { tokio::join!(follower.amend(request, observe), kill).0 };
+    let last = during_play(&client, work).await.expect("amended");
+    let rest = last.what_if.expect("the last report").event_count;
+    assert!(
+        last.complete && (1..last.appended).contains(&rest),
+        "{rest} of {}",
+        last.appended
+    );
+    check_standings(&client, 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_what_if_goes_on_after_its_deadline() {
+    let Played { cluster, client } = start(1).await;
+    let what_if = seven_points().what_if.expect("set");
+    let mut hunts = HuntServiceClient::new(channel_to(&cluster, 1).await);
+    // The deadline grows until it interrupts the replay itself.
+    for millis in 2.. {
+        let mut request = tonic::Request::new(what_if.clone());
+        request.set_timeout(Duration::from_millis(millis));
+        let status = hunts
+            .what_if(request)
+            .await
+            .expect_err("no deadline has reported progress");
+        if status
+            .get_details_error_info()
+            .is_some_and(|info| info.metadata.contains_key("progress_ppm"))
+        {
+            break;
+        }
+    }
+    let response = client.what_if(what_if).await.expect("computed");
+    assert_eq!(response.event_count, 2 * PLAYERS as u64 + 1);
+    assert!(
+        response
+            .as_of
+            .and_then(|as_of| as_of.fold)
+            .expect("folded")
+            .changes
+            < 3 * PLAYERS as u64 + 3
+    );
+}

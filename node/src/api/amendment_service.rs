@@ -1,0 +1,93 @@
+//! `AmendmentService`: admits an amendment, and takes it to the leader.
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
+use huntlog_proto::v1;
+use huntlog_proto::v1::amendment_service_client::AmendmentServiceClient;
+use huntlog_proto::v1::amendment_service_server::AmendmentService;
+use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
+use tonic::{Code, Request, Response, Status};
+
+use super::amendment::Amendment;
+use crate::errors::{ApiError, refused};
+use crate::limits;
+use crate::routing::{Call, Hop, NodeContext, Route};
+use crate::wire::amendment_from_proto;
+
+type Reports = BoxStream<'static, Result<v1::AmendResponse, Status>>;
+
+pub(crate) struct AmendmentApi {
+    context: Arc<NodeContext>,
+}
+
+impl AmendmentApi {
+    pub(crate) fn new(context: Arc<NodeContext>) -> Self {
+        Self { context }
+    }
+
+    async fn start(&self, request: v1::AmendRequest, call: Call) -> Result<Reports, ApiError> {
+        let what_if = amendment_from_proto(&request)?;
+        call.caller.check_hunt(&what_if.hunt, "what_if.hunt")?;
+        call.caller.check_session(&request.session)?;
+        call.caller.check_amendment()?;
+        let context = self.context.clone();
+        let partition =
+            context.to_write(context.partitions().layout().partition_of(&what_if.hunt))?;
+
+        if let Route::Forward(leader) = Route::of(&partition, call.forwarded)? {
+            let permit = context
+                .budgets()
+                .reserve_relayed_query(call.deadline)
+                .await?;
+            let hop = Hop::to_leader(context.peers(), &partition, leader);
+            let send = async |channel, request| {
+                let client = AmendmentServiceClient::new(channel);
+                match client
+                    .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
+                    .amend(request)
+                    .await
+                {
+                    // The leader has an earlier release, so the caller has to append the events itself.
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        Ok(Response::new(Err(ApiError::Relayed(status))))
+                    }
+                    sent => sent.map(|response| response.map(Ok)),
+                }
+            };
+            let reports = hop.send(&call, request, send).await??;
+            let failed = move |status| {
+                // The stream counts as a relayed query until it ends.
+                let _permit = &permit;
+                refused(hop.failure(&status))
+            };
+            return Ok(reports.map_err(failed).boxed());
+        }
+
+        // Only the latest report is kept, so a caller that does not read cannot hold up the leader.
+        let (reports, receiver) = watch::channel(Ok(v1::AmendResponse::default()));
+        let amendment = Amendment {
+            context,
+            partition,
+            call,
+            request,
+            what_if,
+            reports,
+        };
+        tokio::spawn(Arc::new(amendment).run());
+        Ok(WatchStream::new(receiver).boxed())
+    }
+}
+
+#[tonic::async_trait]
+impl AmendmentService for AmendmentApi {
+    type AmendStream = Reports;
+
+    async fn amend(&self, request: Request<v1::AmendRequest>) -> Result<Response<Reports>, Status> {
+        let call = Call::of(&request);
+        let reports = self.start(request.into_inner(), call).await;
+        reports.map(Response::new).map_err(refused)
+    }
+}

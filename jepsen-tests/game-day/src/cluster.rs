@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::schedule::{TIMEOUT, in_time};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Dropping it kills the nodes and deletes their files.
 pub(crate) struct Cluster {
@@ -94,6 +94,11 @@ impl Cluster {
                 .push(Client::connect([&node.client_address], options)?);
         }
         Ok(cluster)
+    }
+
+    /// Writes a file into the directory in which huntctl runs.
+    pub(crate) fn write(&self, name: &str, text: &str) -> Result<()> {
+        Ok(std::fs::write(self.home.path().join(name), text)?)
     }
 
     pub(crate) fn tls_files(&self) -> [PathBuf; 3] {

@@ -1,5 +1,7 @@
 //! The hunt that every scenario plays. Players and clues are numbers.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use anyhow::{Result, bail, ensure};
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, Event, EventOutcome, GetScoreboardRequest, HuntDefinition};
@@ -7,6 +9,11 @@ use huntlog_client::{Client, Producer, event};
 
 pub(crate) const HUNT: &str = "h";
 pub(crate) const CLUES: u32 = 100;
+/// The clue at which players give a right answer that counts only after an amendment.
+pub(crate) const OVERLOOKED_CLUE: u32 = CLUES - 2;
+pub(crate) const OVERLOOKED_ANSWER: &str = "gryphon";
+/// The first second of 2126.
+const END_SECONDS: u64 = 4_922_899_200;
 /// The number of guesses that [`fill`] gives each player.
 pub(crate) const GUESSES_EACH: u32 = 20;
 pub(crate) const SCOREBOARD_PATH: &str = "/v1/hunts/h/scoreboard";
@@ -55,6 +62,15 @@ pub(crate) fn wrong_guess(player: usize) -> Event {
     guess(player, CLUES - 1, false)
 }
 
+pub(crate) fn overlooked_guess(player: usize) -> Event {
+    event::clue_attempted(
+        HUNT,
+        &player_id(player),
+        &format!("c{OVERLOOKED_CLUE}"),
+        OVERLOOKED_ANSWER,
+    )
+}
+
 pub(crate) fn position(player: usize) -> Event {
     event::custom(
         HUNT,
@@ -66,7 +82,11 @@ pub(crate) fn position(player: usize) -> Event {
 
 /// Creates and starts the hunt, with `players` registered.
 pub(crate) async fn create(client: &Client, players: usize) -> Result<Producer> {
-    let clues = (0..CLUES).map(|clue| Clue {
+    create_with(client, players, CLUES).await
+}
+
+pub(crate) async fn create_with(client: &Client, players: usize, clues: u32) -> Result<Producer> {
+    let clues = (0..clues).map(|clue| Clue {
         id: format!("c{clue}"),
         title: format!("Clue {clue}"),
         points: points(clue),
@@ -76,6 +96,7 @@ pub(crate) async fn create(client: &Client, players: usize) -> Result<Producer> 
     let definition = HuntDefinition {
         title: "Game day".to_owned(),
         clues: clues.collect(),
+        ends_at: Some((UNIX_EPOCH + Duration::from_secs(END_SECONDS)).into()),
         ..Default::default()
     };
     let start = [
@@ -126,7 +147,10 @@ pub(crate) async fn append_batch(producer: &Producer, events: Vec<Event>) -> Res
     Ok(())
 }
 
-async fn append_all(producer: &Producer, events: impl Iterator<Item = Event>) -> Result<()> {
+pub(crate) async fn append_all(
+    producer: &Producer,
+    events: impl Iterator<Item = Event>,
+) -> Result<()> {
     let mut events = events.peekable();
     while events.peek().is_some() {
         append_batch(producer, events.by_ref().take(BATCH_EVENTS).collect()).await?;

@@ -8,9 +8,11 @@
 
 mod bursts;
 mod cluster;
+mod corrections;
 mod costs;
 mod http;
 mod hunt;
+mod organiser;
 mod play;
 mod process;
 mod samples;
@@ -43,6 +45,8 @@ enum Command {
     Bursts(bursts::Options),
     /// Measure the CPU time that a single node spends on readers.
     Costs(costs::Options),
+    /// Replay and amend a long hunt on three nodes, while players guess.
+    Corrections(corrections::Options),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -81,6 +85,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode> {
     match arguments.command {
         Command::Play(options) => return play::run(&huntctl, options).await,
         Command::Bursts(options) => bursts::run(&huntctl, &options).await?,
+        Command::Corrections(options) => corrections::run(&huntctl, &options).await?,
         Command::Costs(options) => costs::run(&huntctl, &options).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,7 @@
 //! Compares what readers got with the ledger of what the writers sent.
 
-use std::collections::{HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
@@ -20,6 +21,7 @@ pub(super) struct Entry {
 pub(super) struct Score {
     pub points: u64,
     pub solved: u32,
+    pub rank: u64,
 }
 
 impl Score {
@@ -62,7 +64,23 @@ impl Ledger {
                 "{score:?} is not between {least:?} and {most:?}"
             );
             Ok(())
-        })
+        })?;
+
+        // A tie goes to the earlier last solve. Without an acknowledgement, that is unknown.
+        let keys = (0..registered).filter_map(|player| {
+            let solves = self.0[player].iter().filter(|entry| entry.points.is_some());
+            let offsets: Vec<u64> = solves.map(|entry| entry.offset).collect::<Option<_>>()?;
+            let score = scores[&player_id(player)];
+            Some((
+                score.rank,
+                (Reverse(score.points), offsets.into_iter().max()),
+            ))
+        });
+        ensure!(
+            BTreeMap::from_iter(keys).values().is_sorted(),
+            "the ranks are wrong"
+        );
+        Ok(())
     }
 
     /// `streams` has each player's offsets in the order of their arrival.
@@ -146,7 +164,14 @@ mod tests {
     }
 
     fn scores(points: u64, solved: u32) -> HashMap<String, Score> {
-        HashMap::from([(player_id(0), Score { points, solved })])
+        HashMap::from([(
+            player_id(0),
+            Score {
+                points,
+                solved,
+                rank: 1,
+            },
+        )])
     }
 
     #[test]

@@ -21,13 +21,14 @@ use clap::Args;
 use futures::Stream;
 use huntlog_client::{Client, Done, Start, WorkerOptions};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::Cluster;
 use crate::hunt::{self, HUNT};
+use crate::organiser;
 use crate::schedule::{TIMEOUT, on_own_thread, ticks};
 use crate::streams::{Inbox, Streams, Topic, Transport};
-use checks::{Ledger, Score};
+use checks::{Entry, Ledger, Score};
 use report::Report;
 
 #[derive(Args)]
@@ -55,6 +56,9 @@ pub(crate) struct Options {
     /// The transport of the players' streams.
     #[arg(long, default_value = "grpc")]
     streams: Transport,
+    /// After a third of the game, accept an answer, change points, add a clue and extend the end.
+    #[arg(long)]
+    amend: bool,
     /// Also print the latency of the guesses of each second.
     #[arg(long)]
     timeline: bool,
@@ -114,7 +118,7 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
 
     // Play.
     let (arrivals, mut arrived) = mpsc::channel(players);
-    let ((registrations, guesses), positions, pages, operations, ()) = tokio::try_join!(
+    let ((registrations, guesses), positions, pages, operations, amendments, ()) = tokio::try_join!(
         on_own_thread(writers::register_and_guess(
             Arc::clone(&game),
             endpoints.clone(),
@@ -127,6 +131,13 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
         async { Ok(pages::view(&game, &endpoints.addresses).await) },
         operator::operate(&game, &cluster),
         async {
+            if !game.options.amend {
+                return Ok(Vec::new());
+            }
+            sleep_until(start + game.length() / 3).await;
+            organiser::amend(&cluster, hunt::CLUES).await
+        },
+        async {
             while let Some((player, offset)) = arrived.recv().await {
                 streams.open(player, Topic::GuessesOf(player), Start::Offset(offset));
             }
@@ -138,7 +149,13 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
     let ledger = Ledger::new(players, guesses.iter().map(|guess| guess.entry));
     let check_streams =
         || ledger.check_streams(&Vec::from_iter(streams.inboxes.iter().map(Inbox::offsets)));
-    let check_group = || ledger.check_group(&handled.offsets());
+    // The solve of an overlooked answer may have the offset of its credit.
+    let solves = guesses.iter().map(|guess| Entry {
+        offset: guess.entry.offset.filter(|_| !guess.is_overlooked),
+        ..guess.entry
+    });
+    let solves = Ledger::new(players, solves);
+    let check_group = || solves.check_group(&handled.offsets());
     for _ in 0..TIMEOUT.as_secs() {
         sleep(Duration::from_secs(1)).await;
         if check_streams().is_ok() && check_group().is_ok() {
@@ -161,7 +178,7 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
     // Check. Without the streams, even an overloaded cluster can tell the scores.
     drop(streams);
     let scores = read_scores(&client).await;
-    Ok(report::print_checks(&[
+    let mut checks = vec![
         (
             "scores",
             scores.and_then(|scores| ledger.check_scores(&scores, game.arrived())),
@@ -170,7 +187,14 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
         ("group", group_verdict),
         ("backup", operations.backup.verdict),
         ("export", operations.export.verdict),
-    ]))
+    ];
+    if game.options.amend {
+        checks.push((
+            "amendments",
+            organiser::report(&amendments, guesses.iter().map(|guess| &guess.sample)),
+        ));
+    }
+    Ok(report::print_checks(&checks))
 }
 
 /// Starts a worker for the solves, and returns the record of those that it handles.
@@ -207,6 +231,7 @@ async fn read_scores(client: &Client) -> Result<HashMap<String, Score>> {
             let score = Score {
                 points: row.points,
                 solved: row.solved,
+                rank: row.rank,
             };
             ensure!(
                 scores.insert(row.player, score).is_none(),

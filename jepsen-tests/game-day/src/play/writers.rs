@@ -12,7 +12,8 @@ use tokio::time::Instant;
 use super::Game;
 use super::checks::Entry;
 use crate::cluster::Endpoints;
-use crate::hunt::{self, CLUES};
+use crate::hunt::{self, OVERLOOKED_CLUE};
+use crate::organiser::amended_points;
 use crate::samples::Sample;
 use crate::schedule::{in_time, open_loop, ticks};
 
@@ -27,6 +28,7 @@ pub(super) struct Registration {
 
 pub(super) struct Guess {
     pub entry: Entry,
+    pub is_overlooked: bool,
     /// The time when the generator handed it to the client.
     pub submitted: Instant,
     pub sample: Sample,
@@ -77,24 +79,43 @@ async fn register(
 
 async fn guess(game: &Game, servers: &[Arc<Producer>]) -> Vec<Guess> {
     let mut next_clues = vec![0; game.options.players.get()];
+    let mut has_overlooked = vec![game.options.amend; next_clues.len()];
+    let points = if game.options.amend {
+        amended_points
+    } else {
+        hunt::points
+    };
     open_loop(game.ticks(game.options.guesses.get()), |number, due| {
         let player = game.random_player();
         let clue = next_clues[player];
-        // Nobody solves the last clue, so that everybody can go on guessing.
-        let solves = number % 10 == 9 && clue < CLUES - 1;
+        // Nobody solves the last clues, so that everybody can go on guessing.
+        let solves = number % 10 == 9 && clue < OVERLOOKED_CLUE;
         next_clues[player] += u32::from(solves);
+        let is_overlooked = number % 10 == 4 && std::mem::take(&mut has_overlooked[player]);
+        let (event, points) = if is_overlooked {
+            (
+                hunt::overlooked_guess(player),
+                Some(points(OVERLOOKED_CLUE)),
+            )
+        } else {
+            (
+                hunt::guess(player, clue, solves),
+                solves.then(|| points(clue)),
+            )
+        };
         let server = Arc::clone(&servers[player % servers.len()]);
         async move {
             let submitted = Instant::now();
-            let offset = in_time(hunt::append(&server, hunt::guess(player, clue, solves))).await;
+            let offset = in_time(hunt::append(&server, event)).await;
             let sample = Sample::ending_now(due, &offset);
             let entry = Entry {
                 player,
-                points: solves.then(|| hunt::points(clue)),
+                points,
                 offset: offset.ok(),
             };
             Guess {
                 entry,
+                is_overlooked,
                 submitted,
                 sample,
             }

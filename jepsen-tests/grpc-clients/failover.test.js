@@ -35,10 +35,10 @@ function startClient(t, [program, ...words], targets, token = readFileSync("cert
   return client;
 }
 
-/** Has the client append notes until `isOver`. Each is submitted twice. */
+/** Has the client append notes until `isOver`. Each is submitted twice, and the first is empty. */
 async function appendNotes({ child, notes, outcomes, errors }, isOver) {
   while (!isOver()) {
-    notes.push(`note-${notes.length}`);
+    notes.push(notes.length ? `note-${notes.length}` : "");
     child.stdin.write(`${notes.at(-1)}\n`.repeat(2));
     await until("an append", () => {
       assert.equal(child.exitCode, null, errors.slice(-20).join("\n"));

@@ -55,7 +55,7 @@ def follow():
 
 def append(note):
     event = Event(hunt=hunt, custom=Custom(type="note", payload=note.encode()))
-    request = AppendRequest(batch=Batch(idempotency_key=note, events=[event]))
+    request = AppendRequest(batch=Batch(idempotency_key=f"{hunt}/{note}", events=[event]))
     while True:
         with attempt():
             return cluster.Append(request, timeout=2)

@@ -22,8 +22,8 @@ var nodes []pb.EventServiceClient
 var preferred atomic.Int32
 
 // retry repeats a call on one node after another. Later calls start at the node that responded.
-func retry(call func(pb.EventServiceClient) error) error {
-	for {
+func retry(ctx context.Context, call func(pb.EventServiceClient) error) error {
+	for ctx.Err() == nil {
 		index := preferred.Load()
 		switch err := call(nodes[index]); status.Code(err) {
 		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Canceled, codes.Internal:
@@ -34,10 +34,11 @@ func retry(call func(pb.EventServiceClient) error) error {
 			return err
 		}
 	}
+	return ctx.Err()
 }
 
 func appendOnce(ctx context.Context, key string, events ...*pb.Event) (response *pb.AppendResponse, err error) {
-	err = retry(func(node pb.EventServiceClient) error {
+	err = retry(ctx, func(node pb.EventServiceClient) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		response, err = node.Append(ctx, &pb.AppendRequest{Batch: &pb.Batch{IdempotencyKey: key, Events: events}})
@@ -48,9 +49,8 @@ func appendOnce(ctx context.Context, key string, events ...*pb.Event) (response 
 
 func follow(ctx context.Context) error {
 	start := &pb.SubscribeRequest_FromOffset{FromOffset: 0}
-	return retry(func(node pb.EventServiceClient) error {
-		// A working node sends a message every second.
-		const silence = 1500 * time.Millisecond
+	return retry(ctx, func(node pb.EventServiceClient) error {
+		const silence = 1500 * time.Millisecond // A working node sends a message every second.
 		ctx, cancel := context.WithCancel(ctx)
 		watchdog := time.AfterFunc(silence, cancel)
 		stream, err := node.Subscribe(ctx, &pb.SubscribeRequest{Partition: 0, Start: start})
@@ -89,10 +89,10 @@ func main() {
 	}
 	ctx := metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+os.Getenv("TOKEN"))
 	go func() { log.Fatal(follow(ctx)) }()
-	lines := bufio.NewScanner(os.Stdin)
+	hunt, lines := os.Args[2], bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		note := &pb.Event_Custom{Custom: &pb.Custom{Type: "note", Payload: lines.Bytes()}}
-		response := must(appendOnce(ctx, lines.Text(), &pb.Event{Hunt: os.Args[2], Kind: note}))
+		response := must(appendOnce(ctx, hunt+"/"+lines.Text(), &pb.Event{Hunt: hunt, Kind: note}))
 		fmt.Println("outcome", response.Outcomes)
 	}
 	must(lines, lines.Err())

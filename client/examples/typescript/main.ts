@@ -80,7 +80,8 @@ function follow(): Promise<void> {
 
 async function appendInput(): Promise<void> {
   for await (const line of createInterface(process.stdin)) {
-    const response = await appendOnce(line, { hunt, custom: { type: "note", payload: Buffer.from(line) } });
+    const custom = { type: "note", payload: Buffer.from(line) };
+    const response = await appendOnce(`${hunt}/${line}`, { hunt, custom });
     console.log("outcome", JSON.stringify(response.outcomes));
   }
 }

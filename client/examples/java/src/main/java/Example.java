@@ -85,11 +85,12 @@ public class Example {
     var follower = new Thread(Example::follow);
     follower.setDaemon(true);
     follower.start();
+    var hunt = args[1];
     var lines = new Scanner(System.in, "UTF-8");
     while (lines.hasNextLine()) {
       var line = lines.nextLine();
       var note = Custom.newBuilder().setType("note").setPayload(ByteString.copyFromUtf8(line));
-      var response = appendOnce(line, Event.newBuilder().setHunt(args[1]).setCustom(note).build());
+      var response = appendOnce(hunt + "/" + line, Event.newBuilder().setHunt(hunt).setCustom(note).build());
       System.out.println("outcome " + TextFormat.shortDebugString(response.getOutcomes(0)));
     }
   }

@@ -6,7 +6,7 @@ has() { command -v "$1" >/dev/null; }
 
 # lacks WHAT: ends the script.
 lacks() {
-    echo "scripts/${0##*/} needs $1" >&2
+    echo "$0 needs $1" >&2
     exit 1
 }
 
@@ -16,7 +16,7 @@ absolute() { if [[ $1 == /* ]]; then echo "$1"; else echo "$PWD/$1"; fi; }
 # use_package_tools TARGET: finds the tools that `.ci/install packages` has put into a build directory.
 use_package_tools() { PATH=$1/package-tools/python/bin:$PATH:$1/package-tools/bin:/usr/sbin; }
 
-# use_grpc_tools TARGET: finds and requires the tools of scripts/grpc-clients.
+# use_grpc_tools TARGET: finds and requires the tools of scripts/test.d/grpc-clients.
 use_grpc_tools() {
     local tool
     PATH=$1/go/bin:$PATH:$1/haproxy/usr/sbin

@@ -21,7 +21,7 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN"
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/install packages
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/package
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/check-packages tarball wheel arm reload needrestart containers
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/test.d/check-packages tarball wheel arm reload needrestart containers
         env:
           CHECK_PACKAGES: target/packages
       - run: .ci/publish "$GITHUB_REF_NAME"

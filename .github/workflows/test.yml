@@ -33,4 +33,4 @@ jobs:
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN"
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/install packages
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/check-packages workflows build docker
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" scripts/test.d/check-packages workflows build docker

@@ -1,4 +1,4 @@
-"""`scripts/check-packages containers` runs these tests as root, in namespaces of their own."""
+"""`scripts/test.d/check-packages containers` runs these tests as root, in namespaces of their own."""
 
 import json
 import os
@@ -10,7 +10,7 @@ from engine import GATEWAY, REPOSITORY, Image, run
 
 @pytest.fixture(scope="session")
 def image(tmp_path_factory):
-    assert os.getpid() == 1 or os.getppid() == 1, "run scripts/check-packages containers"
+    assert os.getpid() == 1 or os.getppid() == 1, "run scripts/test.d/check-packages containers"
     run("mount", "-t", "tmpfs", "none", "/run")
     run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
     run("ip", "address", "add", f"{GATEWAY}/24", "dev", "pods")

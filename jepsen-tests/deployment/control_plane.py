@@ -22,7 +22,7 @@ def kubectl(line, *more, **options):
 
 @contextlib.contextmanager
 def control_plane(directory):
-    assert os.getpid() == 1 or os.getppid() == 1, "run scripts/check-packages rollout"
+    assert os.getpid() == 1 or os.getppid() == 1, "run scripts/test.d/check-packages rollout"
     os.environ["KUBECONFIG"] = str(directory / "kubeconfig")
     token = secrets.token_hex()
     (directory / "tokens").write_text(f"{token},admin,admin,system:masters\n")

@@ -1,4 +1,4 @@
-// scripts/http-clients runs the test files one at a time, in a scratch directory and a private network.
+// scripts/test.d/http-clients runs the test files one at a time, in a scratch directory and a private network.
 
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";

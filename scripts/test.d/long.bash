@@ -122,7 +122,7 @@ long() {
         erasure) test_clusters --ignored --test-threads 2 erasure:: ;;
         recovery)
             build_tests
-            JEPSEN_FORM_AT_ONCE=0 scripts/one-machine "$target/debug"
+            JEPSEN_FORM_AT_ONCE=0 scripts/test.d/one-machine "$target/debug"
             test_clusters --ignored --test-threads 1 recovery:: --skip write_the
             ;;
         networks) test_release_clusters networks:: ;;
@@ -140,12 +140,12 @@ long() {
             ;;
         http)
             test_clusters --ignored --test-threads 1 http::
-            scripts/fuzz-http "$target/debug"
-            scripts/http-clients "$target/debug"
+            scripts/test.d/fuzz-http "$target/debug"
+            scripts/test.d/http-clients "$target/debug"
             ;;
         grpc)
             build_release
-            scripts/grpc-clients "$release"
+            scripts/test.d/grpc-clients "$release"
             ;;
         console)
             test_clusters --ignored --nocapture console::
@@ -170,10 +170,10 @@ long() {
             printf '%s\n' placement membership mixed spread group |
                 xargs --max-procs 3 -I {} scripts/jepsen matrix --workload {} --out "$scratch/{}"
             ;;
-        disks) scripts/power-loss ;;
-        catch-up) scripts/catch-up ;;
-        ageing) scripts/ageing cluster ;;
-        packages) scripts/check-packages ;;
+        disks) scripts/test.d/power-loss ;;
+        catch-up) scripts/test.d/catch-up ;;
+        ageing) scripts/measure/ageing cluster ;;
+        packages) scripts/test.d/check-packages ;;
     esac
 }
 

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The checks of scripts/check-packages for wheels, Arm, macOS and containers.
+# The checks of scripts/test.d/check-packages for wheels, Arm, macOS and containers.
 
 # sample PAGE HEADING: prints the first code block below a heading.
 sample() { sed -n "/^## $2\$/,\$p" "$root/$1" | awk '/^```/ { fences++; next } fences == 1'; }

@@ -1,4 +1,4 @@
-//! The receivers and the browsers of `scripts/notifier`.
+//! The receivers and the browsers of `scripts/measure/notifier`.
 
 use std::convert::Infallible;
 use std::sync::Arc;

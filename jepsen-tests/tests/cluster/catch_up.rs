@@ -233,10 +233,10 @@ async fn purge(cluster: &mut Cluster, ids: &[u64]) {
 }
 
 /// One node catches up from HUNTLOG_CATCH_UP_MIB MiB of log (192 when not set), and the
-/// next one from a snapshot of a large state. `scripts/catch-up` runs this test with 4
+/// next one from a snapshot of a large state. `scripts/test.d/catch-up` runs this test with 4
 /// GiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/catch-up"]
+#[ignore = "scripts/test.d/catch-up"]
 async fn new_nodes_catch_up_in_bounded_memory() {
     let mib = setting(LOG_MIB, LOG_MIB_DEFAULT);
     // Scale the snapshot interval to the log's size, because only entries that a snapshot

@@ -102,7 +102,13 @@ fn checkout() -> TempDir {
     ] {
         link(repository().join(name), name);
     }
-    for name in ["scripts", "stubs", "target", "target/release"] {
+    for name in [
+        "scripts",
+        "scripts/measure",
+        "stubs",
+        "target",
+        "target/release",
+    ] {
         fs::create_dir(at(name)).expect("made");
     }
     let built = huntlog_jepsen::binary("huntctl").expect("huntctl is built");
@@ -111,9 +117,9 @@ fn checkout() -> TempDir {
     for name in [
         "bench",
         "demo",
-        "into",
-        "measure.bash",
-        "pressure",
+        "measure/into",
+        "measure/measure.bash",
+        "measure/pressure",
         "toolchain.bash",
     ] {
         let name = format!("scripts/{name}");
@@ -307,8 +313,8 @@ fn figures_are_replaced_after_a_complete_measurement_only() {
     let before = fs::read_to_string(&page).expect("readable");
     for command in [
         "bench --write",
-        "pressure --write",
-        "pressure --write hunts",
+        "measure/pressure --write",
+        "measure/pressure --write hunts",
     ] {
         let output = std::process::Command::new("bash")
             .args(["-c", &format!("PATH=$PWD/stubs:$PATH scripts/{command}")])

@@ -128,7 +128,7 @@ async fn round(
 }
 
 /// Runs HUNTLOG_POWER_ROUNDS rounds (1 when not set) of three power cuts each.
-/// HUNTLOG_POWER_SEED repeats the random choices. `scripts/power-loss` runs many rounds.
+/// HUNTLOG_POWER_SEED repeats the random choices. `scripts/test.d/power-loss` runs many rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_cuts_lose_and_repeat_nothing() {
     let rounds = setting(ROUNDS, 1);

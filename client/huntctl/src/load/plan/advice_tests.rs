@@ -164,7 +164,7 @@ fn workers_and_retention_have_headroom() {
     assert!((plan.retention_max().as_secs_f64() * growth * HEADROOM / 100e9 - 1.0).abs() < 0.01);
 }
 
-/// `scripts/ageing entries` measures 700 bytes more than for a single guess, and slow arrival adds some.
+/// `scripts/measure/ageing entries` measures 700 bytes more than for a single guess, and slow arrival adds some.
 #[test]
 fn four_guesses_among_positions_add_their_size_in_the_index() {
     let guesses = "[[events]]\nname = 'b'\nrate = '4/s'\nsize = '60 B'";

@@ -2,7 +2,7 @@
 # The shared part of the benchmark scripts, which source it: builds the release programs,
 # runs `huntctl bench`, and collects its figures in a table.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 # The user's credentials are not for the nodes that these scripts start.
 unset HUNTLOG_CONTEXT
 
@@ -152,7 +152,7 @@ report() {
     if [[ $write ]] && is_complete; then
         grep --quiet "^<!-- $section -->" "$page" ||
             printf '\n## Results: %s\n<!-- %s -->\n<!-- /%s -->\n' "$section"{,,} >>"$page"
-        table | scripts/into "$page" "$section"
+        table | scripts/measure/into "$page" "$section"
         write=
     fi
     exit "$missed"

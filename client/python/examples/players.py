@@ -33,7 +33,8 @@ NAME_LENGTH_MAX = 30
 # Controls and invisible characters, with which one name could pass for another.
 INVISIBLE = re.compile(
     r"[\0-\x1f\x7f-\x9f\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b-\u200f"
-    r"\u202a-\u202e\u2060-\u206f\u2800\ufe00-\ufe0f\ufeff\U000e0000-\U000e0fff]"
+    r"\u202a-\u202e\u2060-\u206f\u2800\ufe00-\ufe0f\ufeff\ufff0-\ufffb\U00013441\U00013442"
+    r"\U00016fe4\U0001bca0-\U0001bca3\U0001d159\U0001d173-\U0001d17a\U000e0000-\U000e0fff]"
 )
 REJECTIONS = {
     "attempts_exhausted": "You have no attempts left at this clue.",
@@ -178,12 +179,13 @@ def show_http_error(error: HTTPException) -> ResponseReturnValue:
 def show_cluster_error(error: huntlog.Error) -> ResponseReturnValue:
     global client
     app.logger.warning("%s", error)
-    # A practice cluster has been created again, or retention has overtaken a view.
-    if error.reason in ("WRONG_CLUSTER", "OUT_OF_RANGE"):
+    if error.reason == "WRONG_CLUSTER":  # A practice cluster has been created again.
         outdated, client = client, huntlog.Client()
+        outdated.close()
+    # Other requests then find their client closed. Retention can also overtake a view.
+    if error.reason in ("WRONG_CLUSTER", "CLOSED", "OUT_OF_RANGE"):
         view_of_hunt.cache_clear()
         view_of_team.cache_clear()
-        outdated.close()
         return redirect(request.path, 307)
     if error.reason == "INVALID":
         message = "That text is too long, or has characters that are not allowed."

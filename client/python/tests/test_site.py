@@ -120,7 +120,8 @@ def test_only_open_clues_and_taken_hints_are_shown(site):
 
 def test_missing_texts_leave_the_title_and_sell_no_hint(site, owls, tmp_path, monkeypatch):
     assert "Take hint" in owls.guess("gate", "5")
-    monkeypatch.setattr(site, "TEXTS", site.Texts(tmp_path / "texts.toml"))
+    (file := tmp_path / "texts.toml").touch()
+    monkeypatch.setattr(site, "TEXTS", site.Texts(file))
     page = owls.get()
     assert revealed(page) == {"gate", "hive", "shed"} and "Take hint" not in page
 
@@ -210,6 +211,13 @@ def test_names_can_have_joiners_but_not_differ_only_in_them(site, owls):
         assert f"<bdi>{name}</bdi>" in Browser(site.app).register(name)
     for name in ("Ow\u200dls", "Owls \ufe0f"):
         assert "name is taken" in Browser(site.app).register(name)
+
+
+def test_no_character_that_the_node_calls_invisible_makes_a_new_name(module):
+    source = (REPOSITORY / "node/machine/src/id.rs").read_text()
+    codes = re.findall(r"'\\u\{(\w+)\}'", source)
+    names = {module.fold(f"Owls{chr(int(it, 16))}") for it in codes}
+    assert {it for it in names if not module.INVISIBLE.search(it)} == {"owls"}
 
 
 def test_bad_input_changes_nothing(site, owls):
@@ -309,20 +317,23 @@ def card(page, title):
 
 
 def test_bad_texts_keep_the_last_good_ones(site, owls, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(site, "TEXTS", site.Texts(file := tmp_path / "texts.toml"))
+    file = tmp_path / "texts.toml"
     file.write_text('[gate]\ntext = """Bells\n<ring>"""', "utf-8-sig", newline="\r\n")
-    owls.get()
+    monkeypatch.setattr(site, "TEXTS", site.Texts(file))
     for content, problem in [
         (b'[gate]\ntext = "Say "hello""', "line 2"),
-        (b'gate = "a"', "must be a table"),
-        (b'gate.txt = "a"', "only `text`"),
         (b"gate.hints = 5", "hints.ID"),
         ("[gate]".encode("utf-16"), "save it as UTF-8"),
     ]:
         file.write_bytes(content)
         assert "Bells\n&lt;ring&gt;" in owls.get() and problem in caplog.messages[-1]
-    file.write_text('gate.text = "Repaired"')
+        with pytest.raises(SystemExit, match=problem):
+            site.Texts(file)
+    file.write_text("")
+    assert "Bells" in owls.get()
+    file.write_text('author = "x"\ngate.editor = "y"\ngate.text = "Repaired"')
     assert "Repaired" in owls.get()
+    assert "author is ignored" in caplog.text and "gate.editor is ignored" in caplog.text
 
 
 def test_team_stays_signed_in_for_months(owls, monkeypatch):
@@ -360,6 +371,24 @@ def test_announcement_about_a_clue_waits_for_that_clue(site, owls):
     assert "nettles" not in owls.get()
     page = owls.guess("gate", "5")
     assert page.count("&lt;b&gt;Lunch") == 1 and "nettles" in card(page, "white box")
+
+
+def test_announcement_about_an_open_clue_is_shown_in_a_pause(site, owls):
+    organise(site, "hunt_paused")
+    organise(site, "announced", text="Wet paint", clue="gate")
+    organise(site, "announced", text="Mind the nettles", clue="hive")
+    page = owls.get()
+    assert "Wet paint" in page and "nettles" not in page and not revealed(page)
+
+
+@pytest.mark.parametrize("reason", ["CLOSED", "OUT_OF_RANGE"])
+def test_outdated_view_is_replaced_and_the_client_kept(site, owls, monkeypatch, reason):
+    def fail():
+        raise huntlog.Error("the view is outdated", reason)
+
+    client = site.client
+    monkeypatch.setattr(site.view_of_hunt(), "update", fail)
+    assert "Owls" in owls.http.get("/", follow_redirects=True).text and site.client is client
 
 
 def test_names_from_organisers_are_taken(site, owls):

@@ -159,8 +159,7 @@ def test_calls_move_to_the_leader_unless_that_is_turned_off(nodes, hunt):
             assert len(cluster._nodes) == (3 if follow_leader else 1)
 
 
-def test_node_of_another_cluster_gets_no_write(tmp_path, monkeypatch):
-    monkeypatch.setattr(_limits, "WATCH_AFTER", 2)  # The first node to respond decides the cluster.
+def test_node_of_another_cluster_gets_no_write(tmp_path):
     for name in "ab":
         (tmp_path / name).mkdir()
     with Nodes(tmp_path / "a", 1) as own, Nodes(tmp_path / "b", 1) as other:

@@ -8,11 +8,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import pytest
-from nodes import until
+from nodes import Nodes, until
 from relay import Relay
 
 import huntlog
-from huntlog import _limits, events
+from huntlog import _cluster, _limits, events
+from huntlog.v1.admin_service_pb2 import PartitionLeader
 
 
 @pytest.fixture(autouse=True)
@@ -65,7 +66,23 @@ def test_first_call_leaves_silent_endpoints(nodes, hunt):
 
     with socket.create_server(("127.0.0.1", 0)) as a, socket.create_server(("127.0.0.1", 0)) as b:
         silent = [f"127.0.0.1:{it.getsockname()[1]}" for it in (a, b)]
-        asyncio.run(call([*silent, nodes.addresses[1]]))
+        asyncio.run(call([*silent, *nodes.addresses.values()]))
+    # One of two endpoints is no majority, but it names the other as a member.
+    nodes.signal(signal.SIGSTOP, 1)
+    asyncio.run(call([nodes.addresses[1], nodes.addresses[2]]))
+
+
+def test_slow_first_contact_does_not_adopt_another_cluster(nodes, hunt, tmp_path):
+    with (
+        Nodes(tmp_path, 1) as other,
+        ThreadPoolExecutor() as pool,
+        huntlog.Client([nodes.addresses[1], other.endpoints], timeout=30) as client,
+    ):
+        nodes.signal(signal.SIGSTOP, 1)
+        call, cluster = pool.submit(client.hunt, hunt), client._async._cluster
+        until(lambda: cluster.id or cluster._failover._cluster_ids)
+        nodes.signal(signal.SIGCONT, 1)
+        call.result()
 
 
 def test_slow_leader_gets_each_request_once(nodes, hunt, intercept, monkeypatch):
@@ -87,15 +104,80 @@ def test_slow_leader_gets_each_request_once(nodes, hunt, intercept, monkeypatch)
         assert elections or (len(sent), relay.connections) == (3, 1)
 
 
-def test_deposed_leader_is_left_even_if_it_knows_its_successor(nodes, hunt):
-    leader, endpoints = leader_first(nodes)
+def test_transfer_moves_only_its_partitions_attempts(nodes, new_hunt, monkeypatch):
+    hunts, opened, open_stream = [new_hunt(0), new_hunt(1)], [], _cluster.Stream.__init__
+
+    def note_stream(stream, cluster, node, partition, *rest):
+        opened.append(partition)
+        open_stream(stream, cluster, node, partition, *rest)
+
+    monkeypatch.setattr(_cluster.Stream, "__init__", note_stream)
+    monkeypatch.setattr(_limits, "PROGRESS_INTERVAL", 0)
+    monkeypatch.setattr(_limits, "REPORT_LAG", 0.5)
+    leader, endpoints = leader_first(nodes, 1)
     with ThreadPoolExecutor() as pool, huntlog.Client(endpoints) as client:
-        known = client._async._cluster._nodes
-        with client.subscribe(hunt) as subscription:
+        cluster = client._async._cluster
+        node = cluster._nodes[endpoints[0]]
+        monkeypatch.setattr(cluster, "_choose", lambda _: node)
+        with client.subscribe(hunts) as subscription:
             pool.submit(list, subscription)
-            until(lambda: all(it.is_reachable for it in known.values()))
-            nodes.ctl("leader", "transfer", "--partition", "0", "--to", str(leader % 3 + 1))
-            until(lambda: known[endpoints[0]].times_left)
+            until(lambda: all(it.is_reachable for it in cluster._nodes.values()))
+            connection, term = node.connection, node.terms[0]
+            opened.clear()
+            nodes.ctl("leader", "transfer", "--partition", "1", "--to", str(leader % 3 + 1))
+            until(lambda: 1 in opened)
+            # A busy machine can cause real elections.
+            assert node.terms[0] > term or (0 not in opened and node.connection is connection)
+
+
+def test_only_a_replica_has_to_report_an_election():
+    with huntlog.Client("127.0.0.1:1") as client:
+        cluster = client._async._cluster
+        (node,) = cluster._nodes.values()
+        node.id, node.is_reachable = 1, True
+        for replicas in ([2, 3, 4], [1, 2, 3]):
+            elected = PartitionLeader(partition=1, leader_id=2, term=5, replica_ids=replicas)
+            cluster._failover._leave_outdated([elected])
+            assert node.is_reachable == (1 not in replicas)
+
+
+def test_idle_streams_watch_nothing_and_one_renews_often(tmp_path, monkeypatch):
+    monkeypatch.setattr(_limits, "RENEWAL_INTERVAL", 200)
+    monkeypatch.setattr(_limits, "WATCH_TIMEOUT", 0.1)
+    monkeypatch.setattr(_limits, "WATCH_PAUSE", 0.1)
+    with (
+        Nodes(tmp_path, 1, partitions=2) as node,
+        closing(Relay(node.endpoints)) as relay,
+        ThreadPoolExecutor() as pool,
+        huntlog.Client(relay.address) as client,
+        ExitStack() as stack,
+    ):
+        cluster = client._async._cluster
+        monkeypatch.setattr(cluster, "_choose", lambda _: cluster._nodes[relay.address])
+        client.create_group("idle", lease=120)
+        worker = client.worker("idle")
+        stack.callback(pool.submit(worker.run, print).result)
+        stack.callback(worker.stop)
+        pool.submit(list, stack.enter_context(client.subscribe()))
+        streams, watches = worker._async._streams, cluster._failover._watches
+        until(lambda: any(it._last_renewal > 5 for it in streams))
+        assert sorted(it._renewal_interval for it in streams) == [_limits.HEARTBEAT_INTERVAL, 24]
+        until(lambda: all(it.done() for it in watches.values()))
+
+
+def test_lasting_lack_of_a_leader_opens_no_connections(nodes, hunt, intercept):
+    follower = nodes.leaders()[0] % 3 + 1
+    with (
+        closing(Relay(nodes.addresses[follower])) as relay,
+        ThreadPoolExecutor() as pool,
+        huntlog.Client(relay.address, follow_leader=False, timeout=60) as client,
+    ):
+        client.locate(hunt)
+        nodes.signal(signal.SIGSTOP, *nodes.addresses.keys() - {follower})
+        sent = intercept(lambda _, send: send())
+        pool.submit(client.append, events.custom(hunt, "note"), key=hunt)
+        until(lambda: len(sent) > 5)
+        assert relay.connections == 1
 
 
 def test_drained_node_behind_a_balancer_is_left(nodes, hunt):

@@ -172,10 +172,10 @@ def test_worker_starts_while_a_partition_is_down(nodes, group, hunt, monkeypatch
 def test_renewal_may_be_granted_before_the_attachment(nodes, client, group, hunt, monkeypatch):
     name, read, held = group([hunt], ["ada"]), _cluster.Stream.read, {}
 
-    async def grant_first(stream, timeout):
+    async def grant_first(stream, timeout, **options):
         if stream in held:
             return held.pop(stream)
-        response = await read(stream, timeout)
+        response = await read(stream, timeout, **options)
         if hasattr(response, "attached") and response.HasField("attached"):
             held[stream] = response
             return type(response)(alive=100)

@@ -93,6 +93,8 @@ class Node:
     id: int = 0
     # For each partition, the last election that it has reported or missed.
     terms: dict[int, int] = field(default_factory=dict)
+    # The terms in its last report, also those without a leader.
+    reported_terms: dict[int, int] = field(default_factory=dict)
     # The partitions that it has led since the client connected.
     has_led: set[int] = field(default_factory=set)
     times_left: int = 0
@@ -334,7 +336,7 @@ class Cluster:
         if not node.is_connected():
             await node.name.wait()  # Outside the lock, which `close` needs.
         resolved_at, limit = node.name.resolved_at, asyncio.timeout(timeout)
-        guard = self._failover.guard(node, limit) if takes_any else nullcontext()
+        guard = self._failover.guard(node, partition, limit) if takes_any else nullcontext()
         try:
             with self.observe(node), guard:
                 async with limit, node.connecting:
@@ -378,25 +380,25 @@ class Cluster:
 
     @asynccontextmanager
     async def limit(
-        self, node: Node, timeout: float, size: int = 0, connection: Connection | None = None
+        self, node: Node, limit: asyncio.Timeout, size: int, connection: Connection | None = None
     ) -> AsyncIterator[float]:
         """Limits an attempt whose request has `size` bytes. Yields the longest time it can take.
 
         With a `connection`, a ping goes ahead of the request, to tell a dead one from a slow one.
         """
-        async with asyncio.timeout(timeout) as limit:
-            with self._failover.guard(node, limit):
-                if size < limits.LARGE_REQUEST_BYTES and self._slow_until <= time.monotonic():
-                    yield timeout
-                    return
-                ping = connection and connection.ping()
-                probing = asyncio.create_task(self._probe(node, limit, timeout, ping))
-                try:
-                    yield limits.CALL_TIMEOUT
-                finally:
-                    probing.cancel()
-                    if ping:
-                        ping.cancel()
+        timeout = (limit.when() or 0) - asyncio.get_running_loop().time()
+        async with limit:
+            if size < limits.LARGE_REQUEST_BYTES and self._slow_until <= time.monotonic():
+                yield timeout
+                return
+            ping = connection and connection.ping()
+            probing = asyncio.create_task(self._probe(node, limit, timeout, ping))
+            try:
+                yield limits.CALL_TIMEOUT
+            finally:
+                probing.cancel()
+                if ping:
+                    ping.cancel()
 
     async def _probe(self, node: Node, limit: asyncio.Timeout, timeout: float, ping: Any) -> None:
         """Extends `limit` while the node responds, on a connection that has no queue."""
@@ -453,10 +455,12 @@ class Cluster:
         timeout: float,
     ) -> M:
         """Makes one attempt at the node that `connect` has just returned."""
-        connection = node.connection
+        connection, limit = node.connection, asyncio.timeout(timeout)
         assert connection
-        with self.observe(node, connection):
-            async with self.limit(node, timeout, request.ByteSize(), connection) as longest:
+        # For the other services, only the node knows which partitions a request needs.
+        needed = partition if method.startswith("EventService/") else None
+        with self.observe(node, connection), self._failover.guard(node, needed, limit):
+            async with self.limit(node, limit, request.ByteSize(), connection) as longest:
                 call = connection.call(method, request, response, timeout=longest)
                 result: M = await call
             self.note_success(node, partition, await call.initial_metadata())
@@ -507,16 +511,13 @@ class Cluster:
                 self._slow_until = time.monotonic() + limits.SLOW_NETWORK_MEMORY
         elif connection:
             connection.waiting_since = None
-        if error.reason == "WRONG_CLUSTER" and connection is node.connection:
+        # The address may be a balancer's, where only a new connection reaches another node.
+        is_old = connection and connection.opened_at + limits.BACKOFF[1] <= time.monotonic()
+        redials = is_old and error.reason in ("DRAINING", "STARTING")
+        if (redials or error.reason == "WRONG_CLUSTER") and connection is node.connection:
             self._retire(node)
         if error.transient and error.reason not in ("OVERLOADED", "QUOTA", "KEYS_FULL"):
             self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
-            # The address may be a balancer's, where only a new connection reaches another node.
-            if connection and connection is node.connection and node.is_reachable:
-                is_only = sum(it.is_reachable for it in self._nodes.values()) == 1
-                is_due = connection.opened_at + limits.BACKOFF[1] <= time.monotonic()
-                if is_due and (is_only or error.reason == "DRAINING"):
-                    self._retire(node)
         raise error from None
 
     def _avoid(self, node: Node, is_silent: bool) -> None:
@@ -562,12 +563,14 @@ class Stream(Generic[M]):
         self._times_left = node.times_left
         self._call = node.connection.call(method, request, response, _KNOWS_POOLS, streams=True)
 
-    async def read(self, timeout: float, size: int = 0) -> M | None:
+    async def read(self, timeout: float, size: int = 0, due_in: float = 0) -> M | None:
         """Returns the next message, or None if the node has ended the stream without an error."""
         if self._node.times_left != self._times_left:
-            raise Error(f"{self._node.address} has lost or missed an election", transient=True)
-        with self._cluster.observe(self._node, self._connection):
-            async with self._cluster.limit(self._node, timeout, size):
+            raise Error(f"{self._node.address} has missed an election", transient=True)
+        limit, due_in = asyncio.timeout(timeout), 0 if self._is_new else due_in
+        guard = self._cluster._failover.guard(self._node, self._partition, limit, due_in)
+        with self._cluster.observe(self._node, self._connection), guard:
+            async with self._cluster.limit(self._node, limit, size):
                 message = await self._call.read()
                 if self._is_new:
                     self._is_new = False
@@ -579,6 +582,12 @@ class Stream(Generic[M]):
         # If the stream has ended, `read` says why.
         with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
             await self._call.write(message)
+
+    def claim_heartbeat(self) -> bool:
+        """Returns True for one open stream of a connection. Its silence moves the others too."""
+        if not self._connection.heartbeat or self._connection.heartbeat.done():
+            self._connection.heartbeat = self._call
+        return self._connection.heartbeat is self._call
 
     def cancel(self) -> None:
         self._call.cancel()

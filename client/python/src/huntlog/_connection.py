@@ -49,6 +49,8 @@ class Connection:
         self.opened_at = time.monotonic()
         # The start of the first wait for the node since its last response.
         self.waiting_since: float | None = None
+        # The worker's call that renews often, to notice silence early.
+        self.heartbeat: Any = None
         self._calls: set[Any] = set()
         self._call_ended = asyncio.Event()
 

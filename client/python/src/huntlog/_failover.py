@@ -1,16 +1,20 @@
 """Tells a failed leader from a slow one, without waiting for an attempt's timeout.
 
-A leader that hangs or is cut off keeps its connections. So once an attempt has waited briefly, the
-client watches the elections on every node. It leaves a node that has lost an election, or missed
-one that another node reports. Each term counts once against a node, so there is no retry storm.
+A leader that hangs or is cut off keeps its connections. So while a response is late, the client
+watches the elections on every node. A partition's attempts leave a node that has lost or missed
+its election. All attempts leave if the node has not even reported the term. Each term counts once
+against a node, so there is no retry storm.
 """
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import aclosing, contextmanager, suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from . import _limits as limits
+from ._connection import Connection
+from .errors import Error
 from .v1 import admin_service_pb2 as admin
 
 if TYPE_CHECKING:
@@ -24,38 +28,55 @@ Leaders = Sequence[admin.PartitionLeader | admin.PartitionStatus]
 
 
 def note_report(node: "Node", leaders: Leaders) -> None:
+    node.reported_terms = {it.partition: it.term for it in leaders}
     # A deposed leader may hear of its successor although its own packets are lost.
     node.has_led |= {it.partition for it in leaders if it.leader_id == node.id}
     kept = [it for it in leaders if it.leader_id == node.id or it.partition not in node.has_led]
     _note_terms(node, kept)
 
 
-def _note_terms(node: "Node", leaders: Leaders) -> bool:
-    """Records these elections for the node. Returns whether any was new."""
+def _note_terms(node: "Node", leaders: Leaders) -> dict[int, int]:
+    """Records these elections for the node. Returns the new terms, by partition."""
     won = (it for it in leaders if it.leader_id)
     new = {it.partition: it.term for it in won if it.term > node.terms.get(it.partition, 0)}
     node.terms |= new
-    return bool(new)
+    return new
+
+
+@dataclass
+class _Attempt:
+    node: "Node"
+    partition: int | None
+    is_late: bool = False
+    # Replaces the timeout, which would count against the node's connection.
+    error: Error | None = None
 
 
 class Failover:
     def __init__(self, cluster: "Cluster") -> None:
         self._cluster = cluster
-        self._attempts: dict[asyncio.Timeout, Node] = {}
+        self._attempts: dict[asyncio.Timeout, _Attempt] = {}
         self._watches: dict[str, asyncio.Task[None]] = {}
+        self._cluster_ids: dict[str, str] = {}
 
     @contextmanager
-    def guard(self, node: "Node", limit: asyncio.Timeout) -> Iterator[None]:
-        """Lets `limit` expire early if the node fails. Callers treat that like any timeout."""
-        timer = asyncio.get_running_loop().call_later(limits.WATCH_AFTER, self._watch_all)
-        self._attempts[limit] = node
+    def guard(
+        self, node: "Node", partition: int | None, limit: asyncio.Timeout, due_in: float = 0
+    ) -> Iterator[None]:
+        """Lets `limit` expire after an election. Without a `partition`, any election counts."""
+        attempt = self._attempts[limit] = _Attempt(node, partition)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(due_in + limits.WATCH_AFTER, self._watch_all, attempt)
         try:
             yield
+        except TimeoutError as timeout:
+            raise attempt.error or timeout from None
         finally:
             timer.cancel()
             del self._attempts[limit]
 
-    def _watch_all(self) -> None:
+    def _watch_all(self, attempt: _Attempt) -> None:
+        attempt.is_late = True
         if len(self._cluster._nodes) > 1 and not self._cluster.closed:
             for address, node in self._cluster._nodes.items():
                 if address not in self._watches or self._watches[address].done():
@@ -63,8 +84,11 @@ class Failover:
 
     async def _watch(self, node: "Node") -> None:
         loop = asyncio.get_running_loop()
-        while self._attempts:
-            if not node.is_connected():
+        while suspects := {it.node.address for it in self._attempts.values() if it.is_late}:
+            if not self._cluster.id:
+                with suppress(Error, grpc.aio.AioRpcError, TimeoutError):
+                    await asyncio.wait_for(self._identify(node, suspects), limits.WATCH_PAUSE)
+            if self._cluster.id and not node.is_connected():
                 await asyncio.sleep(node.turn - loop.time())
                 await self._cluster._reach(node)
             next_at = loop.time() + limits.WATCH_PAUSE
@@ -76,13 +100,33 @@ class Failover:
                         loop.call_later(limits.REPORT_LAG, self._leave_outdated, leaders)
             await asyncio.sleep(next_at - loop.time())
 
-    def _leave_outdated(self, leaders: Leaders) -> None:
+    async def _identify(self, node: "Node", suspects: set[str]) -> None:
+        """Adopts the node's cluster, unless the node may be a stray endpoint of another one."""
+        await node.name.wait()
+        async with aclosing(Connection(self._cluster.config, node.address, node.name)) as spare:
+            status = await spare.status()
+        self._cluster_ids[node.address] = status.cluster_id
+        agreeing = list(self._cluster_ids.values()).count(status.cluster_id)
+        members = {member.client_address for it in status.partitions for member in it.members}
+        if members & suspects or 2 * agreeing > len(self._cluster._nodes):
+            self._cluster.id = self._cluster.id or status.cluster_id
+
+    def _leave_outdated(self, leaders: list[admin.PartitionLeader]) -> None:
         for node in self._cluster._nodes.values():
-            waiting = [it for it, at in self._attempts.items() if at is node and not it.expired()]
+            waiting = {limit: it for limit, it in self._attempts.items() if it.node is node}
             is_used = (node.is_reachable or waiting) and not self._cluster.closed
-            if is_used and _note_terms(node, [it for it in leaders if it.leader_id != node.id]):
-                node.times_left += 1
-                self._cluster._retire(node)
-                self._cluster._avoid(node, is_silent=True)
-                for limit in waiting:
-                    limit.reschedule(0)
+            others = [it for it in leaders if it.leader_id != node.id]
+            # A node without a replica hears of an election later.
+            others = [it for it in others if not it.replica_ids or node.id in (0, *it.replica_ids)]
+            if is_used and (lost := _note_terms(node, others)):
+                is_silent = all(node.reported_terms.get(it, 0) < lost[it] for it in lost)
+                self._cluster._avoid(node, is_silent)
+                if is_silent:
+                    node.times_left += 1
+                    self._cluster._retire(node)
+                for limit, attempt in waiting.items():
+                    if not is_silent and attempt.partition in (None, *lost):
+                        message = f"{node.address} has lost or missed an election"
+                        attempt.error = Error(message, "LEADERSHIP_LOST", transient=True)
+                    if (is_silent or attempt.error) and not limit.expired():
+                        limit.reschedule(0)

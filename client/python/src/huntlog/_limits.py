@@ -24,7 +24,7 @@ FILE_BYTES = 1 << 20
 # The handlers beyond its concurrency that a worker lets run on after their timeout.
 OVERDUE_HANDLERS = 128
 
-# Once an attempt has waited this long, the client watches the elections.
+# Once a response is this late, the client watches the elections.
 WATCH_AFTER = 0.1
 # A watch has a deadline, since it would not notice a dead connection. A failed one is paused.
 WATCH_TIMEOUT = 10.0
@@ -54,7 +54,10 @@ LOOKUP_WAIT_AGAIN = 0.05
 # The least time between two look-ups of a name. It doubles while they fail.
 LOOKUP_PAUSE = (0.25, 2.0)
 RENEWAL_INTERVAL = 1.0
+# One stream to each node renews more often, so that a worker is watching when the election ends.
+HEARTBEAT_INTERVAL = 0.35
 # An idle subscription or worker hears from its node every second.
+PROGRESS_INTERVAL = 1.0
 STREAM_SILENCE = 3.0
 # The time between two checks for new pools, while a subscription or a worker needs them.
 POOLS_INTERVAL = 1.0

@@ -52,7 +52,7 @@ class WorkStream:
         self._is_attached = False
         self._sent = self._confirmed = 0
         self._renewals: deque[tuple[int, float]] = deque()
-        self._renewal_due = 0.0
+        self._renewal_due = self._renewal_interval = 0.0
 
     def stop(self) -> None:
         self._is_stopping = True
@@ -98,7 +98,7 @@ class WorkStream:
         stream = Stream(self._cluster, node, partition, "GroupService/Work", pb.WorkResponse)
         self._stream, writer = stream, asyncio.create_task(self._write(stream))
         try:
-            while (response := await stream.read(self._silence_max())) is not None:
+            while response := await stream.read(self._silence_max(), due_in=self._renewal_interval):
                 if self._stream is not stream:
                     break  # The lease has ended since this response arrived.
                 self._receive(response)
@@ -144,7 +144,10 @@ class WorkStream:
             now = time.monotonic()
             request.alive = self._last_renewal = self._last_renewal + 1
             self._renewals.append((request.alive, now))
-            self._renewal_due = now + min(self._lease / 5, limits.RENEWAL_INTERVAL)
+            is_heartbeat = self._stream and self._stream.claim_heartbeat()
+            longest = limits.HEARTBEAT_INTERVAL if is_heartbeat else limits.RENEWAL_INTERVAL
+            self._renewal_interval = min(self._lease / 5, longest)
+            self._renewal_due = now + self._renewal_interval
         return request
 
     def _receive(self, response: pb.WorkResponse) -> None:

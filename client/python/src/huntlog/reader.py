@@ -86,7 +86,8 @@ class _Source:
             return None
         stream, self._stream = self._stream or await self._open(timeout), None
         try:
-            page = await stream.read(max(timeout, limits.STREAM_SILENCE))
+            due_in = 0 if self._read else limits.PROGRESS_INTERVAL
+            page = await stream.read(max(timeout, limits.STREAM_SILENCE), due_in=due_in)
             if page is None and not self._read:
                 raise Error("the node has ended the subscription", transient=True)
         except BaseException as error:

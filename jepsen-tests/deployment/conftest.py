@@ -1,4 +1,4 @@
-"""`scripts/test.d/check-packages containers` runs these tests as root, in namespaces of their own."""
+"""`scripts/test.d/check-packages containers` runs these tests as root, in private namespaces."""
 
 import json
 import os

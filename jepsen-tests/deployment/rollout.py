@@ -1,4 +1,4 @@
-"""The manifest's rollout under Kubernetes's own controllers: `scripts/test.d/check-packages rollout`.
+"""The manifest's rollout under Kubernetes's controllers: `scripts/test.d/check-packages rollout`.
 
 No container runs. The test reports each pod's readiness, as a kubelet would.
 """

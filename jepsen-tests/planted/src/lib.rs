@@ -226,6 +226,8 @@ bugs! {
     SegmentOrderTakenForAge "segment-order-taken-for-age" => "I47",
     /// An emptied node that has formed a cluster by itself ignores the hellos of its former peers.
     FormerPeersIgnored "former-peers-ignored" => "I48",
+    /// A node that has repeated an append of unknown outcome reports a later refusal as not applied.
+    RefusalHidesUnknown "refusal-hides-unknown" => "I10",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

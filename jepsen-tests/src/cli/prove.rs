@@ -36,8 +36,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads, filters or lost disks for these. The part
-        // `bugs` proves them with tests.
+        // No simulated world has enough moves, threads, filters, lost disks or unary appends for these.
+        // The part `bugs` proves them with tests.
         let is_simulated = |bug: &Bug| {
             !matches!(
                 bug,
@@ -45,6 +45,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                     | Bug::ReadsOnMainRuntime
                     | Bug::WakeUpMissed
                     | Bug::FormerPeersIgnored
+                    | Bug::RefusalHidesUnknown
             )
         };
         bugs.extend(Bug::ALL.into_iter().filter(is_simulated));

@@ -46,7 +46,6 @@ impl Condition {
     #[must_use]
     pub fn why_not_provoked(self) -> Option<&'static str> {
         match self {
-            Self::Starting => Some("a node with a small log starts too quickly"),
             Self::ScrubStalled => Some("it takes three days"),
             Self::ErasurePending => Some("the alert takes 14 days"),
             Self::BackupOld => Some("it takes more than a day"),

@@ -16,8 +16,8 @@ use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
-use crate::partition::{AppendRoom, Committed, Partition, WriteError, WriteResult};
-use crate::routing::{Call, NodeContext, RemoteNode, Route};
+use crate::partition::{Committed, Partition, WriteError, WriteResult};
+use crate::routing::{Call, NodeContext, Route};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
@@ -56,11 +56,9 @@ pub(super) struct Admitted {
     pub(super) batch: v1::Batch,
     /// A guard that counts the batch against the connection's in-flight limit.
     pub(super) counted: Option<CountedAppend>,
-    /// The leader and the batch's memory reservation, unless this node leads.
-    pub(super) forward: Option<(RemoteNode, AppendRoom)>,
 }
 
-/// Checks the caller's rights and the limits for the request of `trace`, and routes it. `has_share`
+/// Checks the caller's rights and the limits for the request of `trace`. `has_share`
 /// is false if the partition has used up its share of the append stream.
 pub(super) fn admit_append(
     context: &NodeContext,
@@ -86,20 +84,24 @@ pub(super) fn admit_append(
         let resource = Resource::PartitionAppends;
         return Err(ApiError::TooMuch { resource });
     }
-    let forward = match Route::of(&partition, trace.forwarded)? {
-        Route::Local => None,
-        Route::Forward(leader) => {
-            // A leader of an earlier release would not understand the request.
-            partition.check_leaders_level(leader.id, level_needed(&batch))?;
-            Some((leader, partition.reserve_append(trace.bytes)?))
-        }
-    };
     Ok(Admitted {
         partition,
         batch,
         counted,
-        forward,
     })
+}
+
+pub(super) fn route_append(
+    partition: &Partition,
+    batch: &v1::Batch,
+    forwarded: bool,
+) -> Result<Route, ApiError> {
+    let route = Route::of(partition, forwarded)?;
+    if let Route::Forward(leader) = &route {
+        // A leader of an earlier release would not understand the request.
+        partition.check_leaders_level(leader.id, level_needed(batch))?;
+    }
+    Ok(route)
 }
 
 /// Increments the overload metric if `error` says that a resource is exhausted. The proposer
@@ -138,6 +140,7 @@ pub(super) fn batch_to_propose(
     let has_checks = is_keyed || partition.level() >= LEVEL_INPUT_CHECKS;
     let command = match !has_checks || is_settled(&batch) {
         true => batch_command(batch),
+        // Some ids, texts or definitions have to be normalised, or checked against the state.
         false => {
             // Clone the view and unlock the machine: apply must not wait while a large
             // batch is checked.
@@ -192,7 +195,7 @@ pub(super) fn batch_response(
         BatchResult::Duplicate(outcome) => (true, Some(outcome)),
         BatchResult::DuplicateDropped { .. } => (true, None),
         BatchResult::Refused(Refusal::NotHere { hunt, .. }) => {
-            // This node has routed a keyed batch itself, before it knew of the hunt's pool.
+            // This node has routed a keyed batch (sequence 0) itself, before it knew of the hunt's pool.
             let pool = pool_named_by(&hunt).filter(|_| sequence == 0);
             let pending = pool.map(|it| ApiError::PoolPending(it.to_owned()));
             let misplaced = misplaced(context, partition, hunt);

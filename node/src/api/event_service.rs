@@ -11,14 +11,17 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, committed, count_overload,
+    route_append,
 };
 use super::append_stream::AppendStream;
 use super::forward_read::client;
 use super::reading::{start_read, start_subscribe};
 use crate::admission::PageStream;
-use crate::errors::{ApiError, Operation, refused};
+use crate::errors::{ApiError, Operation, is_not_applied, refused};
 use crate::partition::Partition;
-use crate::routing::{Call, Hop, LEADER, NodeContext, Route, add_header};
+use crate::routing::{
+    Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
+};
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
 use crate::transport::ConnectionInfo;
 use crate::wire::{Visibility, open_session_command, open_session_response};
@@ -91,7 +94,7 @@ impl EventService for EventApi {
         let call = Call::of(&request);
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
         let request = request.into_inner();
-        let mut trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
+        let trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
         let id = trace.partition;
         let refused = |error: ApiError| {
             count_overload(&self.context, id, &error);
@@ -107,20 +110,16 @@ impl EventService for EventApi {
             true,
         )
         .map_err(refused)?;
-        let Some((leader, _room)) = admitted.forward else {
-            let appended = append_here(context, &admitted.partition, &call, admitted.batch, trace);
-            return appended.await.map(Response::new).map_err(refused);
+        let (partition, batch) = (&admitted.partition, admitted.batch);
+        let appended = match Route::of(partition, call.forwarded) {
+            Ok(Route::Local) if call.forwarded || !partition.lead().is_term_new() => {
+                append_here(context, partition, &call, batch, Some(trace)).await
+            }
+            // Only the node that the client has called repeats a batch.
+            Err(error) if call.forwarded => Err(error),
+            _ => return append_at_leader(context, partition, &call, batch, trace).await,
         };
-        trace.forward_to(leader.id);
-        let request = v1::AppendRequest {
-            partition: id.0,
-            batch: Some(admitted.batch),
-        };
-        let send = async |channel, request| client(channel).append(request).await;
-        let hop = Hop::to_leader(context.peers(), &admitted.partition, leader);
-        let response = hop.forward(&call, request, send).await;
-        trace.note_answer(response.is_ok());
-        response
+        appended.map(Response::new).map_err(refused)
     }
 
     type AppendStreamStream = AppendStream;
@@ -194,7 +193,7 @@ impl EventService for EventApi {
     }
 }
 
-async fn open_session_here(
+pub(super) async fn open_session_here(
     context: &NodeContext,
     partition: &Partition,
     call: &Call,
@@ -223,15 +222,63 @@ async fn open_session_here(
     }
 }
 
+/// Forwards a batch, and repeats it during a failover. Its key or sequence number makes that safe.
+async fn append_at_leader(
+    context: &NodeContext,
+    partition: &Arc<Partition>,
+    call: &Call,
+    mut batch: v1::Batch,
+    mut trace: Box<AppendTrace>,
+) -> Result<Response<v1::AppendResponse>, Status> {
+    // The reservation covers only the encoded size, so the batch is kept in that form.
+    let mut room = Some(partition.reserve_append(trace.bytes).map_err(refused)?);
+    let encoded = bytes::Bytes::from(batch.encode_to_vec());
+    let (mut wait, mut unknown) = (FailoverWait::default(), None);
+    loop {
+        let result = match route_append(partition, &batch, false) {
+            Ok(Route::Forward(leader)) => {
+                trace.forward_to(leader.id);
+                let hop = Hop::to_leader(context.peers(), partition, leader);
+                let (partition, batch) = (partition.id().0, Some(batch));
+                let request = v1::AppendRequest { partition, batch };
+                let send = async |channel, request| client(channel).append(request).await;
+                hop.forward(call, request, send).await
+            }
+            Ok(Route::Local) => {
+                // The proposer makes its own reservation.
+                room = None;
+                let appended = append_here(context, partition, call, batch, None).await;
+                appended.map(Response::new).map_err(refused)
+            }
+            Err(error) => {
+                drop(batch);
+                Err(refused(error))
+            }
+        };
+        trace.note_answer(result.is_ok());
+        let Err(status) = result else { return result };
+        // A refusal says nothing about an earlier attempt, which may still be applied (I10).
+        if !is_not_applied(&status) && !planted!(RefusalHidesUnknown) {
+            unknown = Some(status.clone());
+        }
+        room = room.or_else(|| partition.reserve_append(trace.bytes).ok());
+        if room.is_none() || !is_failover(&status) || !wait.pause(partition, call).await {
+            return Err(unknown.unwrap_or(status));
+        }
+        batch = v1::Batch::decode(encoded.clone()).expect("it was encoded here");
+    }
+}
+
 async fn append_here(
     context: &NodeContext,
     partition: &Partition,
     call: &Call,
     batch: v1::Batch,
-    trace: Box<AppendTrace>,
+    trace: Option<Box<AppendTrace>>,
 ) -> Result<v1::AppendResponse, ApiError> {
-    let named = batch_to_propose(context, partition, &call.caller, batch, trace.bytes)?;
-    let receiver = partition.submit_traced(named.command, Some(trace))?;
+    let bytes = batch.encoded_len();
+    let named = batch_to_propose(context, partition, &call.caller, batch, bytes)?;
+    let receiver = partition.submit_traced(named.command, trace)?;
     let committed = committed(receiver, call).await?;
     batch_response(
         context,

@@ -90,7 +90,7 @@ pub(super) fn holder(
 
 pub(super) async fn relay_read(
     slot: OpenStream,
-    hop: Hop,
+    mut hop: Hop,
     call: &Call,
     mut request: v1::ReadRequest,
 ) -> Result<PageStream, ApiError> {
@@ -101,7 +101,7 @@ pub(super) async fn relay_read(
         request.max_events = 0;
     }
     let read = async |channel, request| client(channel).read(request).await;
-    let pages = open(&hop, call, request, read).await?;
+    let pages = open(&mut hop, call, request, read).await?;
     let (relay, stream) = Relay::new(&slot, hop, call, from_offset, max_events);
     let (replica, watch) = (relay.replica(), relay.queue.watch());
     slot.spawn(call, replica, watch, relay.read(pages));
@@ -110,11 +110,11 @@ pub(super) async fn relay_read(
 
 pub(super) async fn relay_subscription(
     slot: OpenStream,
-    hop: Hop,
+    mut hop: Hop,
     call: &Call,
     request: v1::SubscribeRequest,
 ) -> Result<PageStream, ApiError> {
-    let mut pages = open(&hop, call, request.clone(), subscribe).await?;
+    let mut pages = open(&mut hop, call, request.clone(), subscribe).await?;
     let from_offset = match request.start {
         Some(Start::FromOffset(offset)) => offset,
         // Only the first page tells where the end was.
@@ -141,13 +141,13 @@ async fn subscribe(
     client(channel).subscribe(request).await
 }
 
-async fn open<Q>(
-    hop: &Hop,
+async fn open<Q: Clone>(
+    hop: &mut Hop,
     call: &Call,
     message: Q,
-    send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<Streaming<Page>>, Status>,
+    send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<Streaming<Page>>, Status> + Clone,
 ) -> Result<Upstream, ApiError> {
-    let pages = hop.send(call, message, async |channel, mut request| {
+    let pages = hop.read(call, message, async |channel, mut request| {
         // Otherwise the holder would send a page for each frozen event that the filter matches,
         // and the time of that page would give the event away.
         if Visibility::of(&call.caller.identity).is_public() {
@@ -234,11 +234,9 @@ impl Relay {
             self.ready_for(end).await?;
             // The reservation is not kept, or a holder that hangs would starve local subscribers.
             drop(self.budget.reserve(&self.queue).await?);
-            if !self.call.deadline_named {
-                self.call.deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
-            }
+            self.call.deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
             request.start = Some(Start::FromOffset(self.next_offset));
-            pages = open(&self.hop, &self.call, request.clone(), subscribe).await?;
+            pages = open(&mut self.hop, &self.call, request.clone(), subscribe).await?;
         }
         Ok(())
     }

@@ -161,7 +161,7 @@ impl HuntApi {
         call: &Call,
     ) -> Result<HistoryStream, ApiError> {
         let partition = self.admit(&request.hunt, 0, call)?;
-        let hop = match start_history(&self.context, partition, &request, call).await {
+        let mut hop = match start_history(&self.context, partition, &request, call).await {
             Ok(frames) => return Ok(frames),
             Err(error) => self.context.find_holder(error, call)?,
         };
@@ -171,7 +171,7 @@ impl HuntApi {
             .reserve_relayed_query(call.deadline)
             .await?;
         let ask = async |channel, request| client(channel).get_scoreboard_history(request).await;
-        let frames = hop.send(call, request, ask).await?;
+        let frames = hop.read(call, request, ask).await?;
         let failed = move |status| {
             // The stream counts as a relayed query until it ends.
             let _permit = &permit;

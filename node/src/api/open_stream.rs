@@ -64,7 +64,7 @@ impl OpenStream {
         watch: PageQueueWatch,
         send: impl Future<Output = Result<(), Interruption>> + Send + 'static,
     ) {
-        let (deadline, deadline_named) = (call.deadline, call.deadline_named);
+        let overdue = OptionFuture::from(call.named_deadline.map(sleep_until));
         tokio::spawn(async move {
             let context = &self.context;
             let gone = OptionFuture::from(replica.as_ref().map(|it| context.until_gone(it)));
@@ -73,9 +73,7 @@ impl OpenStream {
                 () = watch.abandoned() => return,
                 Some(error) = gone => Err(error.into()),
                 () = context.drained(), if self.is_subscription => Err(context.why_draining().into()),
-                // The stream times out only if the client has set a deadline. The default deadline
-                // limits only the time to open the stream.
-                () = sleep_until(deadline), if deadline_named => Err(ApiError::Deadline.into()),
+                Some(()) = overdue => Err(ApiError::Deadline.into()),
             };
             match ended {
                 Ok(()) => watch.finish(Ok(())),

@@ -168,6 +168,11 @@ impl PageSender {
             is_idle = timeout_at(progress_due, self.reader.wait_for_match())
                 .await
                 .is_err();
+            // A late progress message makes the libraries look for another leader.
+            if is_idle && partition.lead().has_just_lost_contact() {
+                let delay = limits::SUBSCRIBE_PROGRESS_INTERVAL / 2;
+                is_idle = timeout(delay, self.reader.wait_for_match()).await.is_err();
+            }
             end = self.reader.subscribed_end();
         }
     }

@@ -17,7 +17,7 @@ use super::page_sender::PageSender;
 use crate::admission::{PageStream, page_queue};
 use crate::errors::{ApiError, Operation};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
-use crate::routing::{Call, NodeContext, not_hosted};
+use crate::routing::{Call, FailoverWait, NodeContext, not_hosted};
 use crate::wire::{
     InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
@@ -51,13 +51,19 @@ async fn wait_for_mark(
     call: &Call,
 ) -> Result<AppliedMark, ApiError> {
     let deadline = call.deadline.into_std();
+    let mut wait = FailoverWait::default();
     match level {
-        ReadLevel::Linearizable => tokio::select! {
-            biased;
-            // Another node may be able to serve the read.
-            () = partition.lead().until_outdated() => Err(ReadIndexError::NoLeader.into()),
-            mark = timeout_at(call.deadline, partition.linearizable(deadline)) => {
-                Ok(mark.map_err(|_| ApiError::Deadline)??)
+        ReadLevel::Linearizable => loop {
+            let mark = tokio::select! {
+                biased;
+                // Another node may be able to serve the read.
+                () = partition.lead().until_outdated() => Ok(Err(ReadIndexError::NoLeader)),
+                mark = timeout_at(call.deadline, partition.linearizable(deadline)) => mark,
+            };
+            match mark.map_err(|_| ApiError::Deadline)? {
+                Err(ReadIndexError::NoLeader | ReadIndexError::Leader(_))
+                    if wait.pause(partition, call).await => {}
+                mark => return Ok(mark?),
             }
         },
         ReadLevel::Stale { min_offset } => partition

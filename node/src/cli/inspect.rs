@@ -9,14 +9,18 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
 use huntlog_json::path::absolute;
-use huntlog_machine::LATEST_LEVEL;
+use huntlog_machine::{LATEST_LEVEL, LevelRange, Limits};
+use huntlog_proto::peer::AdoptRequest;
+use huntlog_raft::MachineRules;
 use huntlog_storage::{
     FrameCounts, IndexInspection, InspectError, InspectOptions, Inspection, PartitionInspection,
-    SegmentInspection, Severity, SnapshotInspection, Vote, inspect,
+    SegmentInspection, Severity, SnapshotInspection, Vote, inspect_with,
 };
 use indicatif::{ProgressBar, ProgressStyle};
+use prost::Message as _;
 
 use super::ExitStatus;
+use crate::partition::snapshot_fault;
 
 /// Leaders shown per partition in the table. The JSON output has all of them.
 const LEADERS_SHOWN: usize = 3;
@@ -78,7 +82,14 @@ impl InspectArgs {
                 shown.set_position(done);
             })),
         };
-        let found = inspect(&absolute(&self.dir), &options);
+        let found = inspect_with(&absolute(&self.dir), &options, identity_fault, |reader| {
+            let rules = MachineRules {
+                limits: Limits::default(),
+                ignore_digests_through: 0,
+                levels: LevelRange::SUPPORTED,
+            };
+            snapshot_fault(reader, &rules)
+        });
         progress.finish_and_clear();
         let mut found = found?;
         // Only errors show the absolute path.
@@ -94,6 +105,14 @@ impl InspectArgs {
             true => ExitStatus::Success,
             false => ExitStatus::Faults,
         })
+    }
+}
+
+fn identity_fault(identity: huntlog_storage::Identity) -> Option<String> {
+    match AdoptRequest::decode(identity.members) {
+        Ok(adoption) if adoption.former_cluster_id.is_empty() => None,
+        Ok(_) => Some("a former peer has called: this node was emptied".to_owned()),
+        Err(error) => Some(format!("its members cannot be read: {error}")),
     }
 }
 

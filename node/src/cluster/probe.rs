@@ -1,11 +1,8 @@
 //! Hellos: requests outside Raft by which nodes exchange their identities, their clocks, and
 //! what they remember of each other's progress.
 
-use std::time::Duration;
-
 use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
-use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
     describe_failure,
@@ -70,35 +67,6 @@ pub(super) async fn probe_peer(
         peers.reconnect(address);
     }
     response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
-}
-
-/// Tests that this node can call the member `id`, also with packets of the full size. It opens a
-/// new connection: most firewalls pass those that are open, and a lost packet would block a shared one.
-///
-/// # Errors
-/// The cause, in words.
-pub(super) async fn test_call(
-    peers: &Peers,
-    id: NodeId,
-    node: &MemberNode,
-    timeout: Duration,
-) -> Result<(), String> {
-    let address = &node.peer_address;
-    let channel = peers.new_channel(Some(id), address, Purpose::Forward);
-    let mut client = PeerServiceClient::new(channel.map_err(|error| error.to_string())?);
-    let request = peer::HelloRequest {
-        protocol_version: PROTOCOL_VERSION,
-        node_id: peers.identity().node_id.0,
-        padding: vec![0; limits::HELLO_PADDING_BYTES].into(),
-        ..peer::HelloRequest::default()
-    };
-    let status = match tokio::time::timeout(timeout, client.hello(request)).await {
-        Ok(Ok(response)) if response.get_ref().node_uuid == node.uuid => return Ok(()),
-        Ok(Ok(_)) => tonic::Status::unavailable("another node responds"),
-        Ok(Err(status)) => status,
-        Err(_) => tonic::Status::deadline_exceeded("no response"),
-    };
-    Err(describe_failure(address, &status))
 }
 
 /// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.

@@ -32,10 +32,27 @@ pub(crate) fn refused(error: impl Into<ApiError>) -> Status {
     error.into().into_status(Operation::Write)
 }
 
+pub(crate) fn is_not_applied(status: &Status) -> bool {
+    let info = status.get_details_error_info();
+    let disposition = info.and_then(|mut info| info.metadata.remove(DISPOSITION));
+    disposition.as_deref() == Some("NOT_APPLIED")
+}
+
+/// Copies the retry delay to the header that gRPC's built-in retries obey (gRFC A6).
+fn with_pushback(mut status: Status) -> Status {
+    let retry = status.get_details_retry_info();
+    if let Some(delay) = retry.and_then(|retry| retry.retry_delay) {
+        let ms = i32::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i32::MAX);
+        let headers = status.metadata_mut();
+        headers.insert("grpc-retry-pushback-ms", ms.into());
+    }
+    status
+}
+
 impl ApiError {
     pub(crate) fn into_status(self, operation: Operation) -> Status {
         if let Self::Relayed(status) = self {
-            return status;
+            return with_pushback(status);
         }
         let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
         let message = self.message(&row, operation);
@@ -53,7 +70,7 @@ impl ApiError {
         if !faults.is_empty() {
             details.set_bad_request(violations(faults));
         }
-        Status::with_error_details(row.code, message, details)
+        with_pushback(Status::with_error_details(row.code, message, details))
     }
 
     /// Converts the error to the failure of a write within a stream.
@@ -161,15 +178,7 @@ pub(crate) fn partly_done<T>(
     else {
         return Err(first.clone());
     };
-    let is_untouched = |status: &Status| {
-        let info = status.get_details_error_info();
-        info.is_some_and(|info| {
-            info.metadata
-                .get(DISPOSITION)
-                .is_some_and(|it| it == "NOT_APPLIED")
-        })
-    };
-    if !done.is_empty() || !failures.iter().all(is_untouched) {
+    if !done.is_empty() || !failures.iter().all(is_not_applied) {
         info.metadata
             .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
     }
@@ -190,7 +199,8 @@ pub(crate) fn partly_done<T>(
     info.metadata
         .insert("partitions_not_done".to_owned(), not_done.join(","));
     details.set_error_info(info.reason, info.domain, info.metadata);
-    Err(Status::with_error_details(first.code(), message, details))
+    let joined = Status::with_error_details(first.code(), message, details);
+    Err(with_pushback(joined))
 }
 
 /// Returns the faults that fit into a response's headers. If some do not fit, the last item

@@ -39,7 +39,9 @@ use tokio::task::JoinSet;
 pub(crate) use budgets::Budgets;
 pub(crate) use error::AdminError;
 pub(crate) use hosting::{Elsewhere, PartitionTotal};
-pub(crate) use leadership::{DigestMismatch, LeaderState, QuorumDisagrees, election_priority};
+pub(crate) use leadership::{
+    DigestMismatch, LeaderState, QuorumDisagrees, election_priority, test_call,
+};
 pub(crate) use read::{
     AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, LogCopy, LogPart,
     ReadEventsError, ReadIndexError, ReadPool, Step, Work,
@@ -48,7 +50,7 @@ pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
 pub(crate) use retention::{
     RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, advance_watermark, apply_stored,
-    fill_records, replay_stored, verify_snapshot,
+    fill_records, replay_stored, snapshot_fault, verify_snapshot,
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{

@@ -43,7 +43,8 @@ pub(crate) struct Call {
     pub caller: Caller,
     /// The time by which the request must have its response.
     pub deadline: Instant,
-    pub deadline_named: bool,
+    /// The caller's own deadline, however late. It ends a stream, whose opening `deadline` limits.
+    pub named_deadline: Option<Instant>,
     pub forwarded: bool,
     /// Whether that node has no replica, so that the request may still go on to one with more history.
     pub relayed: bool,
@@ -55,9 +56,10 @@ impl Call {
     pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
         let mut call = Self::new(request.metadata(), Caller::of(request));
         if let Some(QueuedSince(arrival)) = request.extensions().get()
-            && call.deadline_named
+            && let Some(named) = &mut call.named_deadline
         {
-            call.deadline -= arrival.elapsed();
+            *named -= arrival.elapsed();
+            call.deadline = call.deadline.min(*named);
         }
         call
     }
@@ -75,15 +77,12 @@ impl Call {
     /// Reads the deadline and the forwarding mark from the headers.
     pub(crate) fn new(headers: &MetadataMap, caller: Caller) -> Self {
         let named = named_timeout(headers.as_ref());
-        let time = named.map_or(limits::REQUEST_DEADLINE_DEFAULT, |timeout| {
-            timeout
-                .saturating_sub(response_margin(timeout))
-                .min(limits::REQUEST_DEADLINE_MAX)
-        });
+        let named = named.map(|timeout| timeout.saturating_sub(response_margin(timeout)));
+        let time = named.unwrap_or(limits::REQUEST_DEADLINE_DEFAULT);
         Self {
             caller,
-            deadline: Instant::now() + time,
-            deadline_named: named.is_some(),
+            deadline: Instant::now() + time.min(limits::REQUEST_DEADLINE_MAX),
+            named_deadline: named.map(|time| Instant::now() + time),
             forwarded: is_forwarded(headers),
             relayed: headers.contains_key(RELAYED),
             knows_pools: headers.contains_key(huntlog_proto::POOLS_HEADER),
@@ -170,9 +169,11 @@ mod tests {
             Call::new(&headers, Caller::local())
         };
         assert_eq!(call(None).time_left(), limits::REQUEST_DEADLINE_DEFAULT);
-        assert!(!call(None).deadline_named);
+        assert_eq!(call(None).named_deadline, None);
         assert_eq!(call(Some("1S")).time_left(), Duration::from_millis(950));
-        assert!(call(Some("1S")).deadline_named);
+        let in_an_hour = Instant::now() + Duration::from_hours(1) - RESPONSE_MARGIN_MAX;
+        assert_eq!(call(Some("1H")).named_deadline, Some(in_an_hour));
+        assert!(call(Some("99999999H")).named_deadline > Some(in_an_hour));
         assert_eq!(call(Some("100m")).time_left(), Duration::from_millis(90));
         assert_eq!(call(Some("2m")).time_left(), Duration::from_millis(1));
         assert_eq!(call(Some("1n")).time_left(), Duration::ZERO);

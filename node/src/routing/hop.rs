@@ -1,5 +1,4 @@
-//! Sends a client's request to another node. A write makes one hop, and is not sent again once any
-//! part of it may have been sent (I10).
+//! Sends a client's request to another node. Each attempt of a write makes one hop.
 
 use std::sync::Arc;
 
@@ -9,6 +8,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::call::{Call, LEADER, RELAYED, add_header};
+use super::failover::{FailoverWait, is_failover};
 use super::remote::{DEPOSED, RemoteNode, forward_result};
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation};
@@ -108,8 +108,8 @@ impl Hop {
         let (channel, mut request) = self.request(&call.caller, message)?;
         let is_write = self.purpose != Purpose::Read;
         // A timeout would also end a read's stream, which only the client may ask for.
-        if is_write || call.deadline_named {
-            request.set_timeout(call.time_left());
+        if let Some(end) = is_write.then_some(call.deadline).or(call.named_deadline) {
+            request.set_timeout(end.saturating_duration_since(Instant::now()));
         }
         let leads = is_write || self.partition.leader_id() == Some(self.to.id);
         tokio::select! {
@@ -123,6 +123,29 @@ impl Hop {
                     true => self.to.unreachable(true, DEPOSED.to_owned()),
                     false => self.to.holder_lost(DEPOSED.to_owned()),
                 })
+            }
+        }
+    }
+
+    /// Sends a read. A node without the replica repeats it during a failover, and changes `to`.
+    pub(crate) async fn read<Q: Clone, A>(
+        &mut self,
+        call: &Call,
+        message: Q,
+        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status> + Clone,
+    ) -> Result<A, ApiError> {
+        let mut wait = FailoverWait::default();
+        loop {
+            let status = match self.send(call, message.clone(), send.clone()).await {
+                Err(ApiError::Deadline) => return Err(ApiError::Deadline),
+                Err(error) if self.rights == Rights::There => error.into_status(Operation::Read),
+                result => return result,
+            };
+            if !is_failover(&status) || !wait.pause(&self.partition, call).await {
+                return Err(ApiError::Relayed(status));
+            }
+            if let Some((id, node)) = self.partition.elsewhere().and_then(|it| it.reader) {
+                self.to = RemoteNode { id, node };
             }
         }
     }

@@ -90,7 +90,7 @@ fn forwarded_requests_name_the_forwarding_node() {
     request.set_timeout(Duration::from_secs(1));
     let call = Call::new(request.metadata(), Caller::local());
     assert!(call.forwarded);
-    assert!(call.deadline_named);
+    assert!(call.named_deadline.is_some());
     assert_eq!(request.metadata().get(FORWARDED_BY).expect("set"), "1");
 }
 
@@ -157,6 +157,8 @@ async fn the_leaders_response_is_relayed_with_the_leader_header() {
     assert_eq!(info.reason, "NO_LEADER");
     assert_eq!(info.metadata["disposition"], "NOT_APPLIED");
     assert!(status.get_details_retry_info().is_some());
+    let pushback = status.metadata().get("grpc-retry-pushback-ms");
+    assert_eq!(pushback.expect("it is passed on"), "20");
 }
 
 /// I10: the leader has the append, and can still apply it.

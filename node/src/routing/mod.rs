@@ -2,6 +2,7 @@
 
 mod call;
 mod context;
+mod failover;
 mod forward_guard;
 mod hop;
 mod relay;
@@ -15,6 +16,7 @@ pub(crate) use call::{
     QueuedSince, RELAYED, add_header, named_timeout,
 };
 pub(crate) use context::{NodeContext, Service};
+pub(crate) use failover::{FailoverWait, is_failover};
 pub(crate) use forward_guard::ForwardGuard;
 pub(crate) use hop::{Hop, Rights};
 pub(crate) use relay::QueryError;

@@ -8,7 +8,7 @@ use super::call::Call;
 use super::context::NodeContext;
 use super::hop::{Hop, Rights};
 use super::remote::RemoteNode;
-use crate::errors::ApiError;
+use crate::errors::{ApiError, Operation};
 
 /// The reason why this node has no response.
 pub(crate) enum QueryError {
@@ -50,18 +50,23 @@ impl NodeContext {
     }
 
     /// Returns `served`, or the response to `message` of a node that has the replica or more history.
-    pub(crate) async fn or_relay<Q, A>(
+    pub(crate) async fn or_relay<Q: Clone, A>(
         &self,
         served: Result<A, impl Into<QueryError>>,
         call: &Call,
         message: Q,
-        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status>,
+        send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<A>, Status> + Clone,
     ) -> Result<A, ApiError> {
-        let hop = match served {
+        let mut hop = match served {
             Ok(response) => return Ok(response),
             Err(error) => self.find_holder(error, call)?,
         };
-        let _permit = self.budgets().reserve_relayed_query(call.deadline).await?;
-        hop.send(call, message, send).await
+        // Each attempt takes a permit, or a partition without a leader would hold them all.
+        let attempt = async |channel, request| {
+            let permit = self.budgets().reserve_relayed_query(call.deadline).await;
+            let _permit = permit.map_err(|error| error.into_status(Operation::Read))?;
+            send(channel, request).await
+        };
+        hop.read(call, message, attempt).await
     }
 }

@@ -220,8 +220,8 @@ impl BringUp {
                 .clone()
                 .coordinate_groups(self.context.clone(), partition()),
         );
-        let aside = partition();
-        tasks.spawn(async move { aside.lead().avoid_leadership().await });
+        let (aside, peers) = (partition(), self.context.peers().clone());
+        tasks.spawn(async move { aside.lead().avoid_leadership(&peers).await });
         let successor = partition();
         tasks.spawn(async move { successor.lead().succeed_leaders().await });
         node.spawn(supervise_partition(

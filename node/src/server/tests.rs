@@ -28,6 +28,7 @@ mod partitions;
 mod piggybacking;
 mod placement;
 mod relay;
+mod repeats;
 mod replacement;
 mod retention;
 mod routing;
@@ -219,6 +220,19 @@ impl Nodes {
     pub(super) async fn stop(&mut self, id: NodeId) {
         let node = self.running.remove(&id).expect("it runs");
         node.shutdown().await;
+    }
+
+    /// Returns the report of `huntlog-node inspect` on the stopped node `id`.
+    fn inspect(&self, id: NodeId) -> String {
+        use clap::Parser as _;
+        let dir = format!("{}/node{id}/data", self.dir.path().display());
+        let line = crate::cli::Cli::parse_from(["huntlog-node", "inspect", &dir]);
+        let crate::cli::Command::Inspect(arguments) = line.command else {
+            unreachable!("that is the command");
+        };
+        let mut report = Vec::new();
+        arguments.inspect(&mut report).expect("it can be read");
+        String::from_utf8(report).expect("UTF-8")
     }
 
     /// Waits until `id` fails, which it must, and returns the error.

@@ -142,7 +142,7 @@ impl AppendTrace {
     /// Ends the present stage at `now`, and begins `next`.
     pub fn enter_stage(&mut self, next: Stage, now: Instant) {
         let spent = now.saturating_duration_since(self.since);
-        self.spent[self.stage as usize] = Some(spent);
+        *self.spent[self.stage as usize].get_or_insert_default() += spent;
         let synced_us = self.log.synced_us.load(Relaxed);
         if self.stage == Stage::Commit {
             self.own_sync = Duration::from_micros(synced_us - self.synced_before_us).min(spent);

@@ -13,12 +13,13 @@ use prost::Message as _;
 use super::definition::{definition_from_proto, definition_level};
 use super::faults::{Faults, InvalidRequest};
 use super::ruling::{ruling_from_proto, ruling_level};
+use super::session::check_session;
 use super::time::{duration_from_proto, timestamp_from_proto};
 use super::work::acks_from_proto;
 use crate::limits;
 
 /// A batch ready to be proposed, with the session, epoch and sequence that identify it in
-/// the answer.
+/// the response.
 #[derive(Debug)]
 pub struct NamedCommand {
     pub session: String,
@@ -90,6 +91,7 @@ fn within_limit(command: EncodedCommand) -> Result<EncodedCommand, InvalidReques
     faults.finish(command)
 }
 
+/// Returns the lowest feature level that allows everything in `batch`.
 pub fn level_needed(batch: &v1::Batch) -> u32 {
     use v1::event::Kind;
     let levels = batch
@@ -153,7 +155,7 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
 /// Returns every fault, with the path of its field.
 pub fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest> {
     let mut faults = Faults::default();
-    faults.id(&batch.session, "batch.session");
+    check_session(&batch.session, &mut faults);
     if batch.sequence == 0 && batch.idempotency_key.is_empty() {
         faults.add("batch.sequence", "sequences are counted from 1");
     }

@@ -11,9 +11,17 @@ use crate::limits;
 pub fn session_id(batch: &v1::Batch) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     if batch.idempotency_key.is_empty() {
-        faults.id(&batch.session, "batch.session");
+        check_session(&batch.session, &mut faults);
     }
     faults.finish(())
+}
+
+pub(super) fn check_session(session: &str, faults: &mut Faults) {
+    let missing = "an id is needed, unless the field batch.idempotency_key is set";
+    match session {
+        "" => faults.add("batch.session", missing),
+        _ => faults.id(session, "batch.session"),
+    }
 }
 
 /// Checks a batch that has an idempotency key.
@@ -129,6 +137,16 @@ mod tests {
                 assert_eq!((name, nonce, epoch), ("game-1", &[7; 16][..], 41));
             }
             other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_batch_without_a_name_is_told_where_the_key_belongs() {
+        let batch = v1::Batch::default();
+        let on_follower = session_id(&batch).expect_err("no name");
+        let on_leader = crate::wire::batch_command(batch).expect_err("no name");
+        for error in [on_follower, on_leader] {
+            assert!(error.0[0].message.contains("batch.idempotency_key"));
         }
     }
 

@@ -92,3 +92,30 @@ async fn a_bad_append_is_refused_by_name_and_leaves_its_key_unused() {
     assert_eq!(outcomes[1]["rejected"]["reason"], "hunt_unknown");
     no_node_logged_an_error(&cluster);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_serve_reads_and_appends_through_a_freeze_and_a_kill_of_the_leader() {
+    let mut cluster = start_cluster(3, LONG_TIMERS).await;
+    append(&cluster, 1, "k", &running_hunt("h", &[])).await;
+    for is_killed in [false, true] {
+        let leader = cluster.leader().await.expect("a leader");
+        match is_killed {
+            true => cluster.node(leader).kill().await.expect("killed"),
+            false => cluster.node(leader).pause().expect("paused"),
+        }
+        let calls = [leader % 3 + 1, (leader + 1) % 3 + 1].map(async |id| {
+            let (curl, key) = (Curl::of(&cluster, id), format!("{id}-{is_killed}"));
+            let event = note("h", &key);
+            let (written, read) = tokio::join!(curl.post(&key, &event), curl.get("/v1/hunts/h"));
+            (written.ok(), read.ok())
+        });
+        futures::future::join_all(calls).await;
+        match is_killed {
+            true => cluster.node(leader).start().expect("started"),
+            false => cluster.node(leader).resume().expect("resumed"),
+        }
+        cluster.wait_ready().await.expect("ready");
+        read_pages(&cluster, leader, "").await;
+    }
+    assert_eq!(read_pages(&cluster, 1, "").await.concat().len(), 2 + 4);
+}

@@ -283,3 +283,16 @@ async fn memory_near_the_cgroup_limit_is_detected() {
     fs::write(group.0.join("cgroup.procs"), pid.to_string()).expect("moved");
     monitored.finds(MemoryNearLimit, "MiB").await;
 }
+
+/// A starting node waits a second for a silent peer. Its slow clock stretches that second.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_slow_start_is_detected() {
+    let mut monitored = MonitoredCluster::start(3, LONG_TIMERS).await;
+    let cluster = &mut monitored.cluster;
+    cluster.node(1).kill().await.expect("killed");
+    cluster.node(2).pause().expect("paused");
+    fake_clock(cluster, 1, "+0 x0.01");
+    cluster.node(1).start().expect("started");
+    monitored.finds(Starting, "node 1 (").await;
+}

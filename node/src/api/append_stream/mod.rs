@@ -1,5 +1,5 @@
 //! Pipelined appends: the batches of each partition are taken, proposed and resolved in the
-//! order in which they were sent.
+//! order in which they were sent. So a batch is not repeated after a failover: later ones would pass it.
 //!
 //! The stream has no task of its own. It takes requests only when the transport polls it,
 //! and only while it has room. If the client stops reading responses, the transport stops
@@ -20,7 +20,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt as _};
 use huntlog_proto::keepalive::PROGRESS_BYTES;
-use huntlog_proto::v1;
+use huntlog_proto::v1::{self, append_stream_response::Result as Wire};
 use huntlog_raft::PartitionId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -29,13 +29,14 @@ use tonic::{Status, Streaming};
 
 use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
+    route_append,
 };
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::partition::WriteResult;
-use crate::routing::{NodeContext, Service};
+use crate::routing::{NodeContext, Route, Service};
 use crate::telemetry::{AppendTrace, Method};
 use crate::transport::{ConnectionInfo, named_fault};
 use crate::wire::session_id;
@@ -85,14 +86,19 @@ struct InFlight {
     epoch: u64,
     sequence: u64,
     key: String,
-    /// The bytes that the batch adds to `in_flight_bytes`; 0 if it is one of the `refusals`.
-    bytes: usize,
+    charge: Charge,
     received: Instant,
     due: Instant,
     pending: Pending,
     /// A guard that counts the batch against the connection's in-flight limit; `None` for a
     /// refused batch.
     _counted: Option<CountedAppend>,
+}
+
+/// The limit of the stream that a batch counts against.
+enum Charge {
+    Capacity { bytes: usize },
+    Refusal,
 }
 
 /// The source of a batch's response.
@@ -161,6 +167,7 @@ where
         self.queues.len() > 1
     }
 
+    /// Returns the last queue for a partition that has none of its own.
     fn queue_of(&self, partition: PartitionId) -> usize {
         (partition.0 as usize).min(self.queues.len() - 1)
     }
@@ -206,53 +213,54 @@ where
         self.add_queues();
         let batch = request.batch;
         let key = batch.as_ref().map_or("", |batch| &batch.idempotency_key);
-        let received = Instant::now();
-        let mut taken = InFlight {
-            partition: trace.partition,
-            session: trace.session.clone(),
-            epoch: batch.as_ref().map_or(0, |batch| batch.epoch),
-            sequence: trace.sequence,
-            key: key[..key.floor_char_boundary(limits::IDEMPOTENCY_KEY_BYTES_MAX)].to_owned(),
-            bytes: 0,
-            received,
-            due: received + limits::REQUEST_DEADLINE_DEFAULT,
-            pending: Pending::Failed(Box::default()),
-            _counted: None,
+        let key = key[..key.floor_char_boundary(limits::IDEMPOTENCY_KEY_BYTES_MAX)].to_owned();
+        let epoch = batch.as_ref().map_or(0, |batch| batch.epoch);
+        let (partition, sequence) = (trace.partition, trace.sequence);
+        let (session, received) = (trace.session.clone(), Instant::now());
+        let (pending, bytes, counted) = self.propose(batch, trace).unwrap_or_else(|error| {
+            count_overload(&self.context, partition, &error);
+            (Pending::Failed(Box::new(error.into_failure())), 0, None)
+        });
+        let mut due = match self.in_flight_bytes + bytes >= PROGRESS_BYTES {
+            // On a slow network, the client would resend such batches faster than they commit.
+            true => received + limits::REQUEST_DEADLINE_MAX,
+            false => received + limits::REQUEST_DEADLINE_DEFAULT,
         };
-        match self.propose(batch, trace) {
-            Ok((pending, bytes, counted)) => {
-                taken._counted = counted;
-                // On a slow network, the client would resend such batches faster than they commit.
-                if self.in_flight_bytes + bytes >= PROGRESS_BYTES {
-                    taken.due = received + limits::REQUEST_DEADLINE_MAX;
-                }
-                if matches!(pending, Pending::Forwarded { .. }) {
-                    taken.due += limits::FORWARD_RESPONSE_GRACE;
-                }
-                taken.pending = pending;
-                taken.bytes = bytes;
-            }
-            Err(error) => {
-                count_overload(&self.context, taken.partition, &error);
-                taken.pending = Pending::Failed(Box::new(error.into_failure()));
-            }
+        if matches!(pending, Pending::Forwarded { .. }) {
+            due += limits::FORWARD_RESPONSE_GRACE;
         }
-        self.enqueue_batch(taken);
+        let bytes = bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
+        let charge = match pending {
+            Pending::Failed(_) if self.is_shared() => Charge::Refusal,
+            _ => Charge::Capacity { bytes },
+        };
+        self.enqueue_batch(InFlight {
+            partition,
+            session,
+            epoch,
+            sequence,
+            key,
+            charge,
+            received,
+            due,
+            pending,
+            _counted: counted,
+        });
     }
 
-    fn enqueue_batch(&mut self, mut taken: InFlight) {
-        if self.is_shared() && matches!(taken.pending, Pending::Failed(_)) {
-            self.refusals += 1;
-        } else {
-            taken.bytes = taken.bytes.max(limits::IN_FLIGHT_BYTES_PER_APPEND_MIN);
-            self.in_flight += 1;
-            self.in_flight_bytes += taken.bytes;
+    fn enqueue_batch(&mut self, taken: InFlight) {
+        match taken.charge {
+            Charge::Refusal => self.refusals += 1,
+            Charge::Capacity { bytes } => {
+                self.in_flight += 1;
+                self.in_flight_bytes += bytes;
+            }
         }
         let queue = self.queue_of(taken.partition);
         self.queues[queue].push_back(taken);
     }
 
-    /// Hands a batch to this node's proposer, or forwards it to the leader.
+    /// Hands a batch to this node's proposer, or forwards it to the leader. Also returns its size.
     fn propose(
         &mut self,
         batch: Option<v1::Batch>,
@@ -265,8 +273,8 @@ where
         let (context, connection) = (&self.context, self.connection.as_ref());
         let admitted = admit_append(context, &self.caller, connection, batch, &trace, has_share)?;
         let (served, batch) = (admitted.partition, admitted.batch);
-        match admitted.forward {
-            None => {
+        match route_append(&served, &batch, self.forwarded)? {
+            Route::Local => {
                 let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;
                 let bytes = match self.is_shared() {
                     // Use the request's size, as the connection's per-partition limit does.
@@ -280,7 +288,8 @@ where
                 };
                 Ok((pending, bytes, admitted.counted))
             }
-            Some((leader, room)) => {
+            Route::Forward(leader) => {
+                let room = served.reserve_append(trace.bytes)?;
                 session_id(&batch)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
@@ -318,7 +327,6 @@ where
         queue: usize,
         cx: &mut Context<'_>,
     ) -> Poll<v1::AppendStreamResponse> {
-        use v1::append_stream_response::Result as Wire;
         let Some(oldest) = self.queues[queue].front_mut() else {
             return Poll::Pending;
         };
@@ -353,19 +361,17 @@ where
         Poll::Ready(self.respond_to_oldest(queue, result))
     }
 
-    fn respond_to_oldest(
-        &mut self,
-        queue: usize,
-        result: v1::append_stream_response::Result,
-    ) -> v1::AppendStreamResponse {
+    fn respond_to_oldest(&mut self, queue: usize, result: Wire) -> v1::AppendStreamResponse {
         let oldest = self.queues[queue]
             .pop_front()
             .expect("it has just been looked at");
-        match oldest.bytes {
-            0 => self.refusals -= 1,
-            _ => self.in_flight -= 1,
+        match oldest.charge {
+            Charge::Refusal => self.refusals -= 1,
+            Charge::Capacity { bytes } => {
+                self.in_flight -= 1;
+                self.in_flight_bytes -= bytes;
+            }
         }
-        self.in_flight_bytes -= oldest.bytes;
         v1::AppendStreamResponse {
             partition: oldest.partition.0,
             session: oldest.session,
@@ -408,7 +414,6 @@ where
 
     /// Stops waiting for the oldest batch of `queue`. Its outcome is then unknown.
     fn give_up_oldest(&mut self, queue: usize) -> v1::AppendStreamResponse {
-        use v1::append_stream_response::Result as Wire;
         let oldest = self.queues[queue].front();
         if let Some(Pending::Forwarded { link, .. }) = oldest.map(|oldest| &oldest.pending) {
             self.links.give_up(*link);

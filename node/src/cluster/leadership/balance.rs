@@ -9,15 +9,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_raft::{Ballot, NodeId, PartitionId};
+use huntlog_raft::{Ballot, NodeId, PartitionId, Peers};
 use tokio::time::Instant;
 
 use super::spread::{Seat, spread_leaders};
-use crate::cluster::probe::{probe_member, runs_partition, test_call};
+use crate::cluster::probe::{probe_member, runs_partition};
 use crate::cluster::roster::table::Table;
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::{Partition, election_priority};
+use crate::partition::{Partition, election_priority, test_call};
 
 /// Hands leaderships to nodes that lead at least two partitions fewer than this node. A node must
 /// have been fit to lead for `cool_down`, and a partition must have had its leader for as long. The
@@ -109,7 +109,8 @@ async fn is_willing(
         return false;
     };
     // Otherwise a node that large packets do not reach would get back what it has given up.
-    let tested = test_call(cluster.peers(), node, &member, 3 * limits::HELLO_TIMEOUT);
+    let limit = 3 * limits::HELLO_TIMEOUT;
+    let tested = test_call(cluster.peers(), Peers::new_channel, node, &member, limit);
     if tested.await.is_err() {
         return false;
     }

@@ -7,12 +7,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use huntlog_raft::{NodeId, RaftTimings};
+use huntlog_raft::{NodeId, Peers, RaftTimings};
 
-use crate::cluster::probe::test_call;
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::Partition;
+use crate::partition::{Partition, test_call};
 
 /// Tests the calls to each leader that this node hears. After two failures in a row, that leader's
 /// partitions are not ready here. If this node could be elected, it also tells the leader.
@@ -39,10 +38,20 @@ pub(crate) async fn test_calls_to_leaders(cluster: Arc<ClusterState>, timings: R
         let mut members = cluster.partitions().members();
         members.retain(|id, _| *id != own && (leaders.contains(id) || !suspects.is_empty()));
         let tests = members.iter().map(async |(id, node)| {
-            let tested = test_call(peers, *id, node, timings.quorum_timeout()).await;
+            let limit = timings.quorum_timeout();
+            let tested = test_call(peers, Peers::new_channel, *id, node, limit).await;
             Some((*id, tested.err()?))
         });
         let failures: BTreeMap<_, _> = join_all(tests).await.into_iter().flatten().collect();
+
+        // No other leader would help a node that can connect to nobody. It serves while it can forward.
+        let reaches_nobody = failures.len() == members.len();
+        for (id, node) in &members {
+            let forwarding = test_call(peers, Peers::channel, *id, node, timings.lease());
+            if reaches_nobody && suspects.contains(id) && forwarding.await.is_ok() {
+                suspects.retain(|suspect| suspect != id);
+            }
+        }
 
         for partition in partitions.values() {
             let suspect = heard_leader(partition).filter(|id| suspects.contains(id));

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use huntlog_raft::NodeId;
+use huntlog_raft::{NodeId, Peers};
 use tokio::time::Instant;
 
 use super::state::LeaderState;
@@ -49,12 +49,12 @@ impl LeaderState {
     /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
     /// would have been elected by then. A leader that cannot be called hands over too. Returns when
     /// Raft stops.
-    pub async fn avoid_leadership(&self) {
+    pub async fn avoid_leadership(&self, peers: &Peers) {
         let mut raft = self.raft.watch();
         let mut keeps = false;
         let mut led = Instant::now();
         loop {
-            self.give_up_if_uncallable().await;
+            self.give_up_if_uncallable(peers).await;
             if !self.is_drained() {
                 (keeps, led) = (false, Instant::now());
             } else if raft.state().leads() {

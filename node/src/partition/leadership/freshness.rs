@@ -26,6 +26,26 @@ impl LeaderState {
             .map(|at| at.elapsed())
     }
 
+    /// Whether the leader's lease has run out here, but subscriptions are not about to end.
+    pub(crate) fn has_just_lost_contact(&self) -> bool {
+        let silence = self.raft.leader_contact_age().unwrap_or_default();
+        (self.timings.lease()..crate::limits::SUBSCRIBE_LEADERLESS_MAX).contains(&silence)
+    }
+
+    /// Whether no entry of the current term is applied yet. Until then, a leader may refuse writes.
+    pub(crate) fn is_term_new(&self) -> bool {
+        let applied = self.replica.tail().mark().next_index.saturating_sub(1);
+        self.replica.log().id_at(applied).map(|id| id.term) != Some(self.raft.state().vote.term)
+    }
+
+    /// Whether an election may still help a request that has `waited` for one. If not, this node may be
+    /// cut off, and the caller should try another. A dormant replica hears no leader in any case.
+    pub(crate) fn expects_leader(&self, waited: Duration) -> bool {
+        let grace = 2 * self.timings.lease();
+        let is_cut_off = self.outdated_for() > Some(grace) || self.describe_uncallable().is_some();
+        waited < self.quorum.silence_max() + grace && (!is_cut_off || self.replica.is_dormant())
+    }
+
     /// Waits until this replica is known not to be current.
     pub async fn until_outdated(&self) {
         let mut since = self.freshness.outdated_since.subscribe();

@@ -14,3 +14,4 @@ pub(super) use digest_mismatch::DigestMismatches;
 pub(crate) use digest_mismatch::{DigestMismatch, QuorumDisagrees};
 pub(crate) use priority::election_priority;
 pub(crate) use state::LeaderState;
+pub(crate) use uncallable::test_call;

@@ -126,7 +126,19 @@ pub(in crate::partition) struct Asker {
 }
 
 impl Asker {
+    /// Starts again when the leader changes, since all later reads wait behind this request.
     pub(in crate::partition) async fn ask(self) -> ReadIndexResult {
+        loop {
+            let (mut raft, asked) = (self.raft.watch(), self.raft.state().leader);
+            tokio::select! {
+                biased;
+                result = self.ask_once() => return result,
+                Ok(_) = raft.wait_for(|state| state.leader.filter(|id| Some(*id) != asked)) => {}
+            }
+        }
+    }
+
+    async fn ask_once(&self) -> ReadIndexResult {
         if planted!(NoReadIndex) {
             return Ok(0);
         }

@@ -25,5 +25,6 @@ pub(super) use rebuild_snapshot::rebuild_snapshot;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
 pub(super) use snapshots::{take_snapshot, take_snapshots};
 pub(super) use unloadable_snapshots::set_unloadable_snapshots_aside;
+pub(crate) use unloadable_snapshots::snapshot_fault;
 pub(super) use watermark::ExpiredEntries;
 pub(crate) use watermark::advance_watermark;

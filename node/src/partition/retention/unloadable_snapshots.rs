@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 
 use huntlog_machine::RestoreError;
 use huntlog_raft::{MachineRules, SnapshotDescription};
-use huntlog_storage::{OpenError, PartitionLog, SnapshotInfo, SnapshotStore};
+use huntlog_storage::{OpenError, PartitionLog, SnapshotReader, SnapshotStore};
 
 use super::RebuildRecordsError;
 
@@ -20,7 +20,7 @@ pub(in crate::partition) fn set_unloadable_snapshots_aside(
     rules: &MachineRules,
 ) -> Result<bool, RebuildRecordsError> {
     let all = snapshots.list(log.id());
-    let with_fault = |info| Some((info, fault_of(snapshots, info, rules)?));
+    let with_fault = |info| Some((info, snapshot_fault(snapshots.open(info).ok()?, rules)?));
     let unloadable = Vec::from_iter(all.iter().rev().map_while(with_fault));
     let Some((newest, fault)) = unloadable.first() else {
         return Ok(false);
@@ -41,14 +41,9 @@ pub(in crate::partition) fn set_unloadable_snapshots_aside(
 }
 
 /// Returns the fault in a snapshot's content. A failing disk is none, nor is another release's format.
-fn fault_of(
-    snapshots: &SnapshotStore,
-    info: &SnapshotInfo,
-    rules: &MachineRules,
-) -> Option<String> {
-    let mut reader = snapshots.open(info).ok()?;
+pub(crate) fn snapshot_fault(mut reader: SnapshotReader, rules: &MachineRules) -> Option<String> {
     let error = match rules.restore(&mut reader) {
-        Ok(machine) if machine.view().last_applied() == Some(info.log_id) => {
+        Ok(machine) if machine.view().last_applied() == Some(reader.info().log_id) => {
             SnapshotDescription::decode(reader.meta()).err()?.into()
         }
         Ok(_) => return Some("it has the state of another log entry".to_owned()),

@@ -72,13 +72,13 @@ impl Listen for CuttablePort {
 
 /// A platform that ends its connections to the nodes in `refused`, and is refused new ones.
 #[derive(Clone, Default)]
-struct Firewall {
+pub(super) struct Firewall {
     refused: watch::Sender<BTreeSet<NodeId>>,
     attempts: watch::Sender<u64>,
 }
 
 impl Firewall {
-    fn refuse(&self, id: NodeId) {
+    pub(super) fn refuse(&self, id: NodeId) {
         self.refused.send_modify(|all| all.extend([id]));
     }
 
@@ -125,7 +125,7 @@ impl Dial for Firewall {
 
 impl Nodes {
     /// Starts nodes whose lease outlasts the test, so that only refusals can explain an election.
-    async fn behind_firewalls(count: u64) -> (Self, BTreeMap<NodeId, Firewall>) {
+    pub(super) async fn behind_firewalls(count: u64) -> (Self, BTreeMap<NodeId, Firewall>) {
         let walls = BTreeMap::from_iter((1..=count).map(|id| (NodeId(id), Firewall::default())));
         let on =
             |(id, wall): (&NodeId, &Firewall)| (*id, Arc::new(wall.clone()) as Arc<dyn Platform>);

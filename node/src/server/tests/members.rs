@@ -176,6 +176,10 @@ async fn only_a_former_peer_stops_a_single_node() {
     assert!(error.contains("it was emptied"), "{error}");
 
     nodes.stop(NodeId(1)).await;
+    let report = nodes.inspect(NodeId(1));
+    for part in ["a former peer has called", "a node refuses"] {
+        assert!(report.contains(part), "{report}");
+    }
     nodes.start_node(NodeId(1), 1).await;
     assert_eq!(nodes.failure(NodeId(1)).await.to_string(), error);
     nodes.stop_all().await;

@@ -222,3 +222,28 @@ async fn stalled_relayed_streams_delay_no_other_and_resume_without_a_gap() {
     drop((subscribers, readers, other));
     placed.nodes.stop_all().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relayed_read_moves_on_from_a_lost_node_and_keeps_a_late_deadline() {
+    let mut placed = Placed::start().await;
+    let context = placed.nodes.context(placed.relay);
+    let mut request = tonic::Request::new(());
+    request.set_timeout(Duration::from_hours(1));
+    let call = crate::routing::Call::new(request.metadata(), crate::auth::Caller::local());
+    let absent = context.to_read(PartitionId(placed.partition)).err();
+    let hop = context.find_holder(absent.expect("no replica"), &call);
+    let mut hop = hop.expect("another node has one");
+    placed.nodes.stop(hop.to.id).await;
+
+    let query = v1::GetHuntRequest {
+        hunt: placed.hunt.clone(),
+        ..Default::default()
+    };
+    let read = hop.read(&call, query, async |channel, request| {
+        let timeout = crate::routing::named_timeout(request.metadata().as_ref());
+        assert!(timeout > Some(limits::REQUEST_DEADLINE_MAX));
+        HuntServiceClient::new(channel).get_hunt(request).await
+    });
+    read.await.expect("the next leader responds");
+    placed.nodes.stop_all().await;
+}

@@ -446,6 +446,12 @@ async fn restart_with_spoiled_snapshot(
     }
     drop((partition, log, store, reader));
     nodes.stop(NodeId(1)).await;
+    let report = nodes.inspect(NodeId(1));
+    let verdict = if keeps_history { "repairs" } else { "refuses" };
+    assert!(
+        report.contains(&format!("not sound: a node {verdict}")),
+        "{report}"
+    );
     nodes.start_node(NodeId(1), 1).await;
     (nodes, info.path)
 }

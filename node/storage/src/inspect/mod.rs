@@ -23,7 +23,7 @@ use crate::identity::Identity;
 use crate::open::LOCK;
 use crate::recovery::States;
 use crate::segment;
-use crate::snapshot;
+use crate::snapshot::{self, RawSnapshot, SnapshotInfo, SnapshotReader};
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
@@ -89,9 +89,22 @@ pub enum InspectError {
 /// If a node has the directory open, or if there is no such directory. Damage inside it is
 /// a [`Finding`].
 pub fn inspect(dir: &Path, options: &InspectOptions) -> Result<Inspection, InspectError> {
+    inspect_with(dir, options, |_| None, |_| None)
+}
+
+type Check<T> = fn(T) -> Option<String>;
+
+/// Like [`inspect`], with checks that return the faults in content that is opaque to storage.
+pub fn inspect_with(
+    dir: &Path,
+    options: &InspectOptions,
+    identity: Check<Identity>,
+    snapshot: Check<SnapshotReader>,
+) -> Result<Inspection, InspectError> {
     let _lock = lock_for_reading(dir)?;
     let mut inspector = Inspector::new(dir, options).map_err(io_error("read", dir))?;
-    inspector.inspect().map_err(io_error("read", dir))?;
+    let inspected = inspector.inspect(identity, snapshot);
+    inspected.map_err(io_error("read", dir))?;
     Ok(inspector.inspection)
 }
 
@@ -263,10 +276,13 @@ impl<'a> Inspector<'a> {
         }
     }
 
-    fn inspect(&mut self) -> io::Result<()> {
+    fn inspect(&mut self, check: Check<Identity>, load: Check<SnapshotReader>) -> io::Result<()> {
         match Identity::load(&*self.files) {
             Ok(identity) => {
                 self.identity_missing = identity.is_none();
+                if let Some(what) = identity.clone().and_then(check) {
+                    self.say_path(Severity::Refused, crate::identity::NAME, &what, REJOIN);
+                }
                 self.inspection.identity = identity.map(|identity| IdentityInspection {
                     cluster_id: identity.cluster_id,
                     cluster_name: identity.cluster_name,
@@ -297,7 +313,7 @@ impl<'a> Inspector<'a> {
             Err(error) => self.refused(error),
         }
         for name in &snapshots {
-            self.snapshot(name)?;
+            self.snapshot(name, load)?;
         }
         self.reach(&states, &snapshots);
         self.remarks();
@@ -331,7 +347,7 @@ impl<'a> Inspector<'a> {
         Ok(bytes)
     }
 
-    fn snapshot(&mut self, listed: &str) -> io::Result<()> {
+    fn snapshot(&mut self, listed: &str, load: Check<SnapshotReader>) -> io::Result<()> {
         let name = format!("{}/{listed}", snapshot::DIR);
         if !listed.ends_with(".snapshot") {
             let (what, what_to_do) = match listed.ends_with(".tmp") {
@@ -358,6 +374,17 @@ impl<'a> Inspector<'a> {
             let what = "the file's name is another snapshot's".to_owned();
             (0, what)
         }));
+        let fault = fault.or_else(|| {
+            let (partition, log_id) = verdict.header?;
+            let info = SnapshotInfo {
+                partition,
+                log_id,
+                size_bytes: verdict.size_bytes,
+                path: files.path(&name),
+            };
+            let reader = SnapshotReader::open(RawSnapshot::new(files.open(&name).ok()?, info));
+            Some((0, format!("it cannot be loaded: {}", load(reader.ok()?)?)))
+        });
         self.inspection.snapshots.push(SnapshotInspection {
             file: file.clone(),
             partition: verdict.header.map(|(partition, _)| partition),

@@ -167,7 +167,7 @@ pub struct SnapshotInspection {
     pub last: Option<LogId>,
     pub size_bytes: u64,
     /// Whether its checksums match: all of them if everything was verified, otherwise only
-    /// the header's.
+    /// the header's. Also false if its content is found not to load.
     pub checksum_ok: bool,
 }
 

@@ -25,7 +25,7 @@ impl std::fmt::Debug for RawSnapshot {
 }
 
 impl RawSnapshot {
-    pub(super) fn new(file: Arc<dyn File>, info: SnapshotInfo) -> Self {
+    pub(crate) fn new(file: Arc<dyn File>, info: SnapshotInfo) -> Self {
         Self { file, info }
     }
 
@@ -62,7 +62,7 @@ impl std::fmt::Debug for SnapshotReader {
 }
 
 impl SnapshotReader {
-    pub(super) fn open(raw: RawSnapshot) -> Result<Self, SnapshotError> {
+    pub(crate) fn open(raw: RawSnapshot) -> Result<Self, SnapshotError> {
         let mut reader = Self {
             raw,
             position: 0,

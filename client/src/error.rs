@@ -264,9 +264,11 @@ pub enum AppendError {
         cause: Cause,
     },
     /// The batch may have been applied, or may yet be. Submitting its events again could
-    /// apply them twice. To find out, reopen the session and check its last sequence
-    /// ([`Producer::last_sequence`](crate::Producer::last_sequence)), or read the log back.
-    /// A batch with an idempotency key can simply be repeated with that key.
+    /// apply them twice. A batch with an idempotency key can simply be repeated with that key.
+    ///
+    /// If a pinned producer sent it with [`append_at`](crate::Producer::append_at), reopen the pinned
+    /// session, and check its [`last_sequence`](crate::Producer::last_sequence). Otherwise that
+    /// number proves nothing: read the log back, and mind that a missing batch may still arrive.
     #[error("unknown whether applied: {cause}; read the log back before you submit it again")]
     Unknown {
         /// The cause of the missing response.

@@ -163,20 +163,23 @@ impl Producer {
     /// Returns the last sequence that the cluster had applied for this session when it was
     /// opened; 0 for a new session. A program that stores its unacknowledged batches on
     /// disk needs this after a crash: batches up to this sequence were applied, and the
-    /// program submits the others again with [`Self::append_at`]. Always 0 for a routing producer.
+    /// program submits the others again with [`Self::append_at`].
+    ///
+    /// Rely on it only with a pinned producer. With several original partitions, a routing producer
+    /// returns 0, whatever was applied.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
         self.opened.last_sequence
     }
 
     /// Returns whether the session was unknown to the cluster when it was opened: it is
-    /// new, or has been forgotten. Always false for a routing producer.
+    /// new, or has been forgotten. False for a routing producer with several original partitions.
     #[must_use]
     pub fn is_fresh(&self) -> bool {
         self.opened.fresh
     }
 
-    /// Returns the epoch under which the session was opened; 0 for a routing producer.
+    /// Returns the epoch of the session's opening; 0 for a routing producer with several original partitions.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.opened.epoch

@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::level::{
     FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS, LEVEL_RULINGS,
-    LEVELS,
+    LEVEL_VERSIONING,
 };
 use crate::numbered::numbered_enum;
 use crate::{HuntDefinition, Ruling, Timestamp};
@@ -217,7 +217,7 @@ impl EventType {
     #[must_use]
     pub fn level(self) -> u32 {
         match self {
-            Self::Announced => LEVELS,
+            Self::Announced => LEVEL_VERSIONING,
             Self::PlayerReassessed => LEVEL_CORRECTION_EFFECTS,
             _ if self > Self::DefinitionReplaced => LEVEL_AMENDMENTS,
             _ if self > Self::ClueReleased => LEVEL_CORRECTIONS,

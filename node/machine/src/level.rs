@@ -25,7 +25,7 @@ pub const LATEST_LEVEL: u32 = 12;
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
 /// Adds the command that raises the level, announcements, and snapshot version 2.
-pub(crate) const LEVELS: u32 = 2;
+pub(crate) const LEVEL_VERSIONING: u32 = 2;
 
 /// Adds size limits on texts, definitions and an entry's results.
 pub const LEVEL_RESULT_LIMITS: u32 = 3;

@@ -6,7 +6,7 @@ use thiserror::Error;
 use crate::apply::{ApplyContext, Scratch};
 use crate::codec::entry::Needs;
 use crate::codec::event::KindRef;
-use crate::level::LEVELS;
+use crate::level::LEVEL_VERSIONING;
 use crate::names::Names;
 use crate::record::{Finished, RecordHeader};
 use crate::sessions::{Key, KeyIndex, KeyWindow, Keys, SessionIndex};
@@ -245,10 +245,10 @@ impl Machine {
             accepted: view.end_offset - first_offset,
             time_ms: view.time_ms,
         };
-        let mut covers_level = view.level >= LEVELS;
+        let mut covers_level = view.level >= LEVEL_VERSIONING;
         planted!(digest_covers_too_early(
             &mut covers_level,
-            self.levels.max >= LEVELS
+            self.levels.max >= LEVEL_VERSIONING
         ));
         let Finished {
             record,

@@ -37,10 +37,11 @@ pub struct View {
     pub(crate) groups: Groups,
     pub(crate) topics: Topics,
     /// The first entry of feature level 6, from which hunts count their changes.
-    pub(crate) counted_from: Option<u64>,
+    pub(crate) tracked_from: Option<u64>,
     /// The first entry of feature level 8. A fold of the past has to know which rules an entry had.
-    pub(crate) level_8_from: Option<u64>,
-    pub(crate) level_11_from: Option<u64>,
+    pub(crate) ranks_from: Option<u64>,
+    /// The first entry of feature level 11.
+    pub(crate) amendable_from: Option<u64>,
     pub(crate) erasures: Erasures,
     pub(crate) forks: Forks,
     pub(crate) backup_time_ms: Option<u64>,
@@ -64,9 +65,9 @@ impl View {
             keys: Default::default(),
             groups: Groups::default(),
             topics: Topics::default(),
-            counted_from: None,
-            level_8_from: None,
-            level_11_from: None,
+            tracked_from: None,
+            ranks_from: None,
+            amendable_from: None,
             erasures: Erasures::default(),
             forks: Forks::default(),
             backup_time_ms: None,

@@ -42,13 +42,15 @@ impl<'e> ApplyContext<'_, 'e> {
                 .get_or_insert(self.log_id.index + 1);
         }
         if self.view.level >= LEVEL_RULINGS {
-            self.view.counted_from.get_or_insert(self.log_id.index + 1);
+            self.view.tracked_from.get_or_insert(self.log_id.index + 1);
         }
         if self.view.level >= LEVEL_RANKS {
-            self.view.level_8_from.get_or_insert(self.log_id.index + 1);
+            self.view.ranks_from.get_or_insert(self.log_id.index + 1);
         }
         if self.view.level >= LEVEL_AMENDMENTS {
-            self.view.level_11_from.get_or_insert(self.log_id.index + 1);
+            self.view
+                .amendable_from
+                .get_or_insert(self.log_id.index + 1);
         }
         if self.view.level >= LEVEL_REACHABLE_RESULTS {
             self.sessions().keep_only_reachable_results();

@@ -123,7 +123,7 @@ impl TouchedHunt {
 
 impl<'e> ApplyContext<'_, 'e> {
     pub(crate) fn run(mut self) -> Vec<CommandResult> {
-        if self.is_counted() {
+        if self.has_reached(self.view.tracked_from) {
             self.scratch.record.repeat_changes(self.bytes.len());
         }
         self.advance_time();
@@ -144,10 +144,9 @@ impl<'e> ApplyContext<'_, 'e> {
         results
     }
 
-    fn is_counted(&self) -> bool {
-        self.view
-            .counted_from
-            .is_some_and(|first| first <= self.log_id.index)
+    /// Whether a feature level that begins at the log index `first` applies to this entry.
+    fn has_reached(&self, first: Option<u64>) -> bool {
+        first.is_some_and(|first| first <= self.log_id.index)
     }
 
     /// Returns the position of the next event, in a hunt that is at `revision`.
@@ -157,9 +156,9 @@ impl<'e> ApplyContext<'_, 'e> {
             revision: revision + 1,
             time_ms: self.view.time_ms,
             rejected_position: 0,
-            is_counted: self.is_counted(),
-            is_level_8: (self.view.level_8_from).is_some_and(|first| first <= self.log_id.index),
-            is_level_11: (self.view.level_11_from).is_some_and(|first| first <= self.log_id.index),
+            tracks_changes: self.has_reached(self.view.tracked_from),
+            has_ranks: self.has_reached(self.view.ranks_from),
+            is_amendable: self.has_reached(self.view.amendable_from),
         }
     }
 

@@ -86,11 +86,12 @@ pub(crate) struct Position {
     pub(crate) revision: u64,
     /// 0, except in a what-if: see [`Solve::rejected_position`].
     pub(crate) rejected_position: u32,
-    /// Whether feature level 6 is in force.
-    pub(crate) is_counted: bool,
-    /// Whether feature level 8 is in force.
-    pub(crate) is_level_8: bool,
-    pub(crate) is_level_11: bool,
+    /// From feature level 6: a hunt keeps its state revision, its start, and every solve's position.
+    pub(crate) tracks_changes: bool,
+    /// From feature level 8: the rules for ranks, cut deductions and late corrections apply.
+    pub(crate) has_ranks: bool,
+    /// From feature level 11: a hunt can be redefined or reopened, and tracks what erasure needs.
+    pub(crate) is_amendable: bool,
 }
 
 impl Position {
@@ -133,8 +134,8 @@ impl Hunt {
     /// Returns the hunt that the event at `at` creates.
     pub(crate) fn created(id: Arc<str>, rules: Rules, at: Position) -> Self {
         Self {
-            state_revision: at.is_counted.into(),
-            ranks: at.is_level_8.then(|| Ranks::new(&rules)),
+            state_revision: at.tracks_changes.into(),
+            ranks: at.has_ranks.then(|| Ranks::new(&rules)),
             ..Self::new(id, rules)
         }
     }
@@ -150,9 +151,9 @@ impl Hunt {
         effects: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
         // The event is counted first, so that the copy which a freeze takes includes it.
-        self.state_revision += u64::from(at.is_counted);
+        self.state_revision += u64::from(at.tracks_changes);
         let decided = self.decide(event, at, limits, names, effects);
-        self.state_revision -= u64::from(at.is_counted && decided.is_err());
+        self.state_revision -= u64::from(at.tracks_changes && decided.is_err());
         decided
     }
 
@@ -196,7 +197,7 @@ impl Hunt {
             } => self.register(event.player, display_name, hidden, early_by_ms, limits)?,
             KindRef::PlayerWithdrawn => self.put_out(event.player, PlayerStatus::Withdrawn)?,
             KindRef::PlayerDisqualified { .. }
-                if self.state == HuntState::Finished && !at.is_level_8 =>
+                if self.state == HuntState::Finished && !at.has_ranks =>
             {
                 return Err(RejectReason::HuntOver.into());
             }
@@ -231,16 +232,16 @@ impl Hunt {
                 | EventType::PlayerDisqualified
                 | EventType::PlayerReinstated
         );
-        if changes_status && at.is_level_11 {
+        if changes_status && at.is_amendable {
             self.copy_status_to_frozen(event.player);
         }
         if let Step::To(to) = step {
             let from = std::mem::replace(&mut self.state, to);
-            if kind == EventType::HuntStarted && at.is_counted {
+            if kind == EventType::HuntStarted && at.tracks_changes {
                 self.schedule.started_ms.get_or_insert(at.time_ms);
             }
             self.schedule.is_finished_by_hand =
-                to == HuntState::Finished && at.is_level_11 && !self.has_end_passed(at.time_ms);
+                to == HuntState::Finished && at.is_amendable && !self.has_end_passed(at.time_ms);
             put_effect(effects, &Effect::HuntStateChanged { from, to });
         }
         Ok(())

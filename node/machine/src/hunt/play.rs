@@ -100,7 +100,7 @@ impl Hunt {
         // The points and the scoreboard.
         player.rerank(&mut self.rankings, |player| {
             // Snapshots below feature level 6 hold the position of the last solve only.
-            if !at.is_counted {
+            if !at.tracks_changes {
                 Arc::make_mut(&mut player.positions).clear();
             }
             player.add_solve(index, solve);

@@ -426,7 +426,7 @@ impl Deduction {
     /// Adds an effect if the deduction was cut short.
     pub(super) fn report(self, at: Position, effects: &mut Vec<u8>) {
         let Self { requested, applied } = self;
-        if applied < requested && at.is_level_8 {
+        if applied < requested && at.has_ranks {
             put_effect(effects, &Effect::DeductionCut { requested, applied });
         }
     }

@@ -45,7 +45,7 @@ impl Hunt {
         at: Position,
     ) -> Result<(), RejectReason> {
         let is_open = self.state == HuntState::Open;
-        if is_open && (!at.is_level_11 || self.players.values().any(|it| it.has_played())) {
+        if is_open && (!at.is_amendable || self.players.values().any(|it| it.has_played())) {
             return Err(IllegalTransition);
         }
         let rules = Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?;

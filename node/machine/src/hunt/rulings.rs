@@ -74,7 +74,7 @@ impl Hunt {
             } => {
                 let clue = clue?;
                 Arc::make_mut(&mut self.rules).change_answers(clue, add, remove)?;
-                if at.is_level_11 {
+                if at.is_amendable {
                     let definition = &self.rules.definition;
                     (self.erased).note_answers(
                         definition,
@@ -102,7 +102,7 @@ impl Hunt {
                     }
                 }
                 // The clue's points no longer tell what its earlier solves are worth.
-                if points.is_some() && !ruling.of_amendment && at.is_level_8 {
+                if points.is_some() && !ruling.of_amendment && at.has_ranks {
                     clear_bit(&mut self.amended, CluePart::Points.bit(clue));
                 }
             }

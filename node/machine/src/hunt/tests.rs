@@ -111,9 +111,9 @@ fn position(offset: u64, level: u32) -> Position {
         time_ms: offset,
         revision: offset,
         rejected_position: 0,
-        is_counted: level >= 6,
-        is_level_8: level >= 8,
-        is_level_11: level >= 11,
+        tracks_changes: level >= 6,
+        has_ranks: level >= 8,
+        is_amendable: level >= 11,
     }
 }
 

@@ -305,9 +305,9 @@ impl Comparison {
             revision: self.point.revision + 1,
             time_ms: self.point.time_ms,
             rejected_position: 0,
-            is_counted: true,
-            is_level_8: self.question.level >= LEVEL_RANKS,
-            is_level_11: self.question.level >= LEVEL_AMENDMENTS,
+            tracks_changes: true,
+            has_ranks: self.question.level >= LEVEL_RANKS,
+            is_amendable: self.question.level >= LEVEL_AMENDMENTS,
         }
     }
 
@@ -379,7 +379,7 @@ impl<A: Archive> Visitor<A> for Comparison {
 
         // Rejected events share the offset of the next accepted one, so they are also numbered.
         let mut at = past.position(change);
-        at.is_counted = true;
+        at.tracks_changes = true;
         if change.rejected.is_some() {
             let earlier = self.last.filter(|(_, last)| last.offset == at.offset);
             at.rejected_position = earlier.map_or(0, |(_, last)| last.rejected_position) + 1;

@@ -356,9 +356,9 @@ impl<A> Past<A> {
             revision: change.revision,
             time_ms: change.time_ms,
             rejected_position: 0,
-            is_counted: change.log_index >= self.counted_from,
-            is_level_8: change.log_index >= self.level_8_from,
-            is_level_11: change.log_index >= self.level_11_from,
+            tracks_changes: change.log_index >= self.tracked_from,
+            has_ranks: change.log_index >= self.ranks_from,
+            is_amendable: change.log_index >= self.amendable_from,
         }
     }
 }

@@ -64,12 +64,12 @@ pub(super) fn refusals(
             "starts_at" if has_started && (!would_have_started || starts_later) => {
                 "the hunt has started already"
             }
-            _ if !at.is_level_11
+            _ if !at.is_amendable
                 && (!is_earlier_key(key) || key == "starts_at" && !has_started) =>
             {
                 "changing it needs feature level 11, in the cluster and in the request"
             }
-            _ if !at.is_level_11 => return None,
+            _ if !at.is_amendable => return None,
             // An id that is mistyped in the file would otherwise revoke every solve.
             _ if solved_keys.contains(key) => "players have solved it; give it 0 points instead",
             "ends_at" if !is_state_reached && is_end_too_late => {

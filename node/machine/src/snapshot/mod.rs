@@ -43,7 +43,7 @@ use crate::{Digest, LevelRange, Limits, limits};
 const MAGIC: &[u8; 15] = b"huntlog machine";
 /// The version at feature level 1.
 const VERSION_1: u8 = 1;
-/// The version at feature level [`LEVELS`](crate::level::LEVELS) and above.
+/// The version at feature level [`LEVEL_VERSIONING`](crate::level::LEVEL_VERSIONING) and above.
 const VERSION_2: u8 = 2;
 
 numbered_enum! {

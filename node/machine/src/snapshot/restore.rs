@@ -23,7 +23,7 @@ use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rul
 use crate::level::{
     FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS,
     LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS, LEVEL_RULINGS,
-    LEVELS, LevelRange, release_of,
+    LEVEL_VERSIONING, LevelRange, release_of,
 };
 use crate::sessions::{
     Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionTable, Sessions, UsedKey,
@@ -182,13 +182,13 @@ impl Parts {
             parts.view.topics.first_index = Some(reader.varint("first indexed entry")?);
         }
         if level >= LEVEL_RULINGS {
-            parts.view.counted_from = Some(reader.varint("first counted entry")?);
+            parts.view.tracked_from = Some(reader.varint("first counted entry")?);
         }
         if level >= LEVEL_RANKS {
-            parts.view.level_8_from = Some(reader.varint("first entry of level 8")?);
+            parts.view.ranks_from = Some(reader.varint("first entry of level 8")?);
         }
         if level >= LEVEL_AMENDMENTS {
-            parts.view.level_11_from = Some(reader.varint("first entry of level 11")?);
+            parts.view.amendable_from = Some(reader.varint("first entry of level 11")?);
         }
         if level >= LEVEL_FORKS {
             let what = "backup time";
@@ -210,7 +210,7 @@ impl Parts {
 
     fn add(&mut self, kind: Frame, mut reader: Reader<'_>) -> Result<(), DecodeError> {
         let is_indexed = self.view.topics.first_index.is_some();
-        let is_extended = self.view.counted_from.is_some();
+        let is_extended = self.view.tracked_from.is_some();
         let in_order = match kind {
             Frame::Head | Frame::End => false,
             Frame::Hunt => matches!(self.stage, Frame::Head | Frame::Hunt | Frame::Player),
@@ -408,7 +408,7 @@ impl Parts {
 fn read_level(reader: &mut Reader<'_>) -> Result<u32, RestoreError> {
     let level = reader.varint_u32("level")?;
     let release = reader.str("release")?;
-    if level < LEVELS {
+    if level < LEVEL_VERSIONING {
         return Err(DecodeError::OutOfRange { what: "level" }.into());
     }
     match release_of(level) {

@@ -13,8 +13,8 @@ use crate::codec::definition::put_definition;
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
 use crate::level::{
-    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_REACHABLE_RESULTS, LEVEL_RESULT_LIMITS, LEVELS,
-    release_of,
+    LEVEL_ERASURE, LEVEL_FORKS, LEVEL_POOLS, LEVEL_REACHABLE_RESULTS, LEVEL_RESULT_LIMITS,
+    LEVEL_VERSIONING, release_of,
 };
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
@@ -24,7 +24,7 @@ impl View {
     /// Writes the state as a snapshot, and returns its full-state hash. Only one hunt or player is
     /// encoded in memory at a time.
     pub fn write_to(&self, out: &mut impl Write) -> io::Result<Digest> {
-        let version = match self.level < LEVELS {
+        let version = match self.level < LEVEL_VERSIONING {
             true => VERSION_1,
             false => VERSION_2,
         };
@@ -41,23 +41,23 @@ impl View {
                     if self.topics.first_index.is_some() {
                         hunt.changes.put(frame);
                     }
-                    if self.counted_from.is_some() {
+                    if self.tracked_from.is_some() {
                         extension::put_hunt(frame, hunt, copy);
                     }
-                    if self.level_8_from.is_some() {
+                    if self.ranks_from.is_some() {
                         extension::put_ranks(frame, hunt);
                     }
-                    if self.level_11_from.is_some() {
+                    if self.amendable_from.is_some() {
                         frame.put_flag(hunt.schedule.is_finished_by_hand);
                     }
                 })?;
                 for player in hunt.players.values() {
                     frames.frame(Frame::Player, |frame| {
                         put_player(frame, player);
-                        if self.counted_from.is_some() {
+                        if self.tracked_from.is_some() {
                             extension::put_player(frame, player);
                         }
-                        if self.level_8_from.is_some() {
+                        if self.ranks_from.is_some() {
                             extension::put_score(frame, player);
                         }
                     })?;
@@ -128,7 +128,7 @@ impl View {
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
-        if self.level < LEVELS {
+        if self.level < LEVEL_VERSIONING {
             put_limits(out, &self.limits);
         } else {
             out.put_varint(self.level.into());
@@ -153,7 +153,7 @@ impl View {
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
         }
-        let first_indexes = [self.counted_from, self.level_8_from, self.level_11_from];
+        let first_indexes = [self.tracked_from, self.ranks_from, self.amendable_from];
         for first_index in first_indexes.into_iter().flatten() {
             out.put_varint(first_index);
         }

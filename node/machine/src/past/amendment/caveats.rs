@@ -70,7 +70,7 @@ impl Trial<'_> {
             Vec::from_iter(record.filter(|it| it.1 > 0 || !it.2.is_empty()))
         };
         let other_progress =
-            count(&|a, b| !at.is_level_8 && record(reached, a) != record(target, b));
+            count(&|a, b| !at.has_ranks && record(reached, a) != record(target, b));
         let other_points = count(&|_, wanted| {
             let is_explained = |it: &Player| it.points == real.players[&wanted.id].points;
             !is_explained(wanted)

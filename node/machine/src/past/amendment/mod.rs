@@ -115,7 +115,7 @@ impl<'a> Trial<'a> {
         if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
             return;
         }
-        self.is_redefined = self.at.is_level_11 && self.needs_whole_definition();
+        self.is_redefined = self.at.is_amendable && self.needs_whole_definition();
 
         // An interrupted amendment, or an earlier batch, may still owe effects.
         self.wins = solves::Wins::new(real, survey.credited_early(real));

@@ -9,9 +9,7 @@ use crate::hunt::{Hunt, Position, Rules};
 use crate::outcome::StoredOutcome;
 use crate::record::changes::Judged;
 use crate::reject::Rejection;
-use crate::sessions::{
-    Admission, Key, KeyWindow, Place, RESULT_BYTES, StoredResult, UsedKey, reserve_for,
-};
+use crate::sessions::{Admission, Key, KeyWindow, Place, StoredResult, UsedKey, reserve_for};
 use crate::{BatchOutcome, BatchResult, EventType, ExpectedRevision, Refusal, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
@@ -21,7 +19,7 @@ impl<'e> ApplyContext<'_, 'e> {
         command: &EncodedCommandRef<'e>,
     ) -> BatchResult {
         if self.view.erasures.end_offset > 0 {
-            self.note_late_events(batch, command);
+            self.note_erased_texts(batch, command);
         }
         let payload_hash = batch.payload_hash();
         let admission = match (batch.key_owner, self.forked_since(batch.epoch)) {
@@ -149,7 +147,7 @@ impl<'e> ApplyContext<'_, 'e> {
         };
         self.scratch.hunts = hunts;
 
-        // Stores the result, for retries.
+        // Stores the result, for retries. It differs from the response only below feature level 3.
         let (kept, stored) = self.with_names(kept);
         let is_too_large = stored.is_none();
         let (log_index, time_ms) = (self.log_id.index, self.view.time_ms);
@@ -238,40 +236,15 @@ impl<'e> ApplyContext<'_, 'e> {
             })
     }
 
-    /// Returns two forms of the outcome: one for the response, and one for the session to
-    /// store. The second is `None` if it is larger than the whole result budget, which all
-    /// sessions share.
-    ///
-    /// At feature levels 1 and 2, a session stores the name of every unlocked clue. The names
-    /// count towards the budget, and so affect which results are dropped.
-    fn with_names(&mut self, kept: StoredOutcome) -> (StoredOutcome, Option<StoredOutcome>) {
-        let names = &mut self.scratch.names;
-        let (StoredOutcome::Outcomes(encoded), true) = (&kept, names.are_left_out()) else {
-            return (kept.clone(), Some(kept));
-        };
-        let budget_bytes = self.view.limits.result_budget_bytes;
-        let bytes_max = budget_bytes.saturating_sub(RESULT_BYTES);
-        let Some(whole) = names.put_back_outcomes(encoded, bytes_max) else {
-            return (kept, None);
-        };
-        let is_told = names.are_told(whole.len());
-        let whole = StoredOutcome::Outcomes(whole.into());
-        (if is_told { whole.clone() } else { kept }, Some(whole))
-    }
-
     /// Accepts or rejects each event of an admitted batch.
     fn events(&mut self, body: Body<'e>, hunts: &[usize], payload_hash: u64) -> StoredOutcome {
-        // The positions before the batch: the offset, and the revision of each of its
-        // hunts.
+        // The offset and the revisions before the batch. A single hunt needs no allocation.
         let first_offset = self.view.end_offset;
-        let mut positions = Vec::new();
+        let mut revisions = Vec::new();
         let single = if let [hunt] = hunts {
             Some(self.hunts[*hunt].revision)
         } else {
-            positions = hunts
-                .iter()
-                .map(|&hunt| self.hunts[hunt].revision)
-                .collect();
+            revisions.extend(hunts.iter().map(|&hunt| self.hunts[hunt].revision));
             None
         };
 
@@ -283,33 +256,7 @@ impl<'e> ApplyContext<'_, 'e> {
         while !are_accepted && let Some(event) = events.next_with_bytes() {
             let (event, bytes) = event.expect(VALIDATED);
             let index = hunts[event.hunt_index];
-            let decided = if matches!(event.kind, KindRef::Custom { .. }) {
-                self.scratch.effects.clear();
-                let touched = &self.hunts[index];
-                let checked = match touched.slot.filter(|_| touched.has_erased) {
-                    Some(slot) => {
-                        (self.view.hunts.at(slot)).check_not_erased(event.player, EventType::Custom)
-                    }
-                    None => Ok(()),
-                };
-                checked.and(touched.custom).map_err(Rejection::from)
-            } else {
-                self.hunts[index].judged = true;
-                let at = self.position(self.hunts[index].revision);
-                let decided = self.by_rules(index, &event, at);
-                let judged = Judged::Client(bytes, decided.err().map(|it| it.reason));
-                self.scratch
-                    .record
-                    .change(event.hunt, at.offset, at.revision, judged);
-                match decided.map(|()| event.kind.event_type()) {
-                    Ok(EventType::PlayerErased) => {
-                        self.erased.push((at.offset, event.hunt, event.player))
-                    }
-                    Ok(EventType::HuntDeleted) => self.erased.push((at.offset, event.hunt, "")),
-                    _ => {}
-                }
-                decided.inspect(|()| self.scratch.note_topics(event.kind.event_type()))
-            };
+            let decided = self.decide_event(index, &event, bytes);
             let scratch = &mut *self.scratch;
             match decided {
                 Ok(()) => {
@@ -326,7 +273,7 @@ impl<'e> ApplyContext<'_, 'e> {
             }
         }
 
-        // The outcomes, for the record and for the session.
+        // The outcomes, for the record and for the session. A plain one is accepted without effects.
         let scratch = &mut *self.scratch;
         let plain = scratch.runs.all_plain();
         scratch.record.applied(&mut scratch.runs, payload_hash);
@@ -339,8 +286,44 @@ impl<'e> ApplyContext<'_, 'e> {
         }
         let bases = single
             .as_ref()
-            .map_or(positions.as_slice(), std::slice::from_ref);
+            .map_or(revisions.as_slice(), std::slice::from_ref);
         StoredOutcome::Outcomes(scratch.runs.positioned(first_offset, bases).into())
+    }
+
+    /// Accepts or rejects one event of the entry's hunt `index`. `bytes` is the event's encoding.
+    #[inline]
+    fn decide_event(
+        &mut self,
+        index: usize,
+        event: &EventRef<'e>,
+        bytes: &[u8],
+    ) -> Result<(), Rejection> {
+        let touched = &self.hunts[index];
+        if matches!(event.kind, KindRef::Custom { .. }) {
+            self.scratch.effects.clear();
+            if let Some(slot) = touched.slot.filter(|_| touched.has_erased) {
+                let hunt = self.view.hunts.at(slot);
+                hunt.check_not_erased(event.player, EventType::Custom)?;
+            }
+            return touched.custom.map_err(Rejection::from);
+        }
+
+        // The record lists rejected events too, because a what-if may accept them.
+        let at = self.position(touched.revision);
+        self.hunts[index].judged = true;
+        let decided = self.by_rules(index, event, at);
+        let judged = Judged::Client(bytes, decided.err().map(|rejection| rejection.reason));
+        let record = &mut self.scratch.record;
+        record.change(event.hunt, at.offset, at.revision, judged);
+        decided?;
+
+        match event.kind.event_type() {
+            EventType::PlayerErased => self.erased.push((at.offset, event.hunt, event.player)),
+            EventType::HuntDeleted => self.erased.push((at.offset, event.hunt, "")),
+            _ => {}
+        }
+        self.scratch.note_topics(event.kind.event_type());
+        Ok(())
     }
 
     /// Accepts all `count` events of a batch, and returns true, if their content cannot affect the outcome.

@@ -12,7 +12,7 @@ use crate::{EventRef, KindRef};
 impl<'e> ApplyContext<'_, 'e> {
     /// Marks the entry if it brings texts that are erased already. The log has them even if their
     /// batch is refused.
-    pub(super) fn note_late_events(
+    pub(super) fn note_erased_texts(
         &mut self,
         batch: &BatchRef<'e>,
         command: &EncodedCommandRef<'e>,

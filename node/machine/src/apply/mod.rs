@@ -1,9 +1,11 @@
-//! The application of one entry.
+//! The application of one entry: time advances, scheduled events fire, and then each command runs.
+//! The decisions go into the entry's apply record, from which readers get offsets and effects.
 
 mod batch;
 mod control;
 mod erasure;
 mod groups;
+mod legacy;
 
 use std::sync::Arc;
 

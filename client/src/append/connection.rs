@@ -305,15 +305,7 @@ impl Connection {
 
     fn on_response(&mut self, mut response: v1::AppendStreamResponse) {
         if planted!(AnswerCreditedByName) {
-            let claims = self
-                .by_name
-                .get(response.session.as_str())
-                .into_iter()
-                .flatten();
-            let mut named = claims.flat_map(|claim| self.sessions.range(claim.sessions()));
-            if let Some(first) = named.find_map(|(id, it)| Some((id.partition, it.awaited()?))) {
-                (response.partition, (response.epoch, response.sequence)) = first;
-            }
+            self.planted_credit_by_name(&mut response);
         }
         let partition = response.partition;
         let id = self.session_of(&response);
@@ -432,5 +424,13 @@ impl Connection {
             }
             self.timers.insert((wanted, id));
         }
+    }
+
+    fn planted_credit_by_name(&self, response: &mut v1::AppendStreamResponse) -> Option<()> {
+        let claims = self.by_name.get(response.session.as_str())?.iter();
+        let mut named = claims.flat_map(|claim| self.sessions.range(claim.sessions()));
+        let first = named.find_map(|(id, session)| Some((id.partition, session.awaited()?)))?;
+        (response.partition, (response.epoch, response.sequence)) = first;
+        Some(())
     }
 }

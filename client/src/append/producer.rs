@@ -325,17 +325,7 @@ impl Producer {
         };
         let body = checked_body(events, expected, acks)?;
         if planted!(UnknownSentElsewhere) && self.home.is_none() {
-            let ticket = self.send_batch(partition, body.clone(), count, numbering);
-            let (response, next) = (
-                ticket.await?.await,
-                (partition + 1) % self.shared.cluster.total(),
-            );
-            return match response {
-                Err(AppendError::Unknown { .. }) => {
-                    self.send_batch(next, body, count, numbering).await
-                }
-                response => Ok(Ticket::resolved(response)),
-            };
+            return self.planted_send_elsewhere(partition, body, count).await;
         }
         self.send_batch(partition, body, count, numbering).await
     }
@@ -506,6 +496,21 @@ impl Producer {
             .commands
             .send(Command::Work(self.claim().session(partition), work));
         sent.map_err(|_| closed())
+    }
+
+    async fn planted_send_elsewhere(
+        &self,
+        partition: u32,
+        body: Bytes,
+        count: usize,
+    ) -> Result<Ticket<Appended>, AppendError> {
+        let send = |partition| self.send_batch(partition, body.clone(), count, Numbering::Next);
+        match send(partition).await?.await {
+            Err(AppendError::Unknown { .. }) => {
+                send((partition + 1) % self.shared.cluster.total()).await
+            }
+            response => Ok(Ticket::resolved(response)),
+        }
     }
 }
 

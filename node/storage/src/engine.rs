@@ -225,7 +225,7 @@ impl Engine {
         }
         let mut operations = Vec::with_capacity(frames.len());
         for frame in frames {
-            let misfiled = misfiled_vote(frame);
+            let misfiled = planted_misfiled_vote(frame);
             let frame = misfiled.as_ref().unwrap_or(frame);
             let position = builder.push(frame);
             let state = self.states.entry(frame.partition).or_default();
@@ -365,9 +365,8 @@ impl Engine {
     }
 }
 
-/// Returns a vote as if it were partition 0's. This is a planted bug, which tests switch on to
-/// prove that they detect it.
-fn misfiled_vote(frame: &Frame) -> Option<Frame> {
+/// Returns a vote as if it were partition 0's.
+fn planted_misfiled_vote(frame: &Frame) -> Option<Frame> {
     let misfiled = planted!(VotesUnderOneKey) && matches!(frame.kind, FrameKind::Vote(_));
     misfiled.then(|| Frame {
         partition: PartitionId(0),

@@ -220,7 +220,7 @@ impl PartitionLog {
             partition: self.partition.id,
             kind: kind.clone(),
         }];
-        if is_left_out(&kind) {
+        if planted_is_left_out(&kind) {
             frames.clear();
         }
         if let Err(done) = self
@@ -332,9 +332,8 @@ impl PartitionLog {
     }
 }
 
-/// Whether to skip writing this change to disk. This is a planted bug, which tests switch on to
-/// prove that they detect it.
-fn is_left_out(kind: &FrameKind) -> bool {
+/// Whether to skip writing this change to disk.
+fn planted_is_left_out(kind: &FrameKind) -> bool {
     match kind {
         FrameKind::Vote(_) => planted!(VoteNotPersisted),
         FrameKind::Truncate { .. } => planted!(TruncationNotPersisted),

@@ -1,5 +1,7 @@
 //! The producer, which submits the events of one session.
 
+mod pool_probe;
+
 use std::iter::once;
 use std::sync::Arc;
 
@@ -8,7 +10,7 @@ use futures::future::try_join_all;
 use huntlog_ids::pool_named_by;
 use huntlog_proto::v1;
 use prost::Message;
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, oneshot, watch};
+use tokio::sync::{RwLock, oneshot, watch};
 use tonic::Code;
 
 use super::appended::{Appended, Callers, EventAppended, Ticket};
@@ -197,13 +199,10 @@ impl Producer {
         let partition = match self.fixed_partition(once(&event.hunt)) {
             Some(partition) => partition,
             None => {
-                if let Some(turn) = self.wait_for_turn(once(&event.hunt)).await {
+                if let Some(turn) = self.turn_to_probe(once(&event.hunt)).await {
                     let (caller, ticket) = Ticket::new();
-                    let batch = v1::Batch {
-                        events: vec![event],
-                        ..Default::default()
-                    };
-                    Box::pin(self.probe(turn, batch, Callers::Events(vec![caller]))).await?;
+                    let callers = Callers::Events(vec![caller]);
+                    Box::pin(self.probe(turn, vec![event], vec![], vec![], callers)).await?;
                     return Ok(ticket);
                 }
                 self.shared.cluster.locate(&event.hunt).await
@@ -308,16 +307,11 @@ impl Producer {
             (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
             (Some(partition), _) => partition,
             (None, Numbering::Next) => {
-                let turn = self.wait_for_turn(hunts()).await;
+                let turn = self.turn_to_probe(hunts()).await;
                 if let Some(turn) = turn {
                     let (caller, ticket) = Ticket::new();
-                    let batch = v1::Batch {
-                        events,
-                        expected_revisions: expected,
-                        acks,
-                        ..Default::default()
-                    };
-                    Box::pin(self.probe(turn, batch, Callers::Batch(caller))).await?;
+                    let callers = Callers::Batch(caller);
+                    Box::pin(self.probe(turn, events, expected, acks, callers)).await?;
                     return Ok(ticket);
                 }
                 self.route(hunts().collect()).await?
@@ -344,88 +338,6 @@ impl Producer {
         })
     }
 
-    /// Waits for a probe that a batch for `hunts` must not overtake. Returns the lock if the batch
-    /// has to be a probe itself.
-    async fn wait_for_turn<'a>(
-        &self,
-        hunts: impl Iterator<Item = &'a String> + Clone,
-    ) -> Option<Turn> {
-        let Shared {
-            cluster, probing, ..
-        } = &*self.shared;
-        if hunts.clone().all(|hunt| pool_named_by(hunt).is_none()) {
-            return None;
-        }
-        if !any_undecided(cluster, hunts.clone()) {
-            drop(probing.read().await);
-            return None;
-        }
-        let turn = Arc::clone(probing).write_owned().await;
-        any_undecided(cluster, hunts).then_some(turn)
-    }
-
-    /// Sends a batch whose hunts may be in a pool that the client does not know. If the original
-    /// partition refuses it for that reason, nothing was applied, and a task sends it to the pool.
-    async fn probe(
-        &self,
-        turn: Turn,
-        batch: v1::Batch,
-        callers: Callers,
-    ) -> Result<(), AppendError> {
-        let hunts = Vec::from_iter(hunts_of(&batch.events, &batch.expected_revisions).cloned());
-        let (cluster, count) = (Arc::clone(&self.shared.cluster), batch.events.len());
-        let body = checked_body(batch.events, batch.expected_revisions, batch.acks)?;
-        let mut total = cluster.total();
-        let partition = match self.route(hunts.iter().collect()).await {
-            Ok(partition) => partition,
-            // The hunts may share a partition of their pool.
-            Err(spans) => {
-                cluster
-                    .refresh_layout(cluster.options.timeout)
-                    .await
-                    .map_err(|_| spans)?;
-                self.route(hunts.iter().collect()).await?
-            }
-        };
-        let ticket = self
-            .send_batch(partition, body.clone(), count, Numbering::Next)
-            .await?;
-        let producer = Self {
-            shared: Arc::clone(&self.shared),
-            ..*self
-        };
-        tokio::spawn(async move {
-            let mut result = ticket.await;
-            while let Err(AppendError::NotApplied {
-                cause: Cause::Refused(refusal),
-            }) = &result
-                && cluster.reveals_pool(refusal, total).await
-            {
-                total = cluster.total();
-                let again = async {
-                    let partition = producer.route(hunts.iter().collect()).await?;
-                    producer
-                        .send_batch(partition, body.clone(), count, Numbering::Next)
-                        .await?
-                        .await
-                };
-                result = again.await;
-            }
-            if let Ok(appended) = &result {
-                for (hunt, outcome) in hunts.iter().zip(appended.outcomes.iter().flatten()) {
-                    if let Some(v1::event_outcome::Outcome::Accepted(_)) = outcome.outcome {
-                        cluster.note_hunt(hunt, appended.partition);
-                    }
-                }
-            }
-            // Once a flush has returned, the tickets are resolved and the name can be released.
-            drop(producer);
-            callers.respond(result);
-            drop(turn);
-        });
-        Ok(())
-    }
-
     async fn send_batch(
         &self,
         partition: u32,
@@ -433,12 +345,8 @@ impl Producer {
         events: usize,
         numbering: Numbering,
     ) -> Result<Ticket<Appended>, AppendError> {
-        let permit = self
-            .room(
-                partition,
-                body.len() + events * limits::EVENT_OVERHEAD_BYTES,
-            )
-            .await;
+        let bytes = body.len() + events * limits::EVENT_OVERHEAD_BYTES;
+        let permit = self.room(partition, bytes).await;
         let (caller, ticket) = Ticket::new();
         let payload = Payload {
             body,
@@ -491,11 +399,8 @@ impl Producer {
     }
 
     fn send(&self, partition: u32, work: Work) -> Result<(), AppendError> {
-        let sent = self
-            .shared
-            .commands
-            .send(Command::Work(self.claim().session(partition), work));
-        sent.map_err(|_| closed())
+        let command = Command::Work(self.claim().session(partition), work);
+        self.shared.commands.send(command).map_err(|_| closed())
     }
 
     async fn planted_send_elsewhere(
@@ -519,13 +424,6 @@ impl Drop for Shared {
         // Sending fails only if the connection is gone, and then there is no session to close.
         let _ = self.commands.send(Command::Close(self.id));
     }
-}
-
-/// The right to send the only batch whose partition may be wrong.
-type Turn = OwnedRwLockWriteGuard<()>;
-
-fn any_undecided<'a>(cluster: &Cluster, mut hunts: impl Iterator<Item = &'a String>) -> bool {
-    hunts.any(|hunt| cluster.is_undecided(hunt))
 }
 
 /// Returns the hunts of a batch, those of its events first.

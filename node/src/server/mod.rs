@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use huntlog_machine::Limits;
 use huntlog_storage::{FatalError, Storage};
 use tokio::sync::watch;
@@ -73,134 +74,147 @@ impl Node {
         config: Config,
         metrics: Arc<Metrics>,
     ) -> Result<Self, NodeError> {
-        let descriptors = platform.descriptors();
-        let capacity = Capacity::within(descriptors)?;
-        tracing::info!(
-            descriptors,
-            clients = capacity.clients,
-            peers = capacity.peers,
-            admin = capacity.admin,
-            "connection limits, derived from the limit of open files"
-        );
-        expose_limits(&metrics, &config, &platform.machine_limits(), capacity);
-        metrics.slow.set_threshold_ms(config.log.slow_request_ms);
-        // Read the certificates and the access file, before any port is open.
-        let health = Health::starting();
-        let audit_path = platform.keeps_audit_log().then(|| config.audit_path());
-        let (audit, audit_queue) =
-            Audit::new(NodeId(config.node.id), audit_path, metrics.security.clone());
-        let security = Security::new(
-            config.clone(),
-            Policy::read(&config)?,
-            audit,
-            metrics.security.clone(),
-            health.clone(),
-        );
-        // Start the threads for reads and for TLS handshakes.
-        let mut runtimes = Runtimes::default();
-        let mut start_threads = |name, count| {
-            let failed = |error| NodeError::Panicked(format!("cannot start '{name}': {error}"));
-            runtimes.start(name, count).map_err(failed)
-        };
-        let readers = ReadPool::thread_count();
-        let read_pool = ReadPool::new(start_threads("read-pool", readers)?, readers);
-        let has_tls = config.tls.mode_in_force() != TlsMode::Off;
-        let handshakes = has_tls
-            .then(|| start_threads("tls-handshakes", 1))
-            .transpose()?;
-        // Bind all ports. The admin port starts first, to answer probes during startup.
-        let [client_port, peer_port, admin_port] = bind_ports(&*platform, &config.listen).await?;
-        let stop = CancellationToken::new();
-        let mut tasks = Tasks::default();
-        let admin = AdminServer::new(
-            admin_port,
-            capacity.admin,
-            security.clone(),
-            metrics.clone(),
-            health.clone(),
-        );
-        tasks.spawn(admin.serve(stop.clone().cancelled_owned()));
+        Self::start_boxed(platform, config, metrics).await
+    }
 
-        // Open the data directory.
-        let (fatal_seen, fatal) = watch::channel(None);
-        let opened = async {
-            let storage = open_storage(platform.clone(), &config, &metrics, fatal_seen).await?;
-            let identity = load_or_mint(
-                &storage,
-                &config.cluster.name,
-                NodeId(config.node.id),
-                platform.feature_levels(),
-                u32::try_from(config.cluster.partitions).expect("it is validated"),
+    /// An unboxed future is compiled in each crate that polls it, with all the tasks that it spawns.
+    #[inline(never)]
+    fn start_boxed(
+        platform: Arc<dyn Platform>,
+        config: Config,
+        metrics: Arc<Metrics>,
+    ) -> BoxFuture<'static, Result<Self, NodeError>> {
+        Box::pin(async move {
+            let descriptors = platform.descriptors();
+            let capacity = Capacity::within(descriptors)?;
+            tracing::info!(
+                descriptors,
+                clients = capacity.clients,
+                peers = capacity.peers,
+                admin = capacity.admin,
+                "connection limits, derived from the limit of open files"
+            );
+            expose_limits(&metrics, &config, &platform.machine_limits(), capacity);
+            metrics.slow.set_threshold_ms(config.log.slow_request_ms);
+            // Read the certificates and the access file, before any port is open.
+            let health = Health::starting();
+            let audit_path = platform.keeps_audit_log().then(|| config.audit_path());
+            let (audit, audit_queue) =
+                Audit::new(NodeId(config.node.id), audit_path, metrics.security.clone());
+            let security = Security::new(
+                config.clone(),
+                Policy::read(&config)?,
+                audit,
+                metrics.security.clone(),
+                health.clone(),
+            );
+            // Start the threads for reads and for TLS handshakes.
+            let mut runtimes = Runtimes::default();
+            let mut start_threads = |name, count| {
+                let failed = |error| NodeError::Panicked(format!("cannot start '{name}': {error}"));
+                runtimes.start(name, count).map_err(failed)
+            };
+            let readers = ReadPool::thread_count();
+            let read_pool = ReadPool::new(start_threads("read-pool", readers)?, readers);
+            let has_tls = config.tls.mode_in_force() != TlsMode::Off;
+            let handshakes = has_tls
+                .then(|| start_threads("tls-handshakes", 1))
+                .transpose()?;
+            // Bind all ports. The admin port starts first, to answer probes during startup.
+            let [client_port, peer_port, admin_port] =
+                bind_ports(&*platform, &config.listen).await?;
+            let stop = CancellationToken::new();
+            let mut tasks = Tasks::default();
+            let admin = AdminServer::new(
+                admin_port,
+                capacity.admin,
+                security.clone(),
+                metrics.clone(),
+                health.clone(),
+            );
+            tasks.spawn(admin.serve(stop.clone().cancelled_owned()));
+
+            // Open the data directory.
+            let (fatal_seen, fatal) = watch::channel(None);
+            let opened = async {
+                let storage = open_storage(platform.clone(), &config, &metrics, fatal_seen).await?;
+                let identity = load_or_mint(
+                    &storage,
+                    &config.cluster.name,
+                    NodeId(config.node.id),
+                    platform.feature_levels(),
+                    u32::try_from(config.cluster.partitions).expect("it is validated"),
+                )?;
+                if has_tls {
+                    identity.end_exemption()?;
+                }
+                Ok((storage, Arc::new(identity)))
+            };
+            let (storage, identity) = match opened.await {
+                Ok(opened) => opened,
+                Err(error) => {
+                    // If the tasks were only dropped, the admin port would stay bound for a while after
+                    // this function returns.
+                    tasks.shutdown().await;
+                    return Err(error);
+                }
+            };
+            metrics
+                .node
+                .feature_level_max
+                .set(platform.feature_levels().max.into());
+            // Serve clients and peers. Partitions start in the background.
+            let dialer = secure_dialer(platform.dialer(), security.clone());
+            let peers = Arc::new(Peers::new(identity.local(), dialer));
+            let partitions = Arc::new(Partitions::new(identity.local().partitions));
+            let context = Arc::new(NodeContext::new(
+                peers.clone(),
+                partitions.clone(),
+                metrics,
+                health.clone(),
+                read_pool,
+            ));
+            // The ports open before partition 0 tells of its pools.
+            let stored = storage.partitions().into_iter().map(|id| id.0 + 1).max();
+            let expected = partitions.count().max(stored.unwrap_or(0));
+            if expected > 1 {
+                peers.note_pools();
+            }
+            let own = own_node(&config, &context, &storage, security.clone());
+            let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
+            let changer = Arc::new(MemberChanger::new(cluster.clone()));
+            let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
+            let servers = GrpcServers::start(
+                [client_port, peer_port],
+                (&security, handshakes),
+                (capacity, expected),
+                context.clone(),
+                (changer.clone(), coordinators.clone()),
+                stop.clone(),
+                &mut tasks,
             )?;
-            if has_tls {
-                identity.end_exemption()?;
-            }
-            Ok((storage, Arc::new(identity)))
-        };
-        let (storage, identity) = match opened.await {
-            Ok(opened) => opened,
-            Err(error) => {
-                // If the tasks were only dropped, the admin port would stay bound for a while after
-                // this function returns.
-                tasks.shutdown().await;
-                return Err(error);
-            }
-        };
-        metrics
-            .node
-            .feature_level_max
-            .set(platform.feature_levels().max.into());
-        // Serve clients and peers. Partitions start in the background.
-        let dialer = secure_dialer(platform.dialer(), security.clone());
-        let peers = Arc::new(Peers::new(identity.local(), dialer));
-        let partitions = Arc::new(Partitions::new(identity.local().partitions));
-        let context = Arc::new(NodeContext::new(
-            peers.clone(),
-            partitions.clone(),
-            metrics,
-            health.clone(),
-            read_pool,
-        ));
-        // The ports open before partition 0 tells of its pools.
-        let stored = storage.partitions().into_iter().map(|id| id.0 + 1).max();
-        let expected = partitions.count().max(stored.unwrap_or(0));
-        if expected > 1 {
-            peers.note_pools();
-        }
-        let own = own_node(&config, &context, &storage, security.clone());
-        let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
-        let changer = Arc::new(MemberChanger::new(cluster.clone()));
-        let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
-        let servers = GrpcServers::start(
-            [client_port, peer_port],
-            (&security, handshakes),
-            (capacity, expected),
-            context.clone(),
-            (changer.clone(), coordinators.clone()),
-            stop.clone(),
-            &mut tasks,
-        )?;
-        security::spawn_tasks(&mut tasks, &security, audit_queue, &context);
-        let bring_up = BringUp {
-            platform,
-            config,
-            storage: storage.clone(),
-            context: context.clone(),
-            changer,
-            coordinators,
-        };
-        tasks.spawn(bring_up.run());
-        Ok(Self {
-            health,
-            context,
-            cluster,
-            security,
-            storage,
-            tasks,
-            fatal,
-            stop: stop.drop_guard(),
-            servers,
-            _runtimes: runtimes,
+            security::spawn_tasks(&mut tasks, &security, audit_queue, &context);
+            let bring_up = BringUp {
+                platform,
+                config,
+                storage: storage.clone(),
+                context: context.clone(),
+                changer,
+                coordinators,
+            };
+            tasks.spawn(bring_up.run());
+            Ok(Self {
+                health,
+                context,
+                cluster,
+                security,
+                storage,
+                tasks,
+                fatal,
+                stop: stop.drop_guard(),
+                servers,
+                _runtimes: runtimes,
+            })
         })
     }
 

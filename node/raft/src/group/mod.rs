@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_machine::Machine;
 use huntlog_storage::Storage;
@@ -91,62 +92,70 @@ impl RaftGroup {
     /// # Errors
     /// When the timers contradict each other, or the stored state cannot be restored.
     pub async fn start(parts: RaftGroupParts) -> Result<Self, RaftStartError> {
-        let options = raft_options(&parts.cluster_name, parts.timings)
-            .map_err(|error| RaftStartError::Timings(error.to_string()))?;
-        let log = parts.storage.partition(parts.partition);
-        let state_machine = StateMachine::new(
-            parts.machine,
-            parts.partition,
-            parts.storage.clone(),
-            parts.observer,
-            parts.rules,
-            parts.loads,
-        );
-        let (applying, loader) = (state_machine.watch(), state_machine.loader());
-        let source = state_machine.snapshot_source();
-        let contacts = Arc::<Contacts>::default();
-        let leading = Arc::new(Leading::new(parts.timings, contacts.clone()));
-        let network = PeerNetwork {
-            peers: parts.peers.clone(),
-            partition: parts.partition,
-            timings: parts.timings,
-            contacts: contacts.clone(),
-            leading: leading.clone(),
-            snapshots: source.clone(),
-        };
-        let term = log.vote().map_or(0, |vote| vote.term);
-        let log = LogStore::new(log);
-        let backoff = log.backoff.clone();
-        let raft = Raft::new(parts.node_id, options, network, log, state_machine)
-            .await
-            .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
-        source.note_started();
-        // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
-        // reports term 0, as if the node had forgotten its vote.
-        raft.wait(None)
-            .metrics(|metrics| metrics.current_term >= term, "the term is known")
-            .await
-            .map_err(|error| RaftStartError::Raft(error.to_string()))?;
-        Ok(Self {
-            peer_raft: PeerRaft::new(
-                raft.clone(),
-                &parts.storage,
+        Self::start_boxed(parts).await
+    }
+
+    /// An unboxed future is compiled in each crate that polls it, and this one includes openraft's core.
+    #[inline(never)]
+    fn start_boxed(parts: RaftGroupParts) -> BoxFuture<'static, Result<Self, RaftStartError>> {
+        Box::pin(async move {
+            let options = raft_options(&parts.cluster_name, parts.timings)
+                .map_err(|error| RaftStartError::Timings(error.to_string()))?;
+            let log = parts.storage.partition(parts.partition);
+            let state_machine = StateMachine::new(
+                parts.machine,
                 parts.partition,
-                parts.peers.clone(),
-                Following::new(parts.timings, parts.peers.slow_transfers.clone()),
-                backoff,
-            ),
-            watch: RaftWatch::start(raft.server_metrics()),
-            raft,
-            node_id: parts.node_id,
-            timings: parts.timings,
-            contacts,
-            snapshots: source,
-            leading,
-            loader,
-            elections: Arc::default(),
-            is_shut_down: Arc::default(),
-            applying,
+                parts.storage.clone(),
+                parts.observer,
+                parts.rules,
+                parts.loads,
+            );
+            let (applying, loader) = (state_machine.watch(), state_machine.loader());
+            let source = state_machine.snapshot_source();
+            let contacts = Arc::<Contacts>::default();
+            let leading = Arc::new(Leading::new(parts.timings, contacts.clone()));
+            let network = PeerNetwork {
+                peers: parts.peers.clone(),
+                partition: parts.partition,
+                timings: parts.timings,
+                contacts: contacts.clone(),
+                leading: leading.clone(),
+                snapshots: source.clone(),
+            };
+            let term = log.vote().map_or(0, |vote| vote.term);
+            let log = LogStore::new(log);
+            let backoff = log.backoff.clone();
+            let raft = Raft::new(parts.node_id, options, network, log, state_machine)
+                .await
+                .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
+            source.note_started();
+            // Wait for the stored term to appear in the metrics. Until its core has run once, Raft
+            // reports term 0, as if the node had forgotten its vote.
+            raft.wait(None)
+                .metrics(|metrics| metrics.current_term >= term, "the term is known")
+                .await
+                .map_err(|error| RaftStartError::Raft(error.to_string()))?;
+            Ok(Self {
+                peer_raft: PeerRaft::new(
+                    raft.clone(),
+                    &parts.storage,
+                    parts.partition,
+                    parts.peers.clone(),
+                    Following::new(parts.timings, parts.peers.slow_transfers.clone()),
+                    backoff,
+                ),
+                watch: RaftWatch::start(raft.server_metrics()),
+                raft,
+                node_id: parts.node_id,
+                timings: parts.timings,
+                contacts,
+                snapshots: source,
+                leading,
+                loader,
+                elections: Arc::default(),
+                is_shut_down: Arc::default(),
+                applying,
+            })
         })
     }
 

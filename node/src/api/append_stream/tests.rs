@@ -120,7 +120,7 @@ fn batch_in_flight(sequence: u32) -> (oneshot::Sender<WriteResult>, InFlight) {
         session: "s".to_owned(),
         epoch: 3,
         sequence: sequence.into(),
-        bytes: 1,
+        charge: Charge::Capacity { bytes: 1 },
         received: Instant::now(),
         due: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT * sequence,
         pending: Pending::Local {

@@ -19,20 +19,17 @@ pub(super) struct ProposedEntry {
     pub(super) since: Instant,
     pub(super) shared: Arc<Shared>,
     pub(super) replica: Arc<Replica>,
-    pub(super) _place: OwnedSemaphorePermit,
+    pub(super) _permit: OwnedSemaphorePermit,
 }
 
 impl Proposal for ProposedEntry {
     fn committed(&mut self) {
         let now = Instant::now();
-        self.shared
-            .metrics
-            .proposer
-            .commit_seconds
-            .observe(now - self.since);
+        let metrics = &self.shared.metrics.proposer;
+        metrics.commit_seconds.observe(now - self.since);
         self.shared.commits.lock().note(now - self.since);
         if let Some(proposed) = self.shared.proposed.lock().get_mut(&self.number) {
-            for submission in &mut proposed.batch {
+            for submission in &mut proposed.submissions {
                 submission.enter_stage(Stage::Apply, now);
             }
         }
@@ -41,22 +38,22 @@ impl Proposal for ProposedEntry {
     fn ended(self, response: Result<EntryResults, ProposalError>) {
         let proposed = self.shared.proposed.lock().remove(&self.number);
         // If the entry is no longer listed, its callers have already received an error.
-        if let Some(Proposed { batch, .. }) = proposed {
+        if let Some(Proposed { submissions, .. }) = proposed {
             match response {
-                Ok(response) => respond(batch, response, &self.replica, &self.shared.metrics),
-                Err(error) => refuse(batch, &error.into(), &self.shared.metrics),
+                Ok(response) => respond(submissions, response, &self.replica, &self.shared.metrics),
+                Err(error) => refuse(submissions, &error.into(), &self.shared.metrics),
             }
         }
     }
 }
 
 pub(super) fn respond(
-    batch: Vec<Submission>,
+    submissions: Vec<Submission>,
     EntryResults { log_index, applied }: EntryResults,
     replica: &Arc<Replica>,
     metrics: &PartitionMetrics,
 ) {
-    debug_assert_eq!(batch.len(), applied.results.len());
+    debug_assert_eq!(submissions.len(), applied.results.len());
     let time_ms = applied.time_ms;
     let committed = move |result| Committed {
         result,
@@ -66,7 +63,7 @@ pub(super) fn respond(
         trace: None,
     };
     let mut to_look_up = Vec::new();
-    for (mut submission, result) in batch.into_iter().zip(applied.results) {
+    for (mut submission, result) in submissions.into_iter().zip(applied.results) {
         submission.count_result(kind_of(&result), Some(log_index), metrics);
         match result {
             CommandResult::Batch(dropped @ BatchResult::DuplicateDropped { .. }) => {
@@ -83,7 +80,7 @@ pub(super) fn respond(
     if to_look_up.is_empty() {
         return;
     }
-    // Read outcomes from disk in a separate task, so that other responses are not delayed.
+    // These duplicates' outcomes are only on disk. A task reads them, so that no other response waits.
     let (replica, metrics) = (replica.clone(), metrics.clone());
     tokio::spawn(async move {
         for (submission, mut dropped) in to_look_up {
@@ -113,7 +110,7 @@ fn kind_of(result: &CommandResult) -> ProposalResult {
 }
 
 pub(super) fn refuse(
-    batch: impl IntoIterator<Item = Submission>,
+    submissions: impl IntoIterator<Item = Submission>,
     error: &WriteError,
     metrics: &PartitionMetrics,
 ) {
@@ -122,7 +119,7 @@ pub(super) fn refuse(
     } else {
         ProposalResult::Unknown
     };
-    for mut submission in batch {
+    for mut submission in submissions {
         submission.count_result(result, None, metrics);
         let _ = submission.response.send(Err(error.clone()));
     }

@@ -1,8 +1,10 @@
 //! From submitted commands to log entries: group commit.
 //!
-//! The proposer puts all waiting commands into one entry, and waits for more only while it is
-//! busy. Only a few entries are in flight at a time, so more commands share an entry as
-//! the load grows.
+//! - An entry takes the waiting commands in order, up to 1 MiB or 4,096 events.
+//! - At most 16 entries are in flight, so more commands share an entry as the load grows.
+//! - Only 2 are in flight while entries are small and commit fast, or another partition is active.
+//! - Beside a *cold* partition, which is active but writes far less, entries shrink to as little as 128 KiB.
+//! - A single command waits briefly for a second one, but only in a steady stream on a busy leader.
 
 mod arrivals;
 mod completion;
@@ -31,7 +33,7 @@ use sizing::{CommitTimes, has_room_for_second};
 
 /// The number of entries that can be in flight at a time.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
-const ALL_PLACES: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
+const ALL_PERMITS: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
 
 #[derive(Debug)]
 pub struct Committed {
@@ -97,7 +99,7 @@ struct Shared {
     /// The commands of entries that are proposed and not resolved, oldest first.
     proposed: Mutex<BTreeMap<u64, Proposed>>,
     has_proposed: Notify,
-    /// Permits: one for each entry that is proposed but not applied yet.
+    /// An entry holds 1 of these 16 permits until it is applied, or 8 while only 2 may be in flight.
     in_flight: Arc<Semaphore>,
     commits: Mutex<CommitTimes>,
     /// True once the proposer is closed and every command resolved.
@@ -115,13 +117,13 @@ struct Queue {
 
 struct Proposed {
     since: Instant,
-    batch: Vec<Submission>,
+    submissions: Vec<Submission>,
 }
 
 /// Guard that keeps new commands from being proposed. Nothing is in flight while it exists.
 pub(crate) struct HeldAppends {
     proposer: Proposer,
-    _places: OwnedSemaphorePermit,
+    _permits: OwnedSemaphorePermit,
 }
 
 impl HeldAppends {
@@ -256,12 +258,16 @@ impl Proposer {
     /// returned guard is dropped. Returns `None` when the wait exceeds
     /// [`limits::HELD_APPENDS_WAIT_MAX`].
     pub(in crate::partition) async fn hold_appends(&self) -> Option<HeldAppends> {
-        let applied = self.shared.in_flight.clone().acquire_many_owned(ALL_PLACES);
+        let applied = self
+            .shared
+            .in_flight
+            .clone()
+            .acquire_many_owned(ALL_PERMITS);
         let held = tokio::time::timeout(limits::HELD_APPENDS_WAIT_MAX, applied).await;
-        let places = held.ok()?.expect("this semaphore is never closed");
+        let permits = held.ok()?.expect("this semaphore is never closed");
         Some(HeldAppends {
             proposer: self.clone(),
-            _places: places,
+            _permits: permits,
         })
     }
 
@@ -289,16 +295,16 @@ impl Proposer {
             self.await_second_command().await;
             // Take an in-flight permit only once there is work: `hold_appends` needs all
             // permits, so an idle proposer must not hold one.
-            let (places, target_bytes) = self.entry_limits(&parts.replica);
-            let place = self.next_place(parts, places).await;
-            let batch = self.next_batch(target_bytes);
+            let (permits, target_bytes) = self.entry_limits(&parts.replica);
+            let permit = self.acquire_permits(parts, permits).await;
+            let submissions = self.next_submissions(target_bytes);
             if parts.quorum.is_lost() {
-                refuse(batch, &WriteError::NoLeader, &self.shared.metrics);
-            } else if !batch.is_empty() {
-                self.propose(parts, number, batch, place).await;
+                refuse(submissions, &WriteError::NoLeader, &self.shared.metrics);
+            } else if !submissions.is_empty() {
+                self.propose(parts, number, submissions, permit).await;
             }
         }
-        let _ = self.shared.in_flight.acquire_many(ALL_PLACES).await;
+        let _ = self.shared.in_flight.acquire_many(ALL_PERMITS).await;
         self.shared.drained.send_replace(true);
     }
 
@@ -309,14 +315,7 @@ impl Proposer {
     async fn give_up_in_flight(&self, quorum: &QuorumContact) {
         let mut is_silent = false;
         loop {
-            let oldest = self
-                .shared
-                .proposed
-                .lock()
-                .values()
-                .next()
-                .map(|one| one.since);
-            let Some(oldest) = oldest else {
+            let Some(oldest) = self.oldest_proposal() else {
                 is_silent = false;
                 self.shared.has_proposed.notified().await;
                 continue;
@@ -332,24 +331,26 @@ impl Proposer {
         }
     }
 
+    fn oldest_proposal(&self) -> Option<Instant> {
+        Some(self.shared.proposed.lock().values().next()?.since)
+    }
+
     fn refuse_older_than(&self, age: Duration) {
         let mut proposed = self.shared.proposed.lock();
         let old = proposed.extract_if(.., |_, one| one.since.elapsed() >= age);
-        let old: Vec<Proposed> = old.map(|(_, one)| one).collect();
+        let old = Vec::from_iter(old.flat_map(|(_, entry)| entry.submissions));
         drop(proposed);
-        for one in old {
-            refuse(one.batch, &WriteError::LeadershipLost, &self.shared.metrics);
-        }
+        refuse(old, &WriteError::LeadershipLost, &self.shared.metrics);
     }
 
     /// Waits for the permits to put another entry in flight.
     ///
-    /// If a leader is cut off while all permits are taken, none is released: openraft responds
+    /// If a leader is cut off while all permits are taken, none is released: openraft responds to
     /// the entries in flight only once it hears of another leader. Meanwhile queued commands
     /// are refused as not appended, so that callers can go elsewhere.
-    async fn next_place(&self, parts: &ProposerParts, places: u32) -> OwnedSemaphorePermit {
+    async fn acquire_permits(&self, parts: &ProposerParts, count: u32) -> OwnedSemaphorePermit {
         loop {
-            let permits = self.shared.in_flight.clone().acquire_many_owned(places);
+            let permits = self.shared.in_flight.clone().acquire_many_owned(count);
             match tokio::time::timeout(limits::QUORUM_CHECK_INTERVAL, permits).await {
                 Ok(permits) => return permits.expect("this semaphore is never closed"),
                 Err(_) if parts.quorum.holds() => {}
@@ -395,33 +396,40 @@ impl Proposer {
         &self,
         parts: &ProposerParts,
         number: u64,
-        mut batch: Vec<Submission>,
-        place: OwnedSemaphorePermit,
+        mut submissions: Vec<Submission>,
+        permit: OwnedSemaphorePermit,
     ) {
         let replica = &parts.replica;
+        // The entry carries the time, because apply reads no clock.
         replica.clock().known(replica.log().id()).await;
-        let stamp_ms = match parts.replica.stamp_ms() {
+        let stamp_ms = match replica.stamp_ms() {
             Ok(stamp_ms) => stamp_ms,
-            Err(jump) => return refuse(batch, &WriteError::TimeJump(jump), &self.shared.metrics),
+            Err(jump) => {
+                return refuse(
+                    submissions,
+                    &WriteError::TimeJump(jump),
+                    &self.shared.metrics,
+                );
+            }
         };
-        let mut builder = EntryBuilder::new(stamp_ms, parts.replica.digest_check());
-        for submission in &batch {
+        let mut builder = EntryBuilder::new(stamp_ms, replica.digest_check());
+        for submission in &submissions {
             builder.push(&submission.command);
         }
         let metrics = &self.shared.metrics.proposer;
-        if let Some(oldest) = batch.first() {
+        if let Some(oldest) = submissions.first() {
             metrics.queue_seconds.observe(oldest.submitted.elapsed());
         }
         metrics.entry_bytes.observe(builder.len_bytes());
         metrics
             .entry_events
             .observe(usize::try_from(builder.events()).unwrap_or(usize::MAX));
-        metrics.entry_batches.observe(batch.len());
+        metrics.entry_batches.observe(submissions.len());
         let since = Instant::now();
-        for submission in &mut batch {
+        for submission in &mut submissions {
             submission.enter_stage(Stage::Commit, since);
         }
-        let proposed = Proposed { since, batch };
+        let proposed = Proposed { since, submissions };
         self.shared.proposed.lock().insert(number, proposed);
         self.shared.has_proposed.notify_one();
         let entry = ProposedEntry {
@@ -429,7 +437,7 @@ impl Proposer {
             since,
             shared: self.shared.clone(),
             replica: parts.replica.clone(),
-            _place: place,
+            _permit: permit,
         };
         parts.raft.propose(builder.finish(), entry).await;
     }

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{ALL_PLACES, Proposer, Submission};
+use super::{ALL_PERMITS, Proposer, Submission};
 use crate::limits;
 use crate::partition::activity::Neighbours;
 use crate::partition::replica::Replica;
 
 /// The permits that an entry takes while another partition is active, or while entries are small.
 #[expect(clippy::cast_possible_truncation, reason = "a small number")]
-pub(super) const PLACES_WHEN_REDUCED: u32 = ALL_PLACES / limits::ENTRIES_IN_FLIGHT_REDUCED as u32;
+pub(super) const PERMITS_WHEN_REDUCED: u32 = ALL_PERMITS / limits::ENTRIES_IN_FLIGHT_REDUCED as u32;
 
 /// Returns the number of waiting commands, from the front, that make up the next entry. An
 /// over-large command gets an entry of its own.
@@ -69,7 +69,7 @@ fn gains_by_waiting(waiting: &VecDeque<Submission>, commits: &CommitTimes) -> bo
         })
 }
 
-/// Returns an entry's target size beside a cold partition, in bytes.
+/// Returns an entry's target size in bytes, beside a cold partition: one that writes far less.
 pub(super) fn target_beside_cold(fastest_commit: Duration) -> usize {
     let commit_ms = usize::try_from(fastest_commit.as_millis()).unwrap_or(usize::MAX);
     commit_ms
@@ -92,29 +92,26 @@ impl Proposer {
         let commits = *self.shared.commits.lock();
         match replica.budgets.activity.neighbours_of(replica.log().id()) {
             Neighbours::Idle if gains_by_waiting(&self.shared.queue.lock().waiting, &commits) => {
-                (PLACES_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
+                (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
             }
             Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
-            Neighbours::Active => (PLACES_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
+            Neighbours::Active => (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
             Neighbours::Cold => {
                 let commit = commits.fastest.unwrap_or_default();
-                (PLACES_WHEN_REDUCED, target_beside_cold(commit))
+                (PERMITS_WHEN_REDUCED, target_beside_cold(commit))
             }
         }
     }
 
     /// Takes as many queued commands as fit into one entry. The result is empty if the queued
     /// commands have been refused in the meantime.
-    pub(super) fn next_batch(&self, target_bytes: usize) -> Vec<Submission> {
+    pub(super) fn next_submissions(&self, target_bytes: usize) -> Vec<Submission> {
         let mut queue = self.shared.queue.lock();
         let count = entry_fill(&queue.waiting, target_bytes);
-        let batch = queue.waiting.drain(..count).collect();
-        self.shared
-            .metrics
-            .proposer
-            .queue_batches
-            .set(queue.waiting.len() as u64);
-        batch
+        let submissions = queue.waiting.drain(..count).collect();
+        let metrics = &self.shared.metrics.proposer;
+        metrics.queue_batches.set(queue.waiting.len() as u64);
+        submissions
     }
 }
 

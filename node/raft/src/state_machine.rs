@@ -141,6 +141,7 @@ impl StateMachine {
         self.source.clone()
     }
 
+    /// Applies an entry, and stores its decisions as the apply record. Raft's own entries return `None`.
     fn apply_entry(&self, entry: Entry) -> io::Result<Option<Applied>> {
         let started = Instant::now();
         let log_id = entry.log_id;

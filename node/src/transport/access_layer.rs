@@ -139,7 +139,7 @@ impl AccessLayer {
             return Err(refused(caller.refuse(why.into()), method));
         }
         if header(RELAYED) == Some("true") {
-            // Without the caller's rights here, nobody would apply them.
+            // A relaying node passes the response on as it is, so the caller's rights apply here.
             let Some(listed) = self
                 .security
                 .policy()

@@ -868,7 +868,7 @@ pub const GROUP_FILTER_VALUES_MAX: usize = 128;
 pub const GROUP_REASON_BYTES_MAX: usize = 200;
 /// The most deliveries that a worker has in flight, in one partition.
 pub const WORKER_CREDIT_MAX: u32 = 4_096;
-/// The number of a worker's settlements that are not in the log yet, at which deliveries wait.
+/// Deliveries pause once a worker has this many uncommitted settlements.
 pub const UNCONFIRMED_MAX: usize = 8_192;
 /// The most settlements in one message: all that a worker can have to repeat when it attaches.
 pub const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;

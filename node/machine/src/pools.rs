@@ -106,7 +106,7 @@ impl Pools {
         out.put_list(&self.reserved, |out, name| out.put_str(name));
     }
 
-    pub(crate) fn read_rest(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    pub(crate) fn decode_pools(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         self.layout.pools = reader.list("pools", read_pool)?;
         self.reserved = reader.list("reserved pools", read_name)?;
         Ok(())

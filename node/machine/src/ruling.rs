@@ -41,8 +41,8 @@ pub enum RulingKind {
     ClueCredited {
         /// The offset of the attempt that counts, which breaks ties; `None` for the ruling's own.
         attempt_offset: Option<u64>,
-        /// 0 for an accepted attempt. A rejected attempt has no offset: it is this many-th of the
-        /// hunt's rejected events just before `attempt_offset`.
+        /// 0 for an accepted attempt. A rejected attempt has no offset, so this is its position,
+        /// from 1, among the hunt's rejected events just before `attempt_offset`.
         rejected_position: u32,
         /// The log's time of the attempt, milliseconds since 1970; `None` for the ruling's own.
         solved_ms: Option<u64>,

@@ -30,7 +30,7 @@ pub(crate) struct Quotas(Mutex<BTreeMap<String, Account>>);
 
 #[derive(Debug)]
 struct Account {
-    /// For each rate, the time at which everything admitted is paid for.
+    /// When each rate's budget is full again.
     paid_at: [Instant; 2],
     /// The end of the current refusal, and the limit that has caused it.
     refusal: Option<(Instant, &'static str)>,

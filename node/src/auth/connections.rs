@@ -155,7 +155,12 @@ impl ConnectionAuth {
                 // Store the new pointer, so that later comparisons are cheap pointer checks.
                 Ok(now) if now == *then || has_same_rights(&now, then) => *then = now,
                 Ok(_) => return Err(format!("the rights of `{}` have changed", then.name)),
-                Err(_) => return Err(format!("the proof of `{}` no longer holds", then.name)),
+                Err(_) => {
+                    return Err(format!(
+                        "the token or certificate of `{}` is no longer accepted",
+                        then.name
+                    ));
+                }
             }
         }
         used.dedup();

@@ -36,7 +36,7 @@ pub enum AdminError {
     #[error("this node is the only voter: there is nobody to hand leadership to")]
     NoOtherVoter,
     /// The operation took too long. It may still happen.
-    #[error("it was not done within {} ms", .0.as_millis())]
+    #[error("timed out after {} ms", .0.as_millis())]
     Timeout(Duration),
     /// The nodes' clocks are already past the latest time that the operator has approved for
     /// the log.

@@ -34,7 +34,7 @@ use crate::partition::time_in_words;
 #[derive(Clone, Copy)]
 pub struct Replay<'a> {
     pub limits: &'a Limits,
-    /// The new node's configuration, for the digests that it ignores.
+    /// The new node's configuration, which supplies `raft.ignore_digests_through`.
     pub config: Option<&'a Config>,
     /// Called with the size of the entries that were just replayed.
     pub progress: &'a dyn Fn(u64),

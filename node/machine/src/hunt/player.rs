@@ -30,8 +30,8 @@ pub struct LastSolve {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Solve {
     pub(crate) at: LastSolve,
-    /// 0 if the attempt was accepted. Otherwise it has no offset of its own, and was this many-th of
-    /// the hunt's rejected events just before `at.offset`.
+    /// 0 if the attempt was accepted. A rejected one has no offset, so this is its position, from 1,
+    /// among the hunt's rejected events just before `at.offset`.
     pub(crate) rejected_position: u32,
     pub(crate) points: u32,
 }

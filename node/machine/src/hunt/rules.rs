@@ -117,9 +117,9 @@ pub(crate) fn set_bit(clues: &mut Vec<u64>, clue: ClueIndex) -> bool {
 /// The indexes of a list, sorted by the items that they point to. This allows binary search
 /// without reordering the list.
 #[derive(Debug, Clone)]
-struct Order(Box<[u32]>);
+struct SortedIndexes(Box<[u32]>);
 
-impl Order {
+impl SortedIndexes {
     fn of<T: Ord>(count: usize, item: impl Fn(usize) -> T) -> Self {
         let count = u32::try_from(count).expect("a definition is smaller than 4 GiB");
         let mut places: Box<[u32]> = (0..count).collect();
@@ -145,7 +145,7 @@ const SHORT_SALT_BYTES_MAX: usize = 64;
 struct RightAnswers {
     /// The hasher's state after the salt, precomputed if the salt is long.
     long_salt: Option<Box<Sha256>>,
-    hashes: Order,
+    hashes: SortedIndexes,
 }
 
 impl RightAnswers {
@@ -154,7 +154,7 @@ impl RightAnswers {
         let is_long = salt.len() > SHORT_SALT_BYTES_MAX;
         Self {
             long_salt: is_long.then(|| Box::new(hash_salt(salt))),
-            hashes: Order::of(hashes.len(), |place| &hashes[place]),
+            hashes: SortedIndexes::of(hashes.len(), |place| &hashes[place]),
         }
     }
 }
@@ -165,8 +165,8 @@ pub(crate) struct Rules {
     /// The definition without the names of required clues. In memory, those names would take
     /// many times their size in the log. [`Self::whole_definition`] restores them.
     pub(crate) definition: HuntDefinition,
-    clues: Order,
-    treasures: Order,
+    clues: SortedIndexes,
+    treasures: SortedIndexes,
     answers: Vec<RightAnswers>,
     /// The clues that each clue requires.
     requires: Vec<ClueSet>,
@@ -190,8 +190,9 @@ impl Rules {
             return Err(faults);
         }
         let (clues, treasures) = (&definition.clues, &definition.treasures);
-        let clue_order = Order::of(clues.len(), |clue| clues[clue].id.as_str());
-        let treasure_order = Order::of(treasures.len(), |treasure| treasures[treasure].id.as_str());
+        let clue_order = SortedIndexes::of(clues.len(), |clue| clues[clue].id.as_str());
+        let treasure_order =
+            SortedIndexes::of(treasures.len(), |treasure| treasures[treasure].id.as_str());
         let resolve = |ids: &[String]| {
             let find = |id: &String| clue_order.find(id.as_str(), |clue| clues[clue].id.as_str());
             let found: Option<Vec<ClueIndex>> = ids.iter().map(find).collect();
@@ -321,7 +322,7 @@ impl Rules {
         }
         clue.answer_hashes = answers.into_iter().collect();
         let hashes = &clue.answer_hashes;
-        self.answers[index].hashes = Order::of(hashes.len(), |place| &hashes[place]);
+        self.answers[index].hashes = SortedIndexes::of(hashes.len(), |place| &hashes[place]);
         self.answer_count = count;
         Ok(())
     }

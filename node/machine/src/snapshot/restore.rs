@@ -196,7 +196,7 @@ impl Parts {
             parts.view.forks.0 = reader.list("forks", Fork::read)?;
         }
         if level >= LEVEL_POOLS {
-            Arc::make_mut(&mut parts.view.pools).read_rest(&mut reader)?;
+            Arc::make_mut(&mut parts.view.pools).decode_pools(&mut reader)?;
         }
         if level >= LEVEL_ERASURE {
             parts.view.erasures = Erasures::read(&mut reader, parts.view.time_ms)?;

@@ -11,7 +11,7 @@ use huntlog_json::text::fitted;
 
 const COLUMNS: [&str; 6] = ["time", "team", "puzzle", "guess", "verdict", "points"];
 /// The number of [`COLUMNS`] that every file has. The last is read only if `--columns` names it.
-const REQUIRED: usize = 5;
+const REQUIRED_COLUMNS: usize = 5;
 /// The header of a file from `huntctl hunt export`, whose fields are taken as they stand.
 pub(crate) const EXPORT_HEADER: &str = "time,team,puzzle,guess,verdict,team_name,puzzle_points";
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
@@ -46,7 +46,7 @@ impl std::str::FromStr for Columns {
 impl Columns {
     /// Returns the place of each of [`COLUMNS`] in a first row, or the first that it lacks.
     fn find(&self, fields: &[String], is_header: bool) -> Result<Vec<usize>, String> {
-        let mut places = vec![0; REQUIRED + usize::from(self.0.contains_key("points"))];
+        let mut places = vec![0; REQUIRED_COLUMNS + usize::from(self.0.contains_key("points"))];
         for (index, name) in COLUMNS.into_iter().enumerate().take(places.len()) {
             let given = self.0.get(name).map(String::as_str);
             let wanted = given.unwrap_or(name).to_lowercase();
@@ -127,7 +127,7 @@ impl Rows<'_> {
 
 /// Whether the fields of a line are those of a guess, and so no title, header or part of a field.
 fn is_guess<'a>(mut fields: impl Iterator<Item = &'a str> + Clone) -> bool {
-    fields.clone().count() >= REQUIRED - 1 && fields.any(super::cells::looks_like_time)
+    fields.clone().count() >= REQUIRED_COLUMNS - 1 && fields.any(super::cells::looks_like_time)
 }
 
 /// Splits a text after its closing quotation mark. Two quotation marks stand for one.
@@ -250,7 +250,7 @@ impl<'a> Table<'a> {
 }
 
 /// The line of a row, its required fields, and its team's name and its points, which may be empty.
-pub(super) type Fields = (usize, [String; REQUIRED], [String; 2]);
+pub(super) type Fields = (usize, [String; REQUIRED_COLUMNS], [String; 2]);
 
 impl Iterator for Table<'_> {
     type Item = Result<Fields, String>;
@@ -259,9 +259,11 @@ impl Iterator for Table<'_> {
         Some(self.rows.next()?.and_then(|(line, mut fields)| {
             self.spaced.extend(self.rows.is_spaced.then_some(line));
             let (count, width) = (fields.len(), self.width);
-            let has_all = self.places[..REQUIRED].iter().all(|place| *place < count);
+            let has_all = self.places[..REQUIRED_COLUMNS]
+                .iter()
+                .all(|place| *place < count);
             let exported = |place: usize| self.is_export().then_some(place);
-            let points = self.places.get(REQUIRED).copied().or(exported(6));
+            let points = self.places.get(REQUIRED_COLUMNS).copied().or(exported(6));
             let further = [exported(5), points].map(|place| fields.get(place?).cloned());
             match has_all && fields.iter().skip(width).all(String::is_empty) {
                 true => Ok((

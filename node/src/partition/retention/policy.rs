@@ -5,7 +5,6 @@ use std::time::Duration;
 use huntlog_storage::ClosedSegment;
 
 use super::snapshots::SnapshotEvery;
-use super::watermark::Expired;
 use crate::limits;
 
 /// Limits of the history; `None` means no limit. The oldest entries are deleted once either
@@ -91,6 +90,19 @@ impl Retention {
 /// Returns the size that the log may reach while deletion waits for a snapshot to become old enough.
 pub(super) fn tolerated_bytes(max_bytes: u64, segment_bytes: u64) -> u64 {
     max_bytes.saturating_add(max_bytes / 10 + 2 * segment_bytes)
+}
+
+/// The entries of one partition that the size limit no longer covers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::partition) enum Expired {
+    /// Those in the first segments, because there are no stamps to compare.
+    BySegments,
+    /// Those below the log index `end`.
+    Below {
+        end: u64,
+        /// Whether the oldest of them precedes the watermark by more than the tolerance.
+        is_overdue: bool,
+    },
 }
 
 /// The entries of one partition that are to be deleted.

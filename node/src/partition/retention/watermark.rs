@@ -16,7 +16,7 @@ use huntlog_raft::blocking::spawn_blocking;
 use huntlog_storage::{PartitionId, ReadError, SegmentContents, Storage};
 use parking_lot::Mutex;
 
-use super::policy::tolerated_bytes;
+use super::policy::{Expired, tolerated_bytes};
 use super::stamps::Stamps;
 use crate::limits;
 use crate::partition::{Budgets, LogClock, wall_clock_ms};
@@ -24,19 +24,6 @@ use crate::telemetry::{Job, Metrics};
 
 /// The number of parts in which a large limit is ranked. Each costs a read for every partition.
 const RANKED_SEGMENTS: u64 = 100;
-
-/// The entries of one partition that the size limit no longer covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::partition) enum Expired {
-    /// Those in the first segments, because there are no stamps to compare.
-    BySegments,
-    /// Those below the log index `end`.
-    Below {
-        end: u64,
-        /// Whether the oldest of them precedes the watermark by more than the tolerance.
-        is_overdue: bool,
-    },
-}
 
 /// The result of the last round. Nothing has expired in a partition that is missing.
 pub(in crate::partition) type ExpiredEntries = Arc<Mutex<BTreeMap<PartitionId, Expired>>>;

@@ -7,7 +7,8 @@ use huntlog_machine::EntryBuilder;
 use huntlog_storage::{LogEntry, LogId, NodeId, Options, PartitionId, SimFiles, SimIndex, Storage};
 use proptest::prelude::*;
 
-use super::watermark::{Expired, Search};
+use super::policy::Expired;
+use super::watermark::Search;
 use crate::server::tests::opening;
 
 const NOW_MS: u64 = 1_000_000;

@@ -8,7 +8,6 @@ import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, nullcontext, suppress
-from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from google.protobuf.message import Message
@@ -18,6 +17,7 @@ from ._config import Config, check_timeout
 from ._connection import Connection
 from ._failover import Failover, note_report
 from ._names import Name
+from ._node import Node
 from .errors import Cut, Error, NotApplied, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
@@ -70,37 +70,6 @@ class Backoff:
                 self.timeout = min(2 * self.timeout, limits.ATTEMPT_TIMEOUT[1])
         await asyncio.sleep(max(error.retry_after, self._delay * random.uniform(0.5, 1)))
         self._delay = min(2 * self._delay, limits.BACKOFF[1])
-
-
-@dataclass
-class Node:
-    address: str
-    name: Name
-    connection: Connection | None = None
-    connecting: asyncio.Lock = field(default_factory=asyncio.Lock)
-    # Whether it has ever accepted a connection, and whether it has not been silent since.
-    has_responded: bool = False
-    is_reachable: bool = False
-    # After failures, nodes take turns in the order of this time.
-    turn: float = 0.0
-    # Until this time, a hint that this node leads is ignored.
-    avoided_until: float = 0.0
-    penalty: float = 0.0
-    # The reason for which the last attempt to connect failed.
-    refusal: str = ""
-    # The time at which another cluster first responded at this address.
-    foreign_since: float = math.inf
-    id: int = 0
-    # For each partition, the last election that it has reported or missed.
-    terms: dict[int, int] = field(default_factory=dict)
-    # The terms in its last report, also those without a leader.
-    reported_terms: dict[int, int] = field(default_factory=dict)
-    # The partitions that it has led since the client connected.
-    has_led: set[int] = field(default_factory=set)
-    times_left: int = 0
-
-    def is_connected(self) -> bool:
-        return self.connection is not None and self.connection.is_ready()
 
 
 class Cluster:

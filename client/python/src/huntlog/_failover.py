@@ -7,27 +7,27 @@ against a node, so there is no retry storm.
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Coroutine, Iterator, Sequence
 from contextlib import aclosing, contextmanager, suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol
 
 from . import _limits as limits
+from ._config import Config
 from ._connection import Connection
+from ._node import Node
 from .errors import Error
 from .v1 import admin_service_pb2 as admin
 
 if TYPE_CHECKING:
     import grpc
-
-    from ._cluster import Cluster, Node
 else:
     from . import _grpc as grpc
 
 Leaders = Sequence[admin.PartitionLeader | admin.PartitionStatus]
 
 
-def note_report(node: "Node", leaders: Leaders) -> None:
+def note_report(node: Node, leaders: Leaders) -> None:
     node.reported_terms = {it.partition: it.term for it in leaders}
     # A deposed leader may hear of its successor although its own packets are lost.
     node.has_led |= {it.partition for it in leaders if it.leader_id == node.id}
@@ -35,7 +35,7 @@ def note_report(node: "Node", leaders: Leaders) -> None:
     _note_terms(node, kept)
 
 
-def _note_terms(node: "Node", leaders: Leaders) -> dict[int, int]:
+def _note_terms(node: Node, leaders: Leaders) -> dict[int, int]:
     """Records these elections for the node. Returns the new terms, by partition."""
     won = (it for it in leaders if it.leader_id)
     new = {it.partition: it.term for it in won if it.term > node.terms.get(it.partition, 0)}
@@ -45,15 +45,27 @@ def _note_terms(node: "Node", leaders: Leaders) -> dict[int, int]:
 
 @dataclass
 class _Attempt:
-    node: "Node"
+    node: Node
     partition: int | None
     is_late: bool = False
     # Replaces the timeout, which would count against the node's connection.
     error: Error | None = None
 
 
+class _Cluster(Protocol):
+    config: Config
+    id: str
+    closed: bool
+    _nodes: dict[str, Node]
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]: ...
+    async def _reach(self, node: Node) -> None: ...
+    def _avoid(self, node: Node, is_silent: bool) -> None: ...
+    def _retire(self, node: Node) -> None: ...
+
+
 class Failover:
-    def __init__(self, cluster: "Cluster") -> None:
+    def __init__(self, cluster: _Cluster) -> None:
         self._cluster = cluster
         self._attempts: dict[asyncio.Timeout, _Attempt] = {}
         self._watches: dict[str, asyncio.Task[None]] = {}
@@ -61,7 +73,7 @@ class Failover:
 
     @contextmanager
     def guard(
-        self, node: "Node", partition: int | None, limit: asyncio.Timeout, due_in: float = 0
+        self, node: Node, partition: int | None, limit: asyncio.Timeout, due_in: float = 0
     ) -> Iterator[None]:
         """Lets `limit` expire after an election. Without a `partition`, any election counts."""
         attempt = self._attempts[limit] = _Attempt(node, partition)
@@ -82,7 +94,7 @@ class Failover:
                 if address not in self._watches or self._watches[address].done():
                     self._watches[address] = self._cluster._spawn(self._watch(node))
 
-    async def _watch(self, node: "Node") -> None:
+    async def _watch(self, node: Node) -> None:
         loop = asyncio.get_running_loop()
         while suspects := {it.node.address for it in self._attempts.values() if it.is_late}:
             if not self._cluster.id:
@@ -100,7 +112,7 @@ class Failover:
                         loop.call_later(limits.REPORT_LAG, self._leave_outdated, leaders)
             await asyncio.sleep(next_at - loop.time())
 
-    async def _identify(self, node: "Node", suspects: set[str]) -> None:
+    async def _identify(self, node: Node, suspects: set[str]) -> None:
         """Adopts the node's cluster, unless the node may be a stray endpoint of another one."""
         await node.name.wait()
         async with aclosing(Connection(self._cluster.config, node.address, node.name)) as spare:

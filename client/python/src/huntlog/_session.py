@@ -19,8 +19,9 @@ from concurrent.futures import Future
 from dataclasses import dataclass, field
 
 from . import _limits as limits
-from ._cluster import Backoff, Cluster, Node, pool_named_by
+from ._cluster import Backoff, Cluster, pool_named_by
 from ._loop import SharedFuture
+from ._node import Node
 from .errors import Error, NotApplied, OutcomeUnknown, timed_out
 from .events import Outcome
 from .v1 import event_service_pb2 as pb

@@ -159,11 +159,11 @@ pub const ACKS_PER_BATCH: usize = 256;
 /// the smaller they get.
 pub const EFFECT_BATCHES_IN_FLIGHT: usize = 4;
 
-/// The interval between two renewals of a worker's lease, unless the lease is very short. An idle
-/// worker notices a silent leader only by a late renewal, so this is about as long as an election.
+/// The interval between a worker's renewals on one of its streams to each leader. An idle worker
+/// notices a silent leader only by a late renewal, so this is about as long as an election.
 pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(350);
 
-/// The longest wait for a renewal of a worker's lease.
+/// The longest interval between two renewals of a worker's lease, and the longest wait for one.
 pub const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The first and the longest wait that a node chooses while a handler is unavailable.

@@ -23,7 +23,7 @@ const SLOW: Duration = Duration::from_secs(1);
 const RENEWAL_WAIT: Duration = Duration::from_millis(50);
 /// The head start of a connection attempt over that to the next address (RFC 8305, section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
-/// The pause between two look-ups of a name doubles while they find no new addresses.
+/// The pause between two look-ups of a name doubles while they fail.
 const PAUSE_MIN: Duration = Duration::from_millis(125);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// The age at which [`prefetch`] renews a good result.
@@ -215,9 +215,7 @@ impl Name {
             state.pause = (2 * state.pause).clamp(PAUSE_MIN, PAUSE_MAX);
             match result {
                 Ok(addresses) => {
-                    if addresses.iter().any(|new| !state.addresses.contains(new)) {
-                        state.pause = PAUSE_MIN;
-                    }
+                    state.pause = PAUSE_MIN;
                     state.addresses = addresses;
                     state.trouble = (took > SLOW).then_some(LookupError::Slow(host, took));
                 }

@@ -98,7 +98,7 @@ async fn a_silent_address_is_overtaken_and_a_slow_one_is_awaited() {
 }
 
 #[test]
-fn lookups_back_off_until_one_finds_a_new_address() {
+fn lookups_back_off_until_one_succeeds() {
     let name = name(|_| unreachable!("no look-up is due"));
     let results = [
         None,
@@ -115,7 +115,7 @@ fn lookups_back_off_until_one_finds_a_new_address() {
         let result = found.map(addresses).ok_or(io::ErrorKind::Other.into());
         finish(&name, result)
     });
-    assert_eq!(pauses, [125, 250, 125, 250, 500, 1000, 2000, 2000, 125]);
+    assert_eq!(pauses, [125, 250, 125, 125, 250, 500, 1000, 2000, 125]);
     name.state.send_modify(|state| state.pause = Duration::MAX);
     name.look_up(Duration::ZERO);
     assert_eq!(name.state.borrow().started, None);

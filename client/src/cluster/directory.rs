@@ -96,6 +96,13 @@ impl Directory {
         self.partitions.get(&partition)?.leader.clone()
     }
 
+    /// Returns whether `address` is known to lead both `partition` and a lower one.
+    pub(crate) fn also_leads_lower(&self, partition: u32, address: &str) -> bool {
+        let leads = |it: &Preference| it.leader.as_deref() == Some(address);
+        self.partitions.get(&partition).is_some_and(leads)
+            && self.partitions.range(..partition).any(|(_, it)| leads(it))
+    }
+
     /// Records a reported leader's (term, node id), and compares it with the highest before.
     pub(crate) fn note_leadership(&mut self, partition: u32, leadership: (u64, u64)) -> Ordering {
         let known = &mut self.preference(partition).leadership;
@@ -168,10 +175,9 @@ impl Directory {
     }
 
     /// Replaces the connections to an endpoint whose node cannot serve. It may be a load balancer,
-    /// which then chooses another node. Brief outages are left to the other endpoints, if any.
-    pub(crate) fn redial(&mut self, address: &str, is_lasting: bool, now: Duration) {
-        let is_alone = self.nodes.iter().filter(|node| node.given).count() == 1;
-        if let Some(index) = self.find(address).filter(|_| is_alone || is_lasting)
+    /// which then chooses another node.
+    pub(crate) fn redial(&mut self, address: &str, now: Duration) {
+        if let Some(index) = self.find(address)
             && self.nodes[index].given
             && self.nodes[index].redial_at <= now
         {
@@ -290,6 +296,16 @@ mod tests {
 
     fn directory(follow: bool) -> Directory {
         Directory::new(vec!["a:1".into(), "b:1".into(), "c:1".into()], follow)
+    }
+
+    #[test]
+    fn only_a_leaders_first_partition_has_no_lower_one() {
+        let mut nodes = directory(true);
+        for (partition, leader) in (0..).zip(["b:1", "a:1", "a:1", "b:1"]) {
+            nodes.note_leader(partition, leader, MS);
+        }
+        let found = [1, 2, 3].map(|partition| nodes.also_leads_lower(partition, "a:1"));
+        assert_eq!(found, [false, true, false]);
     }
 
     #[test]

@@ -132,9 +132,8 @@ impl Cluster {
             return;
         }
         self.directory().refused(partition, address);
-        if refusal.code == Code::Unavailable {
-            let is_lasting = refusal.reason == ErrorReason::Draining;
-            self.directory().redial(address, is_lasting, self.now());
+        if refusal.reason == ErrorReason::Draining || refusal.reason == ErrorReason::Starting {
+            self.directory().redial(address, self.now());
         }
         // Ignore the leader hint if the node itself cannot reach that leader.
         let reachable = refusal.reason != ErrorReason::Unreachable;

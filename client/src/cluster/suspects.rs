@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Cluster;
+use crate::backoff::Backoff;
 use crate::error::Refusal;
 use crate::limits;
 use crate::status::transport_refusal;
@@ -73,6 +74,13 @@ impl Cluster {
         requests.or_default().subscribe()
     }
 
+    /// Returns whether a worker's stream has to notice its node's silence early. For a worker of all
+    /// partitions, one stream to each leader is enough: its queries wake the others.
+    pub(crate) fn needs_probing(&self, partition: u32, address: &str, is_pinned: bool) -> bool {
+        self.options.follow_leader
+            && (is_pinned || !self.directory().also_leads_lower(partition, address))
+    }
+
     fn suspects(&self) -> MutexGuard<'_, Suspects> {
         self.suspects.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -93,14 +101,20 @@ impl Cluster {
 
     /// Queries one node for as long as there are suspects.
     async fn query_node(self: Arc<Self>, address: Arc<str>) {
-        let (limit, pause_min) = (self.options.answer_timeout, limits::FALLBACK_QUERY_INTERVAL);
+        let limit = self.options.answer_timeout;
+        let (mut pause_min, pause_max) =
+            (limits::FALLBACK_QUERY_INTERVAL, limits::MEMBERS_INTERVAL);
+        let mut backoff = Backoff::new(pause_min, pause_max, self.next_seed());
         while let Some(asked) = self.begin_query(&address) {
             if let Ok(Ok(status)) = timeout(limit, self.status_of(&address, limit)).await
+                && (self.id().is_some() || self.is_meant_cluster(&address, &status))
                 && self.learn_members(&address, &status).is_ok()
             {
                 // Queries take only a small share of a slow link, or of a busy node's time.
                 let took = asked.elapsed();
-                let pause = (4 * took).clamp(pause_min, limits::PING_INTERVAL);
+                let pause = (4 * took).clamp(pause_min, pause_max);
+                // Lasting delays mean load. A longer pause than this would slow a failover.
+                pause_min = (pause_min * 11 / 10).min(limits::STREAM_DOUBT);
                 self.end_query(&address, status);
                 // The second pass finds a suspect that was first asked together with this node.
                 for _ in 0..2 {
@@ -108,9 +122,24 @@ impl Cluster {
                     sleep(pause / 2).await;
                 }
             } else {
-                sleep(pause_min).await;
+                sleep(backoff.next(Some(pause_min))).await;
             }
         }
+    }
+
+    /// Returns whether a query's response may decide the cluster's id. A slow first contact must
+    /// not hand the client to a stray endpoint of another cluster.
+    fn is_meant_cluster(&self, address: &Arc<str>, status: &GetStatusResponse) -> bool {
+        let Suspects {
+            requests, nodes, ..
+        } = &mut *self.suspects();
+        let id = &status.cluster_id;
+        let node = nodes.entry(Arc::clone(address)).or_default();
+        node.status.cluster_id.clone_from(id);
+        let agreeing = nodes.values().filter(|node| node.status.cluster_id == *id);
+        let mut members = status.partitions.iter().flat_map(|it| &it.members);
+        let is_suspect = |address: &str| requests.keys().any(|(_, it)| **it == *address);
+        2 * agreeing.count() > nodes.len() || members.any(|it| is_suspect(&it.client_address))
     }
 
     /// Records the start of a query. Returns `None` if none is needed any more.

@@ -104,6 +104,7 @@ impl PartitionWorker {
     /// Works until the worker has left the group, or is refused for good.
     pub(super) async fn run(mut self) -> Result<(), CallError> {
         let mut stopping = self.shared.stopping.subscribe();
+        let mut leader_reports = self.shared.client.cluster().leader_reports();
         let mut timer = std::pin::pin!(sleep_until(Instant::now()));
         loop {
             let wake_at = self.attend_to_time()?;
@@ -140,6 +141,7 @@ impl PartitionWorker {
                     None => self.lose_line(transport_refusal("the node closed the stream"))?,
                 },
                 _ = stopping.changed() => {}
+                _ = leader_reports.changed() => {}
             }
             self.flush();
         }
@@ -195,6 +197,12 @@ impl PartitionWorker {
     /// moment at which something can be due.
     fn attend_to_time(&mut self) -> Result<Instant, CallError> {
         let now = Instant::now();
+        let (cluster, is_pinned) = (
+            self.shared.client.cluster(),
+            self.shared.client.pin().is_some(),
+        );
+        let is_probing = (self.stream.as_ref())
+            .is_some_and(|it| cluster.needs_probing(self.partition, &it.address, is_pinned));
         if self.lease_end.borrow().is_some_and(|end| end <= now) {
             self.lose_lease();
         }
@@ -206,11 +214,9 @@ impl PartitionWorker {
         {
             self.lose_line(transport_refusal("the node did not respond in time"))?;
         }
-        if self
-            .stream
-            .as_ref()
-            .is_some_and(|stream| stream.is_attached && stream.renewal_due(self.lease) <= now)
-        {
+        if self.stream.as_ref().is_some_and(|stream| {
+            stream.is_attached && stream.renewal_due(self.lease, is_probing) <= now
+        }) {
             self.renew();
         }
         if self.stream.is_none() && self.attach_at <= now {
@@ -219,7 +225,9 @@ impl PartitionWorker {
         let of_line = match &self.stream {
             Some(stream) => [
                 stream.given_up_at(self.lease),
-                stream.is_attached.then(|| stream.renewal_due(self.lease)),
+                stream
+                    .is_attached
+                    .then(|| stream.renewal_due(self.lease, is_probing)),
             ],
             None => [Some(self.attach_at), None],
         };

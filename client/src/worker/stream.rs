@@ -118,8 +118,12 @@ impl WorkerStream {
     }
 
     /// Returns the time of the next renewal.
-    pub(super) fn renewal_due(&self, lease: Duration) -> Instant {
-        self.last_renewal + (lease / 5).min(limits::RENEWAL_INTERVAL)
+    pub(super) fn renewal_due(&self, lease: Duration, is_probing: bool) -> Instant {
+        let interval = match is_probing {
+            true => limits::RENEWAL_INTERVAL,
+            false => limits::RENEWAL_INTERVAL_MAX,
+        };
+        self.last_renewal + (lease / 5).min(interval)
     }
 
     /// Returns the time at which the node is given up, while it owes a response. A node that hangs

@@ -10,7 +10,7 @@ use huntlog_client::{ByteStream, Client, ClientOptions, Dialer, Start, event, pr
 use tokio::net::TcpStream;
 
 use crate::peer::Peers;
-use crate::peer::state::State;
+use crate::peer::state::{State, refuse};
 
 fn options() -> ClientOptions {
     ClientOptions {
@@ -136,4 +136,27 @@ async fn behind_a_balancer_a_drain_leads_to_new_connections() {
     peers.change(|state| (state.draining, state.leader) = (Some(0), Some(1)));
     append_both_ways("during").await;
     assert_eq!(append_both_ways("after").await, [1, 1]);
+}
+
+#[tokio::test]
+async fn a_missing_leader_causes_no_new_connections() {
+    let peers = Peers::start(1);
+    let client = introduced_client(&peers).await;
+    peers.state().faults = vec![Some(refuse("NO_LEADER", true)); 5].into();
+    client.append_keyed("k", note()).await.expect("repeated");
+    assert_eq!(peers.state().connections, 2, "for calls and for the stream");
+}
+
+#[tokio::test]
+async fn a_slow_first_contact_is_not_overtaken_by_another_cluster() {
+    let (own, other) = (Peers::start(1), Peers::start(1));
+    own.change(|state| state.hung = Some(0));
+    let endpoints = [own.addresses(), other.addresses()].concat();
+    let client = Client::connect(endpoints, options()).expect("valid");
+    let (appended, ()) = tokio::join!(client.append_keyed("k", note()), async {
+        other.until(|state| state.asked.get(&0) >= Some(&2)).await;
+        own.change(|state| state.hung = None);
+    });
+    appended.expect("acknowledged");
+    assert_eq!((own.state().log.len(), other.state().log.len()), (1, 0));
 }

@@ -1,5 +1,8 @@
 //! Appending events, and printing their outcomes.
 
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+
 use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
@@ -25,9 +28,11 @@ pub(crate) async fn append_one(
     let is_about_hunt = total == 1 && events[0].player.is_empty();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
-    let result = check_none_rejected(print_outcomes(format, &appended, count)?, total);
+    let rejected = print_outcomes(format, &appended, count, &mut BTreeSet::new())?;
+    let result = check_none_rejected(rejected, total);
     if is_about_hunt
-        && result.is_err()
+        && let Some(Reason::IllegalTransition | Reason::HuntNotRunning | Reason::HuntOver) =
+            appended.outcomes.iter().flatten().find_map(reason_of)
         && let Ok(found) = lookup::hunt(client, &hunt).await
     {
         let state = huntlog_json::hunt_state(found.state);
@@ -55,7 +60,8 @@ pub(crate) async fn append_keyed(
     if appended.duplicate && format == Format::Table {
         output::print_message("duplicate: the events were appended under this key before");
     }
-    check_none_rejected(print_outcomes(format, &appended, count)?, total)
+    let rejected = print_outcomes(format, &appended, count, &mut BTreeSet::new())?;
+    check_none_rejected(rejected, total)
 }
 
 /// Opens the session to append under, in the partition of the first hunt. In other partitions it is
@@ -90,10 +96,14 @@ pub(crate) async fn open(
 }
 
 /// Prints the outcome of each event, and returns the number of rejected ones.
+///
+/// Scripts match the lines, so only a terminal gets a rejection's explanation in its line.
+/// Otherwise it goes to standard error, unless its reason is in `explained` already.
 pub(crate) fn print_outcomes(
     format: Format,
     appended: &Appended,
     partition_count: u32,
+    explained: &mut BTreeSet<Reason>,
 ) -> Result<usize, Failure> {
     if appended.outcomes.is_none() {
         output::print_message(
@@ -112,7 +122,18 @@ pub(crate) fn print_outcomes(
         Format::Table => {
             let label = output::partition_label(appended.partition, partition_count);
             for outcome in outcomes {
-                output::line(&format!("{label}{}", describe(outcome)))?;
+                let line = format!("{label}{}", describe(outcome));
+                match reason_of(outcome) {
+                    Some(reason) if std::io::stdout().is_terminal() => {
+                        output::line(&format!("{line} ({})", explain(reason)))?;
+                    }
+                    Some(reason) if explained.insert(reason) => {
+                        output::line(&line)?;
+                        let code = huntlog_json::reject_reason(reason);
+                        output::print_message(&format!("{code}: {}", explain(reason)));
+                    }
+                    _ => output::line(&line)?,
+                }
             }
         }
     }
@@ -121,7 +142,14 @@ pub(crate) fn print_outcomes(
 
 pub(crate) fn count_rejected(appended: &Appended) -> usize {
     let outcomes = appended.outcomes.iter().flatten();
-    (outcomes.filter(|outcome| matches!(outcome.outcome, Some(Outcome::Rejected(_))))).count()
+    outcomes.filter_map(reason_of).count()
+}
+
+fn reason_of(outcome: &proto::EventOutcome) -> Option<Reason> {
+    match &outcome.outcome {
+        Some(Outcome::Rejected(rejected)) => Some(rejected.reason()),
+        _ => None,
+    }
 }
 
 pub(crate) fn check_none_rejected(rejected: usize, total: usize) -> Result<(), Failure> {
@@ -152,10 +180,9 @@ fn describe(outcome: &proto::EventOutcome) -> String {
                 .until
                 .map(|until| format!(" until {}", format_time(&until)));
             format!(
-                "rejected: {}{} ({})",
+                "rejected: {}{}",
                 huntlog_json::reject_reason(rejected.reason()),
-                until.unwrap_or_default(),
-                explain(rejected.reason())
+                until.unwrap_or_default()
             )
         }
         None => "no outcome".to_owned(),

@@ -15,13 +15,16 @@ pub(crate) fn check_possible(yes: bool, format: Format, remedy: &str) -> Result<
     }
 }
 
-/// Asks only if a person can see the question and answer it, so that scripts need no --yes.
+/// Asks only if standard input, output and error are all terminals. A script that runs at a terminal
+/// and redirects none of them needs --yes.
 pub(crate) async fn ask_at_terminal(
     yes: bool,
     format: Format,
     question: &str,
 ) -> Result<(), Failure> {
-    let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    let is_terminal = std::io::stdin().is_terminal()
+        && std::io::stdout().is_terminal()
+        && std::io::stderr().is_terminal();
     ask(yes || format != Format::Table || !is_terminal, question).await
 }
 

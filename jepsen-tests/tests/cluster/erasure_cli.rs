@@ -98,6 +98,8 @@ async fn a_deletion_spares_the_tracks_of_a_running_hunt_and_finishes_when_repeat
     let client = play(&cluster).await;
     let namesake = "@gps/pier#7";
     offsets_of(&append(&client, vec![created(namesake)]).await);
+    let unrelated = run(&cluster, "hunt release pier nope").await.error;
+    assert_contains!(unrelated, "huntctl: 1 of 1 events rejected");
     let steps = "
         hunt delete pier => 2 give --yes
         hunt delete peir --yes => 3 NOT_FOUND

@@ -44,4 +44,4 @@ pub use outcome::{committed, effect, event_response, events_response, outcome};
 pub use scoreboard::{
     as_of, clue_stats, player_name, points, scoreboard, scoreboard_response, scoreboard_row,
 };
-pub use source::{DefinitionSource, parse_events};
+pub use source::{DefinitionSource, parse_events, parse_events_with_lines};

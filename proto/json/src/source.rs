@@ -19,13 +19,23 @@ use crate::input::{self, LineColumn};
 
 /// Parses events: JSON objects one after the other, indented or not, or arrays of them.
 pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
+    parse_events_with_lines(bytes).map(|(events, _)| events)
+}
+
+/// Like [`parse_events`], but also returns the line on which each event begins, counted from 1.
+pub fn parse_events_with_lines(
+    bytes: &[u8],
+) -> Result<(Vec<proto::Event>, Vec<usize>), ParseError> {
     let text = input::text(bytes)?;
-    let mut events = Vec::new();
+    let (mut events, mut lines, mut previous_start) = (Vec::new(), Vec::new(), 0);
     for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
         let raw = raw.map_err(|error| json_error(text, 0, &error))?;
         let items = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
         for (index, raw) in items.iter().enumerate() {
             let (json, start) = (raw.get(), offset_in(text, raw));
+            let line_breaks = text[previous_start..start].matches('\n').count();
+            lines.push(lines.last().copied().unwrap_or(1) + line_breaks);
+            previous_start = start;
             let Lenient(value) =
                 serde_json::from_str(json).map_err(|error| json_error(text, start, &error))?;
             let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
@@ -40,7 +50,7 @@ pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
             })?);
         }
     }
-    Ok(events)
+    Ok((events, lines))
 }
 
 /// A hunt's definition with the text that it was parsed from, so that errors can name their line.

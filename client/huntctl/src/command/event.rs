@@ -1,10 +1,8 @@
 //! Appending, reading and following events.
 
-use std::path::Path;
-
 use huntlog_client::{Client, Start, StartAll, proto};
 use huntlog_json::time::format_time;
-use huntlog_json::{input, parse_events};
+use huntlog_json::{input, parse_events_with_lines};
 use serde_json::json;
 
 use super::args::{EventCommand, Position};
@@ -32,10 +30,10 @@ pub(crate) async fn run(
             key,
             short_window,
         } => {
-            let events = match event {
-                Some(text) => parse_events(text.as_bytes())?,
-                None => read_events(&file)?,
-            };
+            let (events, lines) = parse_events_with_lines(&match event {
+                Some(text) => text.into_bytes(),
+                None => input::read(&file).map_err(Failure::input(&file))?,
+            })?;
             if events.is_empty() {
                 return Err(Failure::Usage("no event given".to_owned()));
             }
@@ -51,7 +49,7 @@ pub(crate) async fn run(
             if atomic || events.len() == 1 {
                 return append_one(client, format, &session, events, Vec::new()).await;
             }
-            event_file::append(client, format, &session, events).await
+            event_file::append(client, format, &session, events, &lines).await
         }
         EventCommand::Read {
             from,
@@ -204,12 +202,6 @@ async fn read(
         limit = limit.saturating_sub(events);
     }
     Ok(())
-}
-
-/// Reads the events of a file, one per line.
-fn read_events(path: &Path) -> Result<Vec<proto::Event>, Failure> {
-    let bytes = input::read(path).map_err(Failure::input(path))?;
-    Ok(parse_events(&bytes)?)
 }
 
 fn print(

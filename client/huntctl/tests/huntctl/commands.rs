@@ -2,7 +2,7 @@
 //! invariants of `docs/internals/invariants.md` that the tests cover.
 
 use std::fs::File;
-use std::io::Write as _;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::fd::FromRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -527,8 +527,6 @@ async fn exit_codes_distinguish_usage_refused_and_unavailable() {
         );
         assert!(!output.stderr.is_empty(), "{arguments:?}");
     }
-    let told = stdout(&huntctl(&peers, &["hunt", "start", "none"]).await);
-    assert_eq!(told, "rejected: hunt_unknown (there is no such hunt)\n");
     peers.kill(0);
     for arguments in [
         &["--timeout", "300ms", "hunt", "list"][..],
@@ -569,7 +567,7 @@ async fn an_oversized_event_does_not_hide_earlier_outcomes() {
     let (told, error) = (stdout(&output), stderr(&output));
     assert_eq!(told.lines().count(), 1, "{told}\n{error}");
     assert_eq!(code(&output), 3, "{error}");
-    assert!(error.contains("event 2 of 3"), "{error}");
+    assert!(error.contains("line 2 and all after it"), "{error}");
     assert_eq!(peers.state().received.values().sum::<u64>(), 1);
 }
 
@@ -595,15 +593,12 @@ async fn only_a_window_of_a_file_is_submitted_and_uncertain_events_are_named() {
         .await;
         assert_eq!(code(&output), 4);
         for number in 1..peers.state().log.len() {
-            assert_says(
-                &output,
-                &format!("event {number} of 100: unknown whether applied"),
-            );
+            assert_says(&output, &format!("line {number}: unknown whether applied"));
         }
         let next = window + 1;
         assert_says(
             &output,
-            &format!("event {next} of 100 and all after it were not sent"),
+            &format!("line {next} and all after it were not sent"),
         );
     }
 }
@@ -622,9 +617,55 @@ async fn neither_a_refused_event_nor_a_closed_output_stops_a_file() {
         .spawn()
         .expect("it starts");
     let output = child.wait_with_output().await.expect("it ends");
-    assert_says(&output, "event 2 of 100: not applied");
+    assert_says(&output, "line 2: not applied");
     assert_eq!(code(&output), 3);
     assert_eq!(peers.state().log.len(), 1 + 99);
+}
+
+#[tokio::test]
+async fn unsent_events_are_named_by_their_place_in_the_file() {
+    let event =
+        |text: &str| serde_json::json!({"hunt": "h", "custom": {"type": "t", "text": text}});
+    let (small, large) = (event("x"), event(&"x".repeat(2 << 20)));
+    for (input, place) in [
+        (format!("\n{small}\r\n\n{large}\n"), "line 4"),
+        (format!("{small:#}\n{large:#}"), "line 8"),
+        (format!("{small}\n[{small},{large}]"), "event 2 of line 2"),
+    ] {
+        let peers = Peers::start(1);
+        let output = huntctl_given(
+            &peers,
+            &["event", "append", "--file", "-"],
+            input.as_bytes(),
+        )
+        .await;
+        assert_says(
+            &output,
+            &format!(": {place} and all after it were not sent"),
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_rejection_is_explained_in_its_line_only_at_a_terminal() {
+    let peers = Peers::start(1);
+    let input = r#"{"hunt": "none", "custom": {"type": "t"}}"#.repeat(2);
+    let output = huntctl_given(
+        &peers,
+        &["event", "append", "--file", "-"],
+        input.as_bytes(),
+    )
+    .await;
+    assert_eq!(stdout(&output), "rejected: hunt_unknown\n".repeat(2));
+    assert_eq!(stderr(&output).matches("there is no such hunt").count(), 1);
+
+    let [user, program] = terminal();
+    let mut command = command(&peers, &["hunt", "start", "none"]);
+    command.stderr(program.try_clone().expect("a descriptor"));
+    command.stdout(program).status().await.expect("it runs");
+    let mut line = String::new();
+    BufReader::new(user).read_line(&mut line).expect("readable");
+    assert_eq!(line, "rejected: hunt_unknown (there is no such hunt)\r\n");
 }
 
 /// Returns the user's end and the program's end of a new terminal.
@@ -650,18 +691,22 @@ fn terminal() -> [File; 2] {
 #[tokio::test]
 async fn finish_and_cancel_ask_only_at_a_terminal() {
     for verb in ["finish", "cancel"] {
-        for (typed, flags, sent) in [
-            (Some("\n"), &[][..], 0),
-            (Some("y\n"), &[], 1),
-            (Some("n\n"), &["--yes"], 1),
-            (Some("n\n"), &["-o", "json"], 1),
-            (None, &[], 1),
+        for (typed, flags, is_redirected, sent) in [
+            (Some("\n"), &[][..], false, 0),
+            (Some("y\n"), &[], false, 1),
+            (Some("n\n"), &["--yes"], false, 1),
+            (Some("n\n"), &["-o", "json"], false, 1),
+            (Some("n\n"), &[], true, 1),
+            (None, &[], false, 1),
         ] {
             let peers = Peers::start(1);
             let mut command = command(&peers, &["hunt", verb, "h"]);
             command.args(flags).stdout(Stdio::null());
             let [mut user, program] = terminal();
             command.stderr(program.try_clone().expect("a descriptor"));
+            if !is_redirected {
+                command.stdout(program.try_clone().expect("a descriptor"));
+            }
             if let Some(typed) = typed {
                 user.write_all(typed.as_bytes()).expect("writable");
                 command.stdin(program);

@@ -19,8 +19,10 @@ pub(crate) const FAILING_EVENTS_MAX: usize = 65_536;
 pub(crate) const INVALID_RETRIES_MAX: u32 = 2;
 /// The requests in flight to an endpoint that has not responded yet.
 pub(crate) const FIRST_CONCURRENCY: u32 = 4;
-/// The successes for each rise of the concurrency after a failure. A rise can cost two repeats.
+/// The successes for each rise of the concurrency after a failure.
 pub(crate) const SUCCESSES_TO_RISE: u32 = 16;
+/// The failures before the next rise that lower the concurrency. A rise can cost that many.
+pub(crate) const FAILURES_TO_FALL: u32 = 3;
 /// The longest `Retry-After` that counts as pacing. A longer one opens the circuit.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_mins(1);
 pub(crate) const SLACK_INTERVAL: Duration = Duration::from_secs(1);

@@ -33,6 +33,8 @@ struct State {
     successes: u32,
     /// The failures since the last success or decrease.
     failures: u32,
+    /// The failures under load among those `successes`, whether in a row or not.
+    scattered_failures: u32,
     lowered_at: Option<Instant>,
     /// The duration of the last request that had none ahead of it.
     unloaded_latency: Duration,
@@ -44,6 +46,8 @@ pub(super) struct Permit<'a> {
     throttle: &'a Throttle,
     /// The requests in flight at the start, this one included.
     load: u32,
+    /// The concurrency at the start. It can double before a failure shows that it was too high.
+    concurrency: u32,
     started: Instant,
 }
 
@@ -76,6 +80,7 @@ impl Throttle {
                     return Permit {
                         throttle: self,
                         load: state.in_flight,
+                        concurrency: state.concurrency,
                         started,
                     };
                 }
@@ -104,7 +109,7 @@ impl Throttle {
 impl State {
     fn lower_to(&mut self, concurrency: u32) {
         self.concurrency = concurrency;
-        (self.successes, self.failures) = (0, 0);
+        (self.successes, self.failures, self.scattered_failures) = (0, 0, 0);
         self.lowered_at = Some(Instant::now());
     }
 }
@@ -122,8 +127,11 @@ impl Permit<'_> {
         // Light traffic does not show that the receiver would take a burst.
         if is_quick && 2 * self.load > state.concurrency {
             state.successes += 1;
-            if state.lowered_at.is_none() || state.successes >= limits::SUCCESSES_TO_RISE {
-                state.successes = 0;
+            let is_due = state.successes >= limits::SUCCESSES_TO_RISE;
+            if is_due {
+                (state.successes, state.scattered_failures) = (0, 0);
+            }
+            if is_due || (state.lowered_at.is_none() && state.scattered_failures == 0) {
                 state.concurrency = (state.concurrency + 1).min(self.throttle.concurrency_max);
             }
         }
@@ -133,11 +141,20 @@ impl Permit<'_> {
     /// concurrency, once for requests that fail together. Receivers also fail at random.
     pub(super) fn note_failure(&self) {
         let mut state = self.throttle.state.lock();
-        let is_counted = self.load > 1 && state.lowered_at < Some(self.started);
+        // Requests that start later can reach the receiver first.
+        let load = self.load.max(state.in_flight);
+        let is_counted = load > 1 && state.lowered_at < Some(self.started);
         state.failures += u32::from(is_counted);
+        state.scattered_failures += u32::from(is_counted && 2 * load > self.concurrency);
         if is_counted && (state.failures > 1 || self.started.elapsed() >= self.throttle.timeout) {
-            let half = state.concurrency.div_ceil(2);
-            state.lower_to(half);
+            state.lower_to(self.concurrency.div_ceil(2));
+        } else if state.scattered_failures >= limits::FAILURES_TO_FALL {
+            // With only one request too many, successes can separate all the failures.
+            let lower = match state.lowered_at {
+                Some(_) => self.concurrency - 1,
+                None => self.concurrency.div_ceil(2),
+            };
+            state.lower_to(lower);
         }
     }
 }
@@ -213,6 +230,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_gateway_whose_refusals_alternate_with_successes_gets_few_repeats() {
+        for places in [1, 2, 3] {
+            let places = tokio::sync::Semaphore::new(places);
+            // A refusal takes as long as a success, so each round trip has both.
+            let receiver = async || {
+                let place = places.try_acquire();
+                sleep(SECOND).await;
+                place.is_ok()
+            };
+            let requests = drain(&Throttle::new(&endpoint("")), receiver).await;
+            assert!((301..=360).contains(&requests), "{places:?}: {requests}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_healthy_receiver_gets_the_full_concurrency_even_if_it_is_slow() {
         for latency in [SECOND / 100, 8 * SECOND] {
             let throttle = Throttle::new(&endpoint("concurrency = 20"));
@@ -230,6 +262,26 @@ mod tests {
         };
         assert_eq!(drain(&throttle, receiver).await, 315);
         assert_eq!(throttle.state.lock().concurrency, 20);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn successes_do_not_hide_the_failures_of_the_first_round_trip() {
+        for (responses, concurrency) in [("FFSS", 2), ("SSFF", 2), ("FSFS", 4)] {
+            let throttle = Throttle::new(&endpoint(""));
+            let permits = join_all((0..4).map(|_| throttle.acquire(false))).await;
+            let (mut accepted, mut refused) = (vec![2, 3], vec![0, 1]);
+            for response in responses.chars() {
+                match response {
+                    'S' => permits[accepted.pop().expect("two")].note_success(),
+                    _ => permits[refused.pop().expect("two")].note_failure(),
+                }
+            }
+            assert_eq!(
+                throttle.state.lock().concurrency,
+                concurrency,
+                "{responses}"
+            );
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -18,6 +18,10 @@ impl History {
                 (Op::Claim(op), Kind::Invoke) if !claimed.insert((&op.key, &op.player)) => {
                     claimed_again.insert((&op.key, &op.player));
                 }
+                // The checkers already allow another claim after one that has failed.
+                (Op::Claim(op), Kind::Fail) => {
+                    claimed.remove(&(&op.key, &op.player));
+                }
                 _ => {}
             }
         }
@@ -25,7 +29,9 @@ impl History {
             Op::Append(op) | Op::Resend(op) => {
                 self.unmarked_fails.contains(&event.index) && resent.contains(&(&op.key, op.v))
             }
-            Op::Claim(op) => claimed_again.contains(&(&op.key, &op.player)),
+            Op::Claim(op) if event.kind == Kind::Ok => {
+                claimed_again.contains(&(&op.key, &op.player))
+            }
             _ => false,
         };
         let retried = self.events.iter().filter(is_retried);

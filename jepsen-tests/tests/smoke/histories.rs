@@ -99,7 +99,7 @@ fn a_recorded_retry_of_a_claim_is_refused() {
         let request = json!({"key": "t", "player": player});
         ("claim", end, request, json!({"won": won}))
     };
-    let operations = [
+    let mut operations = [
         claim("ann", "info", true),
         claim("bob", "ok", false),
         claim("ann", "ok", true),
@@ -107,6 +107,10 @@ fn a_recorded_retry_of_a_claim_is_refused() {
     ];
     assert_check(&one_after_another(&operations), 2, "all retries");
     assert_check(&one_after_another(&operations[1..]), 1, "I8");
+    operations[0] = claim("ann", "fail", true);
+    assert_check(&one_after_another(&operations), 1, "I8");
+    operations[2] = claim("ann", "fail", true);
+    assert_check(&one_after_another(&operations), 1, "all had failed");
 }
 
 #[test]

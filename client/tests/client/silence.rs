@@ -150,13 +150,13 @@ async fn a_missing_leader_causes_no_new_connections() {
 #[tokio::test]
 async fn a_slow_first_contact_is_not_overtaken_by_another_cluster() {
     let (own, other) = (Peers::start(1), Peers::start(1));
+    other.change(|state| state.cluster_id = "d".repeat(32));
     own.change(|state| state.hung = Some(0));
     let endpoints = [own.addresses(), other.addresses()].concat();
     let client = Client::connect(endpoints, options()).expect("valid");
-    let (appended, ()) = tokio::join!(client.append_keyed("k", note()), async {
+    let (status, ()) = tokio::join!(client.status(), async {
         other.until(|state| state.asked.get(&0) >= Some(&2)).await;
         own.change(|state| state.hung = None);
     });
-    appended.expect("acknowledged");
-    assert_eq!((own.state().log.len(), other.state().log.len()), (1, 0));
+    assert_eq!(status.expect("responds").cluster_id, own.state().cluster_id);
 }

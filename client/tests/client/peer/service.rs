@@ -579,7 +579,7 @@ impl proto::admin_service_server::AdminService for Service {
         Ok(Response::new(proto::GetStatusResponse {
             node_id: self.index as u64 + 1,
             node_uuid: format!("{:032x}", self.index + 1),
-            cluster_id: "c".repeat(32),
+            cluster_id: state.cluster_id.clone(),
             // Only the watch reports the leaders of the other partitions.
             partitions: vec![partition],
             partition_count: state.original_partitions(),

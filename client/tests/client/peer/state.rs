@@ -77,6 +77,7 @@ pub(crate) struct State {
     pub subscriptions: Vec<(usize, bool)>,
     pub leader: Option<usize>,
     pub term: u64,
+    pub cluster_id: String,
     /// The node of each `WatchCluster` call so far.
     pub watches: Vec<usize>,
     pub log: Vec<proto::CommittedEvent>,
@@ -132,6 +133,7 @@ impl State {
             subscriptions: Vec::new(),
             leader: Some(0),
             term: 0,
+            cluster_id: "c".repeat(32),
             watches: Vec::new(),
             homes: HashMap::new(),
             log: Vec::new(),

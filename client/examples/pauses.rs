@@ -1,4 +1,4 @@
-//! The callers of `scripts/failover`. Each kind of call has a client of its own, and prints its name
+//! The callers of `scripts/measure/failover`. Each kind of call has a client of its own, and prints its name
 //! after each result. The arguments are a new hunt's id and the endpoints, the leader first.
 #![allow(clippy::print_stdout)]
 

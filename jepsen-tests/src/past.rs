@@ -291,11 +291,33 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             clues: vec![clue],
             ..Default::default()
         };
-        if !has_events {
+        if !has_events
+            && !(self.attempts.len().is_multiple_of(2) && self.amend_by_leader(&changes).await?)
+        {
             self.bring_about(Change::Changes(changes), 0).await?;
         }
         self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))
             .await
+    }
+
+    /// Lets the leader append an amendment. Returns `false` if it has not completed it.
+    async fn amend_by_leader(&self, changes: &proto::Changes) -> Result<bool, Stop> {
+        let mut request = proto::AmendRequest {
+            what_if: Some(proto::WhatIfRequest {
+                hunt: self.hunt.to_owned(),
+                change: Some(Change::Changes(changes.clone())),
+                ..Default::default()
+            }),
+            session: "historian-amends".to_owned(),
+            ..Default::default()
+        };
+        request.confirmation = match self.client.amend(request.clone(), |_| {}).await {
+            Err(CallError::Refused(refusal)) if refusal.code == tonic::Code::Unimplemented => {
+                return Ok(false);
+            }
+            preview => preview?.confirmation,
+        };
+        Ok(self.client.amend(request, |_| {}).await?.complete)
     }
 
     /// Appends the events of a what-if, and returns whether it has any.

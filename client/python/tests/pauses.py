@@ -125,7 +125,7 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--failure", choices=FAILURES, action="append")
-    parser.add_argument("--program", help="measure its callers instead; see scripts/failover")
+    parser.add_argument("--program", help="measure its callers; see scripts/measure/failover")
     options = parser.parse_args()
     start = partial(start_program, program=options.program) if options.program else start_callers
     logging.basicConfig(level=logging.ERROR)

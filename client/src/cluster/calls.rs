@@ -55,7 +55,7 @@ impl Cluster {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let mut deadline = self.now() + timeout;
-        let (mut replaying, mut replayed_ppm) = (None, 0);
+        let (mut replaying, mut replay) = (None, ReplayProgress::default());
         let mut backoff = self.backoff();
         let mut attempts = 0;
         let mut earlier = EarlierFailures::default();
@@ -112,7 +112,7 @@ impl Cluster {
 
             // Only this node can continue its replay. The timeout counts from the last progress.
             if let Some(ppm) = refusal.number("progress_ppm")
-                && ppm > std::mem::replace(&mut replayed_ppm, ppm)
+                && replay.goes_on(ppm)
             {
                 self.report_replay(ppm);
                 (replaying, deadline) = (Some(address.clone()), self.now() + timeout);
@@ -152,6 +152,23 @@ impl Cluster {
             };
             let _ = tokio::time::timeout(delay, elected).await;
         }
+    }
+}
+
+/// The reports without progress that a replay may have. A what-if of a past moment counts from 0 twice.
+const REPLAY_SETBACKS_MAX: u32 = 3;
+
+#[derive(Default)]
+struct ReplayProgress {
+    ppm: u64,
+    setbacks: u32,
+}
+
+impl ReplayProgress {
+    fn goes_on(&mut self, ppm: u64) -> bool {
+        self.setbacks += u32::from(ppm <= self.ppm);
+        self.ppm = ppm;
+        self.setbacks <= REPLAY_SETBACKS_MAX
     }
 }
 

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use huntlog_proto::keepalive::Activity;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
+use huntlog_proto::v1::amendment_service_client::AmendmentServiceClient;
 use huntlog_proto::v1::debug_service_client::DebugServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::group_service_client::GroupServiceClient;
-use huntlog_proto::v1::amendment_service_client::AmendmentServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
 use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER, RECEIPTS_HEADER, keepalive, resolver};
 use tonic::Request;

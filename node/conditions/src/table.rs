@@ -527,7 +527,7 @@ conditions! {
         impact: "Anyone who reaches its ports can read and change everything.",
         next_step: "Keep the network private, or turn TLS on by two rolling \
             restarts. Make the certificates of all nodes with one command.",
-        command: "huntctl cert init --node 1=HOST1 --node 2=HOST2 --node 3=HOST3",
+        command: "huntctl cert init --node 1=HOST1,SHARED_NAME --node 2=HOST2,SHARED_NAME --node 3=HOST3,SHARED_NAME",
     }
     TlsPermissive = "tls_permissive", Warning as Warning {
         meaning: "A node accepts plaintext connections as well as TLS",

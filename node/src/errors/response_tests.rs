@@ -129,7 +129,7 @@ fn errors_of_reads() -> Vec<ApiError> {
     use ApiError as E;
     let bounds = Bounds { changes_max: 5, state_bytes_max: 7 };
     vec![
-        E::NoLeader, E::Deadline, E::Stalled { next_offset: 42 },
+        E::NoLeader, E::Deadline, E::ReplayUnfinished { progress_ppm: 420_000 }, E::Stalled { next_offset: 42 },
         E::BeyondEnd { asked: 9, end: 5 }, E::Behind { asked: 9, end: 5 },
         E::HuntUnknown("h".into()), E::PlayerUnknown { hunt: "h".into(), player: "p".into() },
         E::ReadIndex(ReadIndexError::NoLeader), E::ReadIndex(ReadIndexError::Stopping),
@@ -156,7 +156,11 @@ fn details_of(
     let retry = status.get_details_retry_info();
     let fields = status.get_details_bad_request();
     let fields = fields.map(|it| it.field_violations).unwrap_or_default();
-    (info, retry.and_then(|it| it.retry_delay), fields)
+    let delay = retry.and_then(|retry| retry.retry_delay);
+    let pushback = status.metadata().get("grpc-retry-pushback-ms");
+    let pushback = pushback.and_then(|value| value.to_str().ok()?.parse().ok());
+    assert_eq!(pushback.map(Duration::from_millis), delay);
+    (info, delay, fields)
 }
 
 #[test]

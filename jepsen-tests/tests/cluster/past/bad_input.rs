@@ -150,7 +150,7 @@ pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
     let freeze = event::of_kind(
         "large",
         "",
-        huntlog_client::proto::event::Kind::ScoreboardFrozen(Default::default()),
+        proto::event::Kind::ScoreboardFrozen(Default::default()),
     );
     append(client, vec![event::hunt_started("large"), freeze]).await;
     for player in ["late", "last"] {

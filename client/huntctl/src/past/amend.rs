@@ -199,7 +199,7 @@ impl Amendment<'_> {
     }
 
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
-    /// confirmed again unless they are the same.
+    /// confirmed again unless they and the definition are the same.
     async fn append_all(&self, appended: &mut u64) -> Result<proto::WhatIfResponse, Failure> {
         let (client, request, hunt) = (self.client, &self.request, &self.request.hunt);
         let (mut producer, mut confirmed, mut conflicts) = (None, None, 0);
@@ -241,7 +241,11 @@ impl Amendment<'_> {
                     "this change cannot be made by appending events: {caveats}"
                 )));
             }
-            let proposed = Some((response.events.clone(), response.caveats.clone()));
+            let proposed = Some((
+                response.events.clone(),
+                response.caveats.clone(),
+                confirmation.clone(),
+            ));
             if proposed != confirmed {
                 if self.format == Format::Table {
                     print(&response)?;

@@ -1,6 +1,6 @@
 //! `hunt whatif`: its request, and its response as tables or JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, event::Kind, what_if_request::Change};
@@ -209,6 +209,19 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Counts the revoked solves that are not credited again, as a solve that moves is.
+fn count_lost_solves(events: &[proto::Event]) -> usize {
+    let mut lost = BTreeSet::new();
+    for event in events {
+        match &event.kind {
+            Some(Kind::ClueRevoked(revoked)) => lost.insert((&event.player, &revoked.clue)),
+            Some(Kind::ClueCredited(credited)) => lost.remove(&(&event.player, &credited.clue)),
+            _ => continue,
+        };
+    }
+    lost.len()
+}
+
 fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     if !response.changed_keys.is_empty() {
         output::line(&format!("changes: {}", response.changed_keys.join(", ")))?;
@@ -291,7 +304,7 @@ fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
             format_time(&end)
         )]);
     }
-    if let Some(count) = kinds.get("clue_revoked") {
+    if let count @ 1.. = count_lost_solves(&response.events) {
         output::warn(&[format!(
             "this takes {} away",
             output::counted(count, "solve")

@@ -649,7 +649,7 @@ async fn unsent_events_are_named_by_their_place_in_the_file() {
 #[tokio::test]
 async fn a_rejection_is_explained_in_its_line_only_at_a_terminal() {
     let peers = Peers::start(1);
-    let input = r#"{"hunt": "none", "custom": {"type": "t"}}"#.repeat(2);
+    let input = r#"{"hunt": "none", "hunt_started": {}}"#.repeat(2);
     let output = huntctl_given(
         &peers,
         &["event", "append", "--file", "-"],

@@ -1,4 +1,5 @@
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -42,3 +43,20 @@ def test_clients_are_told_the_cut(tmp_path):
             assert forked(new.read, start=lost).cuts[0].offset == 1
             with pytest.raises(huntlog.Error, match="WRONG_CLUSTER"):
                 new.read(start="0:1@other")
+
+
+def test_a_frozen_node_does_not_hide_a_restore(tmp_path):
+    with Nodes(tmp_path, 3) as nodes:
+        leader = nodes.leaders()[0]
+        with huntlog.Client([nodes.addresses[leader]], timeout=30) as client:
+            created = events.hunt_created("pier", {"clues": [{"id": "a", "answers": ["b"]}]})
+            client.append(created, key="create")
+            nodes.ctl("backup", "backup")
+            for number in nodes.addresses:
+                nodes.kill(number)
+                shutil.rmtree(tmp_path / f"data{number}")
+            restore = [BINARIES / "huntlog-node", "restore", "--from=backup", "--config=node1.toml"]
+            subprocess.run(restore, cwd=tmp_path, check=True, capture_output=True)
+            nodes.heal()
+            nodes.signal(signal.SIGSTOP, leader)
+            forked(client.hunt, "pier")

@@ -322,6 +322,8 @@ class Cluster:
             if advice and not self.id:
                 failure = NotApplied(f"{advice[0]} ({error.message})", "TLS_REFUSED")
             node.refusal = failure.reason
+            # Calls have to try this node too, or a silent one would keep the news from them.
+            node.has_responded |= failure.reason == "HISTORY_FORKED"
             if failure.reason in ("TLS_REFUSED", "WRONG_CLUSTER"):
                 failure.transient = any(it.refusal != node.refusal for it in self._nodes.values())
             # The node may have moved, so this is final only once its name has been resolved again.

@@ -125,4 +125,6 @@ def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:
 
 def timed_out(timeout: float, last: Error | None) -> Error:
     cause = f"; the last attempt failed with {last}" if last else ""
+    # That holds only for the last attempt.
+    cause = cause.replace("; nothing was applied", "")
     return Error(f"no result within {round(timeout, 3):g} s{cause}", "DEADLINE", transient=True)

@@ -815,7 +815,7 @@ pub(crate) const CHECKPOINTS_MIN: usize = FOLDS_MAX + 1;
 pub(crate) const KEPT_WHAT_IFS_MAX: usize = 2;
 /// The time for which a what-if is kept, and so for which an organiser can confirm it without a new replay.
 pub(crate) const KEPT_WHAT_IF_LIFETIME: Duration = Duration::from_mins(10);
-/// The events in each batch of an amendment that is too large for one. Appends wait for each batch.
+/// The events in each batch of an amendment during play, or of a large one. Appends wait for each batch.
 pub(crate) const AMENDMENT_BATCH_EVENTS: usize = 1_024;
 /// The longest time for which appends are held while an amendment's next batch is computed.
 pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(1);

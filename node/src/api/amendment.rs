@@ -157,6 +157,18 @@ impl Amendment {
         }
     }
 
+    /// A single batch is atomic for readers. But if people are playing, a large one makes them wait too long.
+    fn batch_size(&self, what_if: &v1::WhatIfResponse) -> usize {
+        let machine = self.partition.replica().machine();
+        let hunt = find_hunt(machine.view(), &self.what_if.hunt);
+        let is_quiet = hunt.is_some_and(|hunt| hunt.state_revision() == what_if.state_revision);
+        if is_quiet && what_if.event_count <= AMENDMENT_EVENTS_MAX as u64 {
+            AMENDMENT_EVENTS_MAX
+        } else {
+            limits::AMENDMENT_BATCH_EVENTS
+        }
+    }
+
     /// Appends the batches, and returns whether the amendment is complete.
     async fn append_all(
         self: &Arc<Self>,
@@ -186,11 +198,7 @@ impl Amendment {
             sequence: session.last_sequence + 1,
             ..Default::default()
         };
-        let size = if what_if.event_count <= AMENDMENT_EVENTS_MAX as u64 {
-            AMENDMENT_EVENTS_MAX
-        } else {
-            limits::AMENDMENT_BATCH_EVENTS
-        };
+        let size = self.batch_size(what_if);
 
         let end = batch.sequence + 2 * what_if.event_count / size as u64 + EXTRA_BATCHES;
         while batch.sequence < end {

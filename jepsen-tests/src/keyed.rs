@@ -103,9 +103,9 @@ impl KeyedAppender {
         let key = format!("{}{}", self.prefix, batch.idempotency_key);
         let response = if batch.expects_empty_hunt {
             let expected = vec![event::expect_no_event(&batch.hunt)];
-            client.append_keyed_expecting(&*key, events, expected).await
+            client.append_keyed_expecting(&key, events, expected).await
         } else {
-            client.append_keyed(&*key, events).await
+            client.append_keyed(&key, events).await
         };
         let is_full = |refusal: &Refusal| refusal.reason == ErrorReason::KeysFull;
         match &response {

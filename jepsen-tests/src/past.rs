@@ -291,9 +291,9 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             clues: vec![clue],
             ..Default::default()
         };
-        if !has_events
-            && !(self.attempts.len().is_multiple_of(2) && self.amend_by_leader(&changes).await?)
-        {
+        let asks_leader = self.attempts.len().is_multiple_of(2);
+        let is_amended = has_events || asks_leader && self.amend_by_leader(&changes).await?;
+        if !is_amended {
             self.bring_about(Change::Changes(changes), 0).await?;
         }
         self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))

@@ -146,7 +146,7 @@ pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
         };
         append(client, (first..first + 4_000).map(register).collect()).await;
     }
-    // A freeze doubles the state. The fold measures it at the next checkpoint.
+    // A freeze doubles the state.
     let freeze = event::of_kind(
         "large",
         "",

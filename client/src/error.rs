@@ -264,7 +264,8 @@ pub enum AppendError {
         cause: Cause,
     },
     /// The batch may have been applied, or may yet be. Submitting its events again could
-    /// apply them twice. A batch with an idempotency key can simply be repeated with that key.
+    /// apply them twice. A batch with an idempotency key can be repeated with that key, but only
+    /// within the key's window: 24 hours by default, or ten minutes.
     ///
     /// If a pinned producer sent it with [`append_at`](crate::Producer::append_at), reopen the pinned
     /// session, and check its [`last_sequence`](crate::Producer::last_sequence). Otherwise that

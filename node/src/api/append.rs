@@ -132,11 +132,13 @@ pub(super) fn batch_to_propose(
         bytes,
     )?;
     let (identity, is_keyed) = (&caller.identity.name, !batch.idempotency_key.is_empty());
+    // A keyed batch has no session, so that field carries a name derived from the caller and the key.
     if is_keyed {
         batch.session = key_session(identity, &batch.idempotency_key);
     }
     let window = key_window(&batch);
-    // A new leader's level can lag, and a key needs a level that has the checks.
+    // Old feature levels do not normalise ids. A keyed batch needs a level that does, so it is
+    // checked even if a new leader has not applied that level yet.
     let has_checks = is_keyed || partition.level() >= LEVEL_INPUT_CHECKS;
     let command = match !has_checks || is_settled(&batch) {
         true => batch_command(batch),

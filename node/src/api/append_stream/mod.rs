@@ -163,6 +163,7 @@ where
         }
     }
 
+    /// Whether several partitions share this stream's capacity.
     fn is_shared(&self) -> bool {
         self.queues.len() > 1
     }

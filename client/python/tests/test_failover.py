@@ -72,6 +72,22 @@ def test_first_call_leaves_silent_endpoints(nodes, hunt):
     asyncio.run(call([nodes.addresses[1], nodes.addresses[2]]))
 
 
+def test_first_append_goes_to_the_leader(nodes, new_hunt, monkeypatch):
+    hunt, used, send = new_hunt(1), [], _cluster.Cluster.send
+
+    def note_node(cluster, node, *rest):
+        used.append(node.id)
+        return send(cluster, node, *rest)
+
+    monkeypatch.setattr(_cluster.Cluster, "send", note_node)
+    monkeypatch.setattr(_limits, "WATCH_AFTER", 200)
+    leader, endpoints = leader_first(nodes, 1)
+    with huntlog.Client(endpoints[::-1]) as client:
+        client.append(events.custom(hunt, "note"), key=hunt)
+    # A busy machine can cause real elections.
+    assert used[-1] in (leader, nodes.leaders()[1])
+
+
 def test_slow_first_contact_does_not_adopt_another_cluster(nodes, hunt, tmp_path):
     with (
         Nodes(tmp_path, 1) as other,

@@ -80,6 +80,8 @@ class Cluster:
         self._names: dict[str, Name] = {}
         self._nodes = {address: self._new_node(address) for address in config.endpoints}
         self._preferred: dict[int, Node] = {}
+        # The leaders that the first node has named, until each partition's first call.
+        self._first_leaders: dict[int, int] = {}
         self.id = ""
         # The number of partitions outside pools, and of all. Pools are only ever added.
         self.original = self.total = 0
@@ -334,7 +336,18 @@ class Cluster:
             raise failure from None
         node.refusal, node.foreign_since = "", math.inf
         node.has_responded = node.is_reachable = True
+        if takes_any and (leader_id := self._first_leaders.pop(partition, 0)) not in (0, node.id):
+            await self._prefer(partition, leader_id)
+            return await self.connect(partition, timeout)
         return node
+
+    async def _prefer(self, partition: int, leader_id: int) -> None:
+        """Gives the leader a moment to connect, since a follower may be unable to reach it."""
+        leader = self._nodes.get(self._addresses.get(leader_id, ""))
+        if leader and leader.avoided_until <= time.monotonic():
+            self._preferred.setdefault(partition, leader)
+            if connecting := self._explore([leader]):
+                await asyncio.wait(connecting, timeout=limits.WATCH_AFTER)
 
     async def _reconnect(self, node: Node) -> None:
         self._retire(node)
@@ -394,6 +407,8 @@ class Cluster:
         node.id, node.has_led = status.node_id, set()
         node.avoided_until = min(node.avoided_until, node.turn)  # It is back, and may lead again.
         note_report(node, status.partitions)
+        if self.config.follow_leader and not self.total:
+            self._first_leaders = {it.partition: it.leader_id for it in status.partitions}
         self._learn_layout(status)
 
     def _learn_layout(self, status: admin.GetStatusResponse) -> None:

@@ -100,8 +100,6 @@ struct Connection {
 
 /// The maximum number of times that the task yields to collect more commands before it sends.
 pub(super) const GATHERINGS_MAX: usize = 4;
-/// The number of sessions that are loaded into the CPU's cache together.
-const PREFETCH_SESSIONS: usize = 64;
 
 impl Connection {
     /// Runs until all producers and the client are gone, and everything they submitted is
@@ -143,16 +141,8 @@ impl Connection {
         for _ in 0..GATHERINGS_MAX {
             tokio::task::yield_now().await;
             let waiting = commands.len();
-            for start in (0..waiting).step_by(PREFETCH_SESSIONS) {
-                let count = PREFETCH_SESSIONS.min(waiting - start);
-                let group: Vec<_> = (0..count)
-                    .filter_map(|_| commands.try_recv().ok())
-                    .collect();
-                self.prefetch(group.iter().filter_map(|command| match command {
-                    Command::Work(id, _) => Some(*id),
-                    _ => None,
-                }));
-                for command in group {
+            for _ in 0..waiting {
+                if let Ok(command) = commands.try_recv() {
                     self.on_command(command);
                 }
             }
@@ -160,16 +150,6 @@ impl Connection {
             if waiting == 0 || self.streams.queued_sessions() == self.sessions.len() {
                 break;
             }
-        }
-    }
-
-    /// Loads sessions into the CPU's cache. With thousands of sessions, each has left the cache before its
-    /// next use. Doing each step for a whole group lets the CPU wait for many loads at once.
-    fn prefetch(&self, ids: impl Iterator<Item = SessionId>) {
-        if self.sessions.len() > PREFETCH_SESSIONS {
-            let ids: Vec<_> = ids.collect();
-            let sessions: Vec<_> = ids.iter().filter_map(|id| self.sessions.get(id)).collect();
-            sessions.into_iter().for_each(OpenSession::prefetch);
         }
     }
 
@@ -253,8 +233,6 @@ impl Connection {
     fn on_pool_event(&mut self, event: PoolEvent) {
         match event {
             PoolEvent::Responses(link, responses) => {
-                let named = responses.iter().flatten();
-                self.prefetch(named.filter_map(|response| self.session_of(response)));
                 for response in responses {
                     match response {
                         Ok(response) if self.streams.is_routed_over(response.partition, link) => {
@@ -336,12 +314,7 @@ impl Connection {
 
     /// Sends as many batches as allowed, round-robin over a partition's sessions.
     fn send_batches(&mut self, partition: u32) {
-        let mut dequeued = 0;
         while let Some(id) = self.streams.dequeue(partition) {
-            if dequeued % PREFETCH_SESSIONS == 0 {
-                self.prefetch(self.streams.queued(partition).take(PREFETCH_SESSIONS));
-            }
-            dequeued += 1;
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };

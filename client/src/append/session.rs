@@ -2,7 +2,6 @@
 //! sequencer, and the callers to be resolved.
 
 use std::collections::VecDeque;
-use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -153,26 +152,6 @@ impl OpenSession {
             flushes: Vec::new(),
             queued: false,
             timer: None,
-        }
-    }
-
-    /// Reads the memory that a request or a response will need, so that it is in the CPU's cache.
-    pub(super) fn prefetch(&self) {
-        let oldest_sent = self.sent.front().map(|sent| sent.bytes);
-        black_box((
-            self.owner.name.bytes().next(),
-            self.owner.name.bytes().last(),
-            oldest_sent,
-            self.timer,
-            self.queued,
-            self.gathering.is_some(),
-            self.flushes.len(),
-        ));
-        if let Some(payload) = self.sequencer.prefetch() {
-            black_box((payload.body.first().copied(), payload.body.last().copied()));
-            if let Callers::Batch(caller) = &payload.callers {
-                black_box(caller.is_closed());
-            }
         }
     }
 

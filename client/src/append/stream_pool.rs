@@ -71,14 +71,6 @@ impl StreamPool {
         route.ready.push_back(id);
     }
 
-    /// Returns a partition's queued sessions, in their order.
-    pub(super) fn queued(&self, partition: u32) -> impl Iterator<Item = SessionId> {
-        self.routes
-            .get(&partition)
-            .into_iter()
-            .flat_map(|route| route.ready.iter().copied())
-    }
-
     pub(super) fn queued_sessions(&self) -> usize {
         self.routes.values().map(|route| route.ready.len()).sum()
     }

@@ -55,15 +55,6 @@ impl Names {
             .copied()
     }
 
-    /// Returns the probable positions of `names`, without comparing any name.
-    pub(crate) fn guess<'n>(&self, names: impl Iterator<Item = &'n str>) -> Vec<u32> {
-        let hashes: Vec<u64> = names.map(|name| self.hasher.hash_one(name)).collect();
-        hashes
-            .into_iter()
-            .filter_map(|hash| self.parts[part(hash)].find(hash, |_| true).copied())
-            .collect()
-    }
-
     /// Indexes the name that is at position `place` in the list. The name must not be in the
     /// index yet.
     pub(crate) fn insert<'n, N>(&mut self, place: u32, name_at: impl Fn(u32) -> &'n N)

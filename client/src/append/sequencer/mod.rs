@@ -322,19 +322,6 @@ impl<P, R> Sequencer<P, R> {
         matches!(self.phase, Phase::Open) && self.pending.is_empty()
     }
 
-    /// Reads the state of the oldest batch, so that it is in the CPU's cache, and returns its payload.
-    pub(super) fn prefetch(&self) -> Option<&P> {
-        std::hint::black_box((
-            self.awaited(),
-            self.wants_opening(),
-            self.cursor,
-            self.resolved.len(),
-        ));
-        let oldest = self.pending.front()?;
-        std::hint::black_box((oldest.sequence, oldest.deadline));
-        oldest.payload.as_ref()
-    }
-
     fn cursor_index(&self) -> usize {
         self.pending
             .partition_point(|batch| batch.sequence < self.cursor)

@@ -27,8 +27,6 @@ use crate::workflow::{self, Step};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
 
 const VALIDATED: &str = "the entry is validated before it is applied";
-/// Fewer sessions than this stay in the CPU's cache anyway.
-const PREFETCH_SESSIONS_MIN: usize = 256;
 
 /// Buffers that are reused for every entry.
 #[derive(Debug, Default)]
@@ -131,7 +129,6 @@ impl<'e> ApplyContext<'_, 'e> {
         self.advance_time();
         self.fire_due();
         self.look_up_hunts();
-        self.prefetch_sessions();
         let commands = self.entry.commands();
         let results = commands.map(|command| self.command(&command)).collect();
         self.write_back();
@@ -243,20 +240,6 @@ impl<'e> ApplyContext<'_, 'e> {
             self.scratch.record.base_revision(touched.revision);
             self.hunts.push(touched);
         }
-    }
-
-    fn prefetch_sessions(&mut self) {
-        if self.view.sessions.len() < PREFETCH_SESSIONS_MIN {
-            return;
-        }
-        let names = self
-            .entry
-            .commands()
-            .filter_map(|command| match command.decode() {
-                Ok(CommandRef::Batch(batch)) if batch.key_owner.is_none() => Some(batch.session),
-                _ => None,
-            });
-        self.sessions().prefetch(names);
     }
 
     fn write_back(&mut self) {

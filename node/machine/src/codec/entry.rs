@@ -314,6 +314,7 @@ impl<'a> EntryRef<'a> {
 
 /// Loads `bytes` into the CPU's cache. An entry has left the cache while it waited for its commit.
 /// Decoding would wait for memory once for each event, since each length leads to the next event.
+/// With batches of 500, this saves the nodes about 4 % of their CPU time (the median of five noisy pairs).
 fn prefetch(bytes: &[u8]) {
     const CACHE_LINE_BYTES: usize = 64;
     std::hint::black_box(

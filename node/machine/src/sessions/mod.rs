@@ -18,7 +18,6 @@ pub(crate) use idempotency::{Key, KeyIndex, KeyTable, Keys, UsedKey, reserve_for
 pub use idempotency::{KeyWindow, key_session};
 pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 
-use std::hint::black_box;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -232,30 +231,6 @@ impl SessionTable<'_> {
         let slot = self.index.names.find(name, |slot| self.sessions.name(slot));
         debug_assert_eq!(slot, self.sessions.by_name.get(name).copied());
         slot
-    }
-
-    /// Loads sessions into the CPU's cache. Finding one session takes several loads that depend on each
-    /// other. Doing each step for all sessions lets the CPU wait for many loads at once.
-    pub(crate) fn prefetch<'n>(&self, names: impl Iterator<Item = &'n str>) {
-        let slots = self.index.names.guess(names);
-        let sessions: Vec<_> = slots
-            .iter()
-            .map(|&slot| &self.sessions.slots[slot as usize])
-            .collect();
-        for session in sessions.into_iter().flatten() {
-            black_box((
-                session.name.bytes().next(),
-                session.name.bytes().last(),
-                session.newest,
-                session.epoch,
-                session.last.log_index,
-            ));
-        }
-        if let Some(earlier) = &self.index.earlier_results {
-            for numbers in slots.iter().filter_map(|&slot| earlier.get(slot as usize)) {
-                black_box((numbers.front().copied(), numbers.back().copied()));
-            }
-        }
     }
 
     /// Advances the idle clock after `elapsed_ms` of log time, and forgets sessions that

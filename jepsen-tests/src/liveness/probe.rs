@@ -76,7 +76,8 @@ struct Node {
     id: u64,
     /// A client that uses only this node.
     alone: Client,
-    /// A client that knows all nodes, and tries this one first.
+    /// A client that knows all nodes, and tries this one first. It does not look for the leader,
+    /// which would hide a node that fails to end its subscriptions.
     subscriber: Client,
     subscription: Subscription,
 }
@@ -119,10 +120,10 @@ impl Probe {
         hunt: String,
         mut options: impl FnMut() -> ClientOptions,
     ) -> Result<Self, String> {
-        let mut connect = |first: usize, count: usize| {
+        let mut connect = |first: usize, count: usize, follow_leader: bool| {
             let options = ClientOptions {
                 timeout: CLIENT_TIMEOUT,
-                follow_leader: count == nodes.len(),
+                follow_leader,
                 ..options()
             };
             let partition = options.partition;
@@ -130,13 +131,13 @@ impl Probe {
             let client = Client::connect(known.map(|(_, address)| address), options);
             client.expect("valid addresses and options").at(partition)
         };
-        let client = connect(0, nodes.len());
+        let client = connect(0, nodes.len(), true);
         let mut of_nodes = Vec::new();
         for (at, (id, _)) in nodes.iter().enumerate() {
-            let subscriber = connect(at, nodes.len());
+            let subscriber = connect(at, nodes.len(), false);
             of_nodes.push(Node {
                 id: *id,
-                alone: connect(at, 1),
+                alone: connect(at, 1, false),
                 subscription: subscribe(&subscriber, &hunt),
                 subscriber,
             });

@@ -12,6 +12,7 @@ mod v0_1;
 mod v0_10;
 mod v0_11;
 mod v0_12;
+mod v0_13;
 mod v0_2;
 mod v0_3;
 mod v0_4;

@@ -120,15 +120,23 @@ proptest! {
     fn a_snapshot_replaces_deleted_history_in_a_fold(before in any_latest_entries(), after in any_latest_entries()) {
         let mut game = Game::new(LATEST_LEVEL, definition()).play(&before);
         let (first_index, snapshot) = (game.replica.log.len() as u64, game.snapshot());
+        let mut truths = vec![truth(&game)];
         game.append(1, vec![create("third", plain_definition()), custom(HUNT, b"")]);
-        let truths = play(&mut game, &after, usize::MAX);
+        truths.extend(play(&mut game, &after, usize::MAX));
 
         let mut restored = Machine::restore(&snapshot[..], Limits::default()).unwrap();
         game.replica.replay_into(&mut restored);
         prop_assert_eq!(restored.view().state_hash(), game.replica.machine.view().state_hash());
 
         let shelf = Shelf { first_index, snapshots: [(first_index, snapshot)].into(), ..Shelf::of(&game.replica) };
-        check(&shelf, &truths, (0..truths.len()).rev());
+        check(&shelf, &truths, (1..truths.len()).rev());
+        // A finished hunt rejects the custom event, so the time of its revision is deleted. The
+        // revision then names the present if it still holds, and otherwise the earliest kept state.
+        let (deleted, kept, present) = (&truths[0], &truths[1], truths.last().unwrap());
+        if deleted.revision == kept.revision {
+            let named = if present.revision == kept.revision { present } else { kept };
+            prop_assert_eq!(&answer(&shelf, Moment::Revision(kept.revision)).unwrap().0, &named.text);
+        }
         let Err(PastError::NotKept { earliest }) = answer(&shelf, Moment::TimeMs(1_001)) else { panic!("it is given up") };
         prop_assert!(answer(&shelf, Moment::Offset(earliest.end_offset)).is_ok());
     }

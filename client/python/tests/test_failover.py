@@ -12,7 +12,7 @@ from nodes import Nodes, until
 from relay import Relay
 
 import huntlog
-from huntlog import _cluster, _limits, events
+from huntlog import _cluster, _limits, _stream, events
 from huntlog.v1.admin_service_pb2 import PartitionLeader
 
 
@@ -121,13 +121,13 @@ def test_slow_leader_gets_each_request_once(nodes, hunt, intercept, monkeypatch)
 
 
 def test_transfer_moves_only_its_partitions_attempts(nodes, new_hunt, monkeypatch):
-    hunts, opened, open_stream = [new_hunt(0), new_hunt(1)], [], _cluster.Stream.__init__
+    hunts, opened, open_stream = [new_hunt(0), new_hunt(1)], [], _stream.Stream.__init__
 
     def note_stream(stream, cluster, node, partition, *rest):
         opened.append(partition)
         open_stream(stream, cluster, node, partition, *rest)
 
-    monkeypatch.setattr(_cluster.Stream, "__init__", note_stream)
+    monkeypatch.setattr(_stream.Stream, "__init__", note_stream)
     monkeypatch.setattr(_limits, "PROGRESS_INTERVAL", 0)
     monkeypatch.setattr(_limits, "REPORT_LAG", 0.5)
     leader, endpoints = leader_first(nodes, 1)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import huntlog
-from huntlog import _cluster, _connection
+from huntlog import _connection, _stream
 
 TIMEOUT = 1.0
 
@@ -40,13 +40,13 @@ def test_only_progress_extends_only_the_default_timeout(hasty, hunt, monkeypatch
 
 
 def test_history_has_only_the_callers_deadline(hasty, hunt, monkeypatch):
-    original = _cluster.Stream.read
+    original = _stream.Stream.read
 
     async def read(*arguments):
         await asyncio.sleep(0.6 * TIMEOUT)
         return await original(*arguments)
 
-    monkeypatch.setattr(_cluster.Stream, "read", read)
+    monkeypatch.setattr(_stream.Stream, "read", read)
     assert hasty.history(hunt)
     with pytest.raises(huntlog.Error, match="DEADLINE"):
         hasty.history(hunt, timeout=0.1)

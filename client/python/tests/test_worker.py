@@ -9,7 +9,7 @@ import pytest
 from nodes import until
 
 import huntlog
-from huntlog import _cluster, _limits, events
+from huntlog import _cluster, _limits, _stream, events
 
 
 @pytest.fixture
@@ -170,7 +170,7 @@ def test_worker_starts_while_a_partition_is_down(nodes, group, hunt, monkeypatch
 
 
 def test_renewal_may_be_granted_before_the_attachment(nodes, client, group, hunt, monkeypatch):
-    name, read, held = group([hunt], ["ada"]), _cluster.Stream.read, {}
+    name, read, held = group([hunt], ["ada"]), _stream.Stream.read, {}
 
     async def grant_first(stream, timeout, **options):
         if stream in held:
@@ -181,7 +181,7 @@ def test_renewal_may_be_granted_before_the_attachment(nodes, client, group, hunt
             return type(response)(alive=100)
         return response
 
-    monkeypatch.setattr(_cluster.Stream, "read", grant_first)
+    monkeypatch.setattr(_stream.Stream, "read", grant_first)
     handled = threading.Event()
     with running(client.worker(name), lambda _: handled.set()) as result:
         until(lambda: handled.is_set() or result.done())

@@ -9,7 +9,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from . import _limits as limits
-from ._cluster import Backoff, Cluster, Stream
+from ._cluster import Backoff, Cluster
+from ._stream import Stream
 from .errors import Error, timed_out
 from .v1 import group_service_pb2 as pb
 

@@ -10,10 +10,11 @@ from google.protobuf.message import Message
 
 from . import _keyed, _loop
 from . import _limits as limits
-from ._cluster import Cluster, Stream, pool_named_by
+from ._cluster import Cluster, pool_named_by
 from ._config import Options, resolve
 from ._erasure import erase
 from ._fields import check_zone, convert
+from ._stream import Stream
 from .errors import Error
 from .events import Outcome, event
 from .producer import AsyncProducer, build_batch, close_all

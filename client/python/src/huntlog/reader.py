@@ -12,7 +12,8 @@ from typing import Self, TypeVar
 
 from . import _limits as limits
 from . import _loop
-from ._cluster import Cluster, Stream, pool_named_by
+from ._cluster import Cluster, pool_named_by
+from ._stream import Stream
 from .errors import Error
 from .v1 import event_service_pb2 as pb
 from .v1.event_pb2 import CommittedEvent

@@ -3,8 +3,9 @@
 //! The folds run on threads of low priority, so appends do not wait for them. A node that lacks the
 //! history passes the question on to one that keeps more, in one hop.
 
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use huntlog_machine::past::{self, Bounds, Comparison, Fold, Moment, Past, PastError, Point};
 use huntlog_machine::{Hunt, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS, View};
@@ -236,6 +237,7 @@ pub(super) struct Question {
     /// Whether the caller has asked for this node's own copy.
     is_stale: bool,
     progress_ppm: Arc<AtomicU64>,
+    wants_checkpoint: Arc<AtomicBool>,
     /// Stops the fold when the request is dropped.
     _abandon: DropGuard,
 }
@@ -289,6 +291,7 @@ impl Question {
             as_of,
             is_stale: consistency_from_proto(consistency) != ReadLevel::Linearizable,
             progress_ppm: archive.progress_ppm.clone(),
+            wants_checkpoint: archive.wants_checkpoint.clone(),
             _abandon: archive.abandoned.clone().drop_guard(),
         };
         Ok((question, Past::new(&view, hunt, archive, Bounds::default())))
@@ -307,8 +310,14 @@ impl Question {
         fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
     ) -> Queried<(Past<LogArchive>, T)> {
         // The report of progress has to reach the caller in time, also over a slow link.
-        let deadline = call.deadline - call.time_left() / 5;
-        let folded = timeout_at(deadline, self.run(work, past, fold)).await;
+        // Before that, the fold gets as much time again to save its work.
+        let margin = call.time_left() / 5;
+        let mut running = pin!(self.run(work, past, fold));
+        let mut folded = timeout_at(call.deadline - 2 * margin, &mut running).await;
+        if folded.is_err() {
+            self.wants_checkpoint.store(true, Ordering::Relaxed);
+            folded = timeout_at(call.deadline - margin, running).await;
+        }
         let too_late = match self.progress_ppm() {
             0 => ApiError::Deadline,
             progress_ppm => ApiError::ReplayUnfinished { progress_ppm },

@@ -337,7 +337,9 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
 
     fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
         self.fold.next_index = log_index + 1;
-        if self.fold.unsaved >= self.fold.folded.changes_per_checkpoint() {
+        if past.archive.take_checkpoint_request()
+            || self.fold.unsaved >= self.fold.folded.changes_per_checkpoint()
+        {
             self.fold.save(&mut past.archive);
             let ppm = past.progress_ppm(log_index, self.point);
             past.archive.note_progress(ppm);

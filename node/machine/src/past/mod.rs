@@ -84,6 +84,12 @@ pub trait Archive {
 
     /// Reports how much of a replay is done, in parts per million.
     fn note_progress(&mut self, _ppm: u64) {}
+
+    /// Returns true once, shortly before the caller's deadline. A large hunt has few checkpoints, so
+    /// without one at that time a repeat of the request might get no further.
+    fn take_checkpoint_request(&mut self) -> bool {
+        false
+    }
 }
 
 /// The reason why the past cannot be told.

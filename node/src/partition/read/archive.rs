@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -33,6 +33,8 @@ pub(crate) struct LogArchive {
     pub(crate) abandoned: CancellationToken,
     /// The part of the replay that a repeat of the request can skip, in parts per million.
     pub(crate) progress_ppm: Arc<AtomicU64>,
+    /// Set when the caller's deadline is near.
+    pub(crate) wants_checkpoint: Arc<AtomicBool>,
     /// Whether the fold keeps its core, because appends wait for it.
     pub(crate) is_urgent: bool,
 }
@@ -54,6 +56,7 @@ impl LogArchive {
             yielded: Instant::now(),
             abandoned: CancellationToken::new(),
             progress_ppm: Arc::default(),
+            wants_checkpoint: Arc::default(),
             is_urgent: false,
         }
     }
@@ -195,6 +198,10 @@ impl Archive for LogArchive {
         if self.uses_cache {
             self.progress_ppm.store(ppm, Ordering::Relaxed);
         }
+    }
+
+    fn take_checkpoint_request(&mut self) -> bool {
+        self.wants_checkpoint.swap(false, Ordering::Relaxed)
     }
 
     fn is_abandoned(&self) -> bool {

@@ -196,6 +196,24 @@ fn a_cancelled_fold_stops_within_64_changes() {
 }
 
 #[test]
+fn attempts_that_are_too_short_for_a_regular_checkpoint_add_up() {
+    let game = long_game(100);
+    let moment = Moment::Revision(game.hunt().revision() - 2);
+    let shelf = Shelf::of(&game.replica);
+    let point = shelf.past(HUNT).locate(moment).unwrap();
+    let (attempt, fold) = (0..100)
+        .find_map(|attempt| {
+            shelf.wants_checkpoint.set(true);
+            shelf.polls_left.set(1);
+            Some((attempt, shelf.past(HUNT).fold_to(point).ok()?))
+        })
+        .expect("an attempt reaches the point");
+    assert!(attempt > 0);
+    let (uninterrupted, _) = answer(&Shelf::of(&game.replica), moment).unwrap();
+    assert_eq!(describe(fold.hunt(), point.time_ms), uninterrupted);
+}
+
+#[test]
 fn moments_out_of_range_and_large_hunts_are_refused_with_figures() {
     let game = long_game(100);
     let (shelf, end) = (

@@ -33,6 +33,7 @@ pub(crate) struct Shelf<'a> {
     checkpoints: Rc<RefCell<BTreeMap<u64, Checkpoint>>>,
     entries_read: Rc<Cell<u64>>,
     is_abandoned: Rc<Cell<bool>>,
+    wants_checkpoint: Rc<Cell<bool>>,
     /// The caller goes away after so many questions whether it has.
     polls_left: Rc<Cell<u64>>,
 }
@@ -46,6 +47,7 @@ impl<'a> Shelf<'a> {
             checkpoints: Rc::default(),
             entries_read: Rc::default(),
             is_abandoned: Rc::default(),
+            wants_checkpoint: Rc::default(),
             polls_left: Rc::new(Cell::new(u64::MAX)),
         }
     }
@@ -111,6 +113,10 @@ impl Archive for Shelf<'_> {
             plays::HUNT,
         )
         .ok()?
+    }
+
+    fn take_checkpoint_request(&mut self) -> bool {
+        self.wants_checkpoint.take()
     }
 
     fn is_abandoned(&self) -> bool {

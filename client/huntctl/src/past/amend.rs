@@ -21,6 +21,9 @@ use crate::{confirm, lookup, progress};
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
 
+const OLD_NODE_CAVEAT: &str = "the contacted node has a release before 0.13.0, which may not undo an amendment \
+    or look past a revoked credit; check the preview, or finish the upgrade first";
+
 /// Changes a hunt's definition, by replacing it or by correcting the play so far.
 pub(crate) async fn amend(
     client: &Client,
@@ -169,7 +172,11 @@ impl Amendment<'_> {
                     Code::Unimplemented | Code::OutOfRange | Code::PermissionDenied
                 ) =>
             {
-                Ok((self.client.what_if(self.request.clone()).await?, None))
+                let mut response = self.client.what_if(self.request.clone()).await?;
+                if refusal.code == Code::Unimplemented {
+                    response.caveats.push(OLD_NODE_CAVEAT.to_owned());
+                }
+                Ok((response, None))
             }
             Err(error) => Err(error.into()),
         }
@@ -194,8 +201,12 @@ impl Amendment<'_> {
                 ));
             }
         };
-        let response = self.client.amend(request, observe).await?;
-        Ok(response.what_if.filter(|_| response.complete))
+        match self.client.amend(request, observe).await {
+            Ok(response) => Ok(response.what_if.filter(|_| response.complete)),
+            // An older node has become the leader since the preview.
+            Err(CallError::Refused(refusal)) if refusal.code == Code::Unimplemented => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and

@@ -46,22 +46,35 @@ async fn outrun_node_3(cluster: &Cluster) {
     client.timeline("new").await.expect("the hunt is whole");
 }
 
-async fn check_commands(live: &[String], group: &str) {
+/// A new group starts at a readable offset. Retention may still be catching up, and does not wait for
+/// groups, so a group counts only if nothing was deleted meanwhile.
+async fn check_new_group(live: &[String], curl: &Curl, prefix: &str) {
+    let first_readable = async || {
+        let refused = curl.get("/v1/events?from=0:0").await;
+        refused.problem(503, "NOT_READABLE_HERE")["metadata"]["readable"].clone()
+    };
+    for number in 0.. {
+        let before = first_readable().await;
+        let create = format!("group create {prefix}{number} --hunt new --beginning");
+        ask(live, &create).await.done_saying(NOTICE);
+        let shown = ask(live, &format!("group get {prefix}{number}")).await;
+        if first_readable().await == before {
+            shown.done_quietly();
+            return;
+        }
+    }
+}
+
+async fn check_commands(live: &[String]) {
     for (line, words, has_notice) in [
         ("event read --effect clue_solved", "ann", true),
         ("event read --effect clue_solved --stale", "ann", true),
         ("event export --effect clue_solved", "ann", true),
-        (
-            &format!("group create {group} --hunt new --beginning"),
-            "created",
-            true,
-        ),
         ("event read --hunt new", "ann", false),
         ("event tail --hunt new --from 0 --limit 3", "ann", false),
         (&format!("hunt history {HUNT}"), "start is left out", false),
         ("hunt export new", "exported 1 attempt", false),
         ("hunt scoreboard new --at rev:3", "ann", false),
-        (&format!("group get {group}"), "new", false),
     ] {
         let (status, text) = ask_text(live, line).await;
         assert_eq!(
@@ -135,7 +148,8 @@ async fn readers_without_an_offset_get_what_the_live_nodes_have() {
 
     cluster.node(3).pause().expect("paused");
     outrun_node_3(&cluster).await;
-    check_commands(&live, "frozen").await;
+    check_commands(&live).await;
+    check_new_group(&live, &Curl::of(&cluster, 1), "frozen").await;
     check_http(&Curl::of(&cluster, 1)).await;
 
     // After a restart, node 1 has no report of node 3's history.
@@ -146,7 +160,8 @@ async fn readers_without_an_offset_get_what_the_live_nodes_have() {
     let curl = Curl::of(&cluster, 1);
     let is_served = async || (curl.get("/v1/events?page_size=1").await.status == 200).then_some(());
     until(&cluster, "a round of hellos", is_served).await;
-    check_commands(&live, "dead").await;
+    check_commands(&live).await;
+    check_new_group(&live, &curl, "dead").await;
     check_http(&curl).await;
 
     cluster.node(2).kill().await.expect("killed");

@@ -235,8 +235,8 @@ impl Amendment {
             let held_for = held_since.elapsed();
             self.partition
                 .metrics()
-                .replica
-                .amendment_hold_seconds
+                .amendment
+                .hold_seconds
                 .observe(held_for);
 
             batch.sequence += 1;

@@ -43,7 +43,7 @@ fn main() -> ExitStatus {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("JEPSEN_BUG") {
         let bug = name.parse().unwrap_or_else(|error| panic!("{error}"));
-        huntlog_planted::plant(bug).expect("it is the first");
+        huntlog_planted::KnownBug::plant(bug).expect("it is the first");
     }
     match Cli::parse().command {
         Command::Check(arguments) => check(&arguments),

@@ -2,9 +2,24 @@
 
 use std::sync::OnceLock;
 
-use crate::Bug;
+use crate::{Bug, KnownBug};
 
-static PLANTED: OnceLock<Bug> = OnceLock::new();
+pub(crate) static PLANTED: OnceLock<KnownBug> = OnceLock::new();
+
+impl KnownBug {
+    /// Plants this bug in this process, until the process ends.
+    ///
+    /// # Errors
+    /// The other bug that is planted already.
+    pub fn plant(self) -> Result<(), Self> {
+        let planted = *PLANTED.get_or_init(|| self);
+        if planted == self {
+            Ok(())
+        } else {
+            Err(planted)
+        }
+    }
+}
 
 /// The error for planting a second bug. A process keeps its first bug until it ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,20 +41,20 @@ impl std::fmt::Display for AlreadyPlanted {
 ///
 /// # Errors
 /// When another bug is planted already.
+///
+/// # Panics
+/// When that other bug is no [`Bug`]. A program that plants those uses [`KnownBug::plant`] alone.
 pub fn plant(bug: Bug) -> Result<(), AlreadyPlanted> {
-    let planted = *PLANTED.get_or_init(|| bug);
-    if planted == bug {
-        Ok(())
-    } else {
-        Err(AlreadyPlanted { planted })
-    }
+    KnownBug::from(bug).plant().map_err(|other| AlreadyPlanted {
+        planted: other.name().parse().expect("a bug of 0.12.0"),
+    })
 }
 
 /// Returns whether `bug` is planted in this process.
 #[must_use]
 #[inline]
 pub fn is_planted(bug: Bug) -> bool {
-    PLANTED.get() == Some(&bug)
+    KnownBug::from(bug).is_planted()
 }
 
 #[cfg(test)]

@@ -12,13 +12,16 @@ pub mod machine;
 #[cfg(feature = "planted-bugs")]
 pub use chosen::{AlreadyPlanted, is_planted, plant};
 
-/// Declares [`Bug`]. Each entry has a description, a variant, a name on the command line, and after
-/// `=>` the invariants or checks that catch the bug. `docs/internals/invariants.md` numbers them.
-macro_rules! bugs {
-    ($($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+) => {
-        /// A bug that can be planted.
+/// Declares an enum of bugs. Each entry has a description, a variant, a name on the command line, and
+/// after `=>` the invariants or checks that catch the bug. `docs/internals/invariants.md` numbers them.
+macro_rules! bug_enum {
+    (
+        $(#[$attribute:meta])+ $bugs:ident:
+        $($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+
+    ) => {
+        $(#[$attribute])+
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Bug {
+        pub enum $bugs {
             $(
                 $(#[$description])+
                 #[doc = concat!("Caught by: ", $caught_by, ".")]
@@ -26,15 +29,54 @@ macro_rules! bugs {
             )+
         }
 
-        impl Bug {
-            /// Every bug.
-            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
+        impl $bugs {
+            /// Returns every bug.
+            pub fn all() -> impl Iterator<Item = Self> {
+                [$(Self::$variant),+].into_iter()
+            }
 
             /// Returns the bug's name on a command line.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
+                }
+            }
+        }
+
+        impl std::str::FromStr for $bugs {
+            type Err = UnknownBug;
+
+            fn from_str(name: &str) -> Result<Self, UnknownBug> {
+                let found = Self::all().find(|bug| bug.name() == name);
+                found.ok_or_else(|| UnknownBug { name: name.to_owned() })
+            }
+        }
+    };
+}
+
+/// Declares [`KnownBug`] with all entries, and [`Bug`] with those before the semicolon.
+macro_rules! bugs {
+    ($($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+ ; $($later:tt)+) => {
+        bug_enum! {
+            /// A bug that can be planted.
+            #[non_exhaustive]
+            KnownBug: $($(#[$description])+ $variant $name => $caught_by,)+ $($later)+
+        }
+        bug_enum! {
+            /// A bug of release 0.12.0. This enum is exhaustive, so only [`KnownBug`] can grow.
+            Bug: $($(#[$description])+ $variant $name => $caught_by,)+
+        }
+
+        impl Bug {
+            /// Every bug.
+            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
+        }
+
+        impl From<Bug> for KnownBug {
+            fn from(bug: Bug) -> Self {
+                match bug {
+                    $(Bug::$variant => Self::$variant,)+
                 }
             }
         }
@@ -218,6 +260,7 @@ bugs! {
     UncallableLeaderStays "uncallable-leader-stays" => "I31",
     /// The log's time waits for clocks that are behind it.
     LogTimeStandsStill "log-time-stands-still" => "I42",
+    ; // New bugs go below.
     /// Reads run on the threads of Raft and of the appends.
     ReadsOnMainRuntime "reads-on-main-runtime" => "I45",
     /// An event wakes only the subscribers of the first filter that it matches.
@@ -248,19 +291,23 @@ impl std::error::Error for UnknownBug {}
 
 impl std::fmt::Display for UnknownBug {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let known = Bug::ALL.map(Bug::name).join(", ");
+        let known = KnownBug::all()
+            .map(KnownBug::name)
+            .collect::<Vec<_>>()
+            .join(", ");
         write!(f, "there is no bug \"{}\"; known: {known}", self.name)
     }
 }
 
-impl std::str::FromStr for Bug {
-    type Err = UnknownBug;
-
-    fn from_str(name: &str) -> Result<Self, UnknownBug> {
-        let found = Self::ALL.into_iter().find(|bug| bug.name() == name);
-        found.ok_or_else(|| UnknownBug {
-            name: name.to_owned(),
-        })
+impl KnownBug {
+    /// Returns whether this bug is planted in this process: never, in a build without bugs.
+    #[must_use]
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        cfg_select! {
+            feature = "planted-bugs" => chosen::PLANTED.get() == Some(&self),
+            _ => false,
+        }
     }
 }
 
@@ -278,7 +325,7 @@ mod tests {
 
     #[test]
     fn bug_names_are_unique() {
-        for bug in Bug::ALL {
+        for bug in KnownBug::all() {
             assert_eq!(bug.name().parse(), Ok(bug));
         }
         let error = "none".parse::<Bug>().expect_err("there is no such bug");

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use clap::Args;
-use huntlog_planted::Bug;
+use huntlog_planted::KnownBug;
 
 use super::ending::{Ending, Failure, interrupts};
 use super::seeds::{NO_VERDICT, SeedRun, Seeds};
@@ -20,7 +20,7 @@ pub(super) struct Arguments {
     seeds: Seeds,
     /// The bugs, separated by commas; by default, all that the simulation can find.
     #[arg(long, value_delimiter = ',', value_name = "NAME,..")]
-    bugs: Vec<Bug>,
+    bugs: Vec<KnownBug>,
     /// Runs every seed, even after one has found the bug.
     #[arg(long)]
     all: bool,
@@ -38,17 +38,17 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     if bugs.is_empty() {
         // No simulated world has enough moves, threads, filters, lost disks or unary appends for these.
         // The part `bugs` proves them with tests.
-        let is_simulated = |bug: &Bug| {
+        let is_simulated = |bug: &KnownBug| {
             !matches!(
                 bug,
-                Bug::DroppedReplicaVotes
-                    | Bug::ReadsOnMainRuntime
-                    | Bug::WakeUpMissed
-                    | Bug::FormerPeersIgnored
-                    | Bug::RefusalHidesUnknown
+                KnownBug::DroppedReplicaVotes
+                    | KnownBug::ReadsOnMainRuntime
+                    | KnownBug::WakeUpMissed
+                    | KnownBug::FormerPeersIgnored
+                    | KnownBug::RefusalHidesUnknown
             )
         };
-        bugs.extend(Bug::ALL.into_iter().filter(is_simulated));
+        bugs.extend(KnownBug::all().filter(is_simulated));
     }
     let interrupts = interrupts()?;
     let controls = Controls::default();
@@ -80,7 +80,7 @@ fn say(line: &str) {
 
 /// The result for one bug.
 struct Row {
-    bug: Bug,
+    bug: KnownBug,
     seeds: u64,
     /// The kinds of violations found, by seed.
     noticed: BTreeMap<u64, Vec<String>>,
@@ -117,7 +117,7 @@ impl std::fmt::Display for Row {
 
 /// Returns the settings of the simulations that search for `bug`. With four partitions on three
 /// nodes, two partitions share a leader.
-fn world_of(bug: Bug) -> SeedRun {
+fn world_of(bug: KnownBug) -> SeedRun {
     let partitioned = |partitions, favoured| SeedRun {
         partitions: Some(partitions),
         favoured,
@@ -129,39 +129,45 @@ fn world_of(bug: Bug) -> SeedRun {
         ..SeedRun::default()
     };
     match bug {
-        Bug::BeatAcksEveryGroup => partitioned(4, Some(Fault::OnePartitionLeader)),
-        Bug::GroupRemovalEndsNode | Bug::SegmentOrderTakenForAge => {
+        KnownBug::BeatAcksEveryGroup => partitioned(4, Some(Fault::OnePartitionLeader)),
+        KnownBug::GroupRemovalEndsNode | KnownBug::SegmentOrderTakenForAge => {
             partitioned(4, Some(Fault::Member))
         }
-        Bug::CheckpointOmitsIdle | Bug::UnknownSentElsewhere => {
+        KnownBug::CheckpointOmitsIdle | KnownBug::UnknownSentElsewhere => {
             partitioned(4, Some(Fault::OnePartitionQuorum))
         }
-        Bug::VotesUnderOneKey => partitioned(4, Some(Fault::Kill)),
-        Bug::AnswerCreditedByName => partitioned(4, None),
-        Bug::SlotNotChecked | Bug::NotHereNotRecorded | Bug::CursorTakesOtherProgress => {
-            partitioned(2, None)
+        KnownBug::VotesUnderOneKey => partitioned(4, Some(Fault::Kill)),
+        KnownBug::AnswerCreditedByName => partitioned(4, None),
+        KnownBug::SlotNotChecked
+        | KnownBug::NotHereNotRecorded
+        | KnownBug::CursorTakesOtherProgress => partitioned(2, None),
+        KnownBug::DormantReplicaErased
+        | KnownBug::RemovedBeforePromoted
+        | KnownBug::DormantReplicaDeaf => of_kind(WorldKind::Moving, None),
+        KnownBug::NeverRetargeted => of_kind(WorldKind::Moving, Some(Fault::KillTarget)),
+        KnownBug::DormantTailPins | KnownBug::MoveIgnoresHistory => {
+            of_kind(WorldKind::Retaining, None)
         }
-        Bug::DormantReplicaErased | Bug::RemovedBeforePromoted | Bug::DormantReplicaDeaf => {
-            of_kind(WorldKind::Moving, None)
+        KnownBug::CopyIgnoresRoom => of_kind(WorldKind::Moving, Some(Fault::Member)),
+        KnownBug::StallIgnored => of_kind(WorldKind::Moving, Some(Fault::DiskHung)),
+        KnownBug::SubscriptionOutlivesReplica | KnownBug::HealsAtOnce => {
+            of_kind(WorldKind::Calm, None)
         }
-        Bug::NeverRetargeted => of_kind(WorldKind::Moving, Some(Fault::KillTarget)),
-        Bug::DormantTailPins | Bug::MoveIgnoresHistory => of_kind(WorldKind::Retaining, None),
-        Bug::CopyIgnoresRoom => of_kind(WorldKind::Moving, Some(Fault::Member)),
-        Bug::StallIgnored => of_kind(WorldKind::Moving, Some(Fault::DiskHung)),
-        Bug::SubscriptionOutlivesReplica | Bug::HealsAtOnce => of_kind(WorldKind::Calm, None),
-        Bug::ReservationIgnored | Bug::PoolWithoutGroups => of_kind(WorldKind::Pooled, None),
-        Bug::MemberDropsReplica => of_kind(WorldKind::Moving, Some(Fault::Compact)),
-        Bug::SolveBlanked
-        | Bug::PayloadNotBlanked
-        | Bug::LookAheadKeepsErased
-        | Bug::SnapshotNotBlanked
-        | Bug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),
-        Bug::MinorityEndsLease => of_kind(WorldKind::Plain, Some(Fault::RefusingPort)),
-        Bug::UncallableLeaderStays => of_kind(WorldKind::Plain, Some(Fault::Firewall)),
-        Bug::ElectionsNeverBackOff => of_kind(WorldKind::Plain, Some(Fault::DiskSlowAll)),
-        Bug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
-        Bug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
-        Bug::QuorumlessLeaderBeats | Bug::HeartbeatProvesCurrent => {
+        KnownBug::ReservationIgnored | KnownBug::PoolWithoutGroups => {
+            of_kind(WorldKind::Pooled, None)
+        }
+        KnownBug::MemberDropsReplica => of_kind(WorldKind::Moving, Some(Fault::Compact)),
+        KnownBug::SolveBlanked
+        | KnownBug::PayloadNotBlanked
+        | KnownBug::LookAheadKeepsErased
+        | KnownBug::SnapshotNotBlanked
+        | KnownBug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),
+        KnownBug::MinorityEndsLease => of_kind(WorldKind::Plain, Some(Fault::RefusingPort)),
+        KnownBug::UncallableLeaderStays => of_kind(WorldKind::Plain, Some(Fault::Firewall)),
+        KnownBug::ElectionsNeverBackOff => of_kind(WorldKind::Plain, Some(Fault::DiskSlowAll)),
+        KnownBug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
+        KnownBug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
+        KnownBug::QuorumlessLeaderBeats | KnownBug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))
         }
         _ => of_kind(WorldKind::Plain, None),
@@ -170,7 +176,12 @@ fn world_of(bug: Bug) -> SeedRun {
 
 /// Runs the seeds with the bug planted, until all have run or the command is
 /// interrupted. Stops at the first seed that finds the bug, unless `--all` is given.
-fn prove(bug: Bug, arguments: &Arguments, controls: &Controls, interrupts: &Interrupts) -> Row {
+fn prove(
+    bug: KnownBug,
+    arguments: &Arguments,
+    controls: &Controls,
+    interrupts: &Interrupts,
+) -> Row {
     let next = AtomicU64::new(arguments.seeds.first);
     let enough = AtomicBool::new(false);
     let row = Mutex::new(Row {
@@ -263,13 +274,14 @@ fn kinds(outcome: &Outcome) -> Vec<String> {
 }
 
 #[cfg(feature = "planted-bugs")]
-pub(super) fn plant(bug: Bug) -> Result<(), Failure> {
-    huntlog_planted::plant(bug).map_err(Failure::usage)
+pub(super) fn plant(bug: KnownBug) -> Result<(), Failure> {
+    bug.plant()
+        .map_err(|other| Failure::usage(format!("{} is planted already", other.name())))
 }
 
 /// Always fails, because this build has no bugs to plant.
 #[cfg(not(feature = "planted-bugs"))]
-pub(super) fn plant(_: Bug) -> Result<(), Failure> {
+pub(super) fn plant(_: KnownBug) -> Result<(), Failure> {
     require_bugs()
 }
 

@@ -9,7 +9,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-use huntlog_planted::Bug;
+use huntlog_planted::KnownBug;
 use rustix::process::{Pid, Signal, getpid, getppid, set_parent_process_death_signal};
 
 use super::ending::{Ending, Failure};
@@ -97,7 +97,7 @@ pub(super) struct SeedRun {
     pub(super) partitions: Option<u32>,
     pub(super) world: Option<WorldKind>,
     pub(super) favoured: Option<Fault>,
-    pub(super) bug: Option<Bug>,
+    pub(super) bug: Option<KnownBug>,
 }
 
 impl SeedRun {

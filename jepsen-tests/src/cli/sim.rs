@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use huntlog_ids::PARTITIONS_MAX;
-use huntlog_planted::Bug;
+use huntlog_planted::KnownBug;
 
 use super::ending::{Ending, Failure, interrupts};
 use super::prove::plant;
@@ -50,7 +50,7 @@ pub(super) struct Arguments {
     twice: bool,
     /// Plants this bug, in a build that has planted bugs; an unknown name lists them.
     #[arg(long, value_name = "NAME")]
-    bug: Option<Bug>,
+    bug: Option<KnownBug>,
     /// Runs one seed in this process, which PARENT has started, and writes the outcome
     /// to standard output.
     #[arg(long, hide = true, value_name = "PARENT")]

@@ -292,7 +292,8 @@ impl Node {
 async fn a_dropped_replica_neither_votes_nor_stands_below_its_last_entry() {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("JEPSEN_BUG") {
-        huntlog_planted::plant(name.parse().expect("a bug")).expect("the first");
+        let bug: huntlog_planted::KnownBug = name.parse().expect("a bug");
+        bug.plant().expect("the first");
     }
     let node = Node::start_dropped(9).await;
     let outdated = peer::VoteRequest {

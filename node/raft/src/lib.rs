@@ -7,7 +7,7 @@
 macro_rules! planted {
     ($bug:ident) => {
         cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::is_planted(huntlog_planted::Bug::$bug),
+            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
             _ => false,
         }
     };

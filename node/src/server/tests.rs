@@ -261,7 +261,8 @@ pub(crate) fn plant_named_bug() {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("JEPSEN_BUG") {
         // A property calls this for each of its cases.
-        huntlog_planted::plant(name.parse().expect("a bug")).ok();
+        let bug: huntlog_planted::KnownBug = name.parse().expect("a bug");
+        bug.plant().ok();
     }
 }
 

@@ -107,7 +107,8 @@ async fn more_batches(cluster: &Cluster, recovery: &Recovery) {
 async fn two_of_three_disks_are_destroyed_under_load() {
     #[cfg(feature = "planted-bugs")]
     if let Ok(name) = std::env::var("JEPSEN_BUG") {
-        huntlog_planted::plant(name.parse().expect("a bug")).expect("the first");
+        let bug: huntlog_planted::KnownBug = name.parse().expect("a bug");
+        bug.plant().expect("the first");
     }
     let mut cluster = Cluster::start_partitioned(3, 3).await.expect("a cluster");
     let (backup, aside) = (cluster.dir().join("backup"), cluster.dir().join("aside"));

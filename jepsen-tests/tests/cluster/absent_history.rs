@@ -53,16 +53,20 @@ async fn check_new_group(live: &[String], curl: &Curl, prefix: &str) {
         let refused = curl.get("/v1/events?from=0:0").await;
         refused.problem(503, "NOT_READABLE_HERE")["metadata"]["readable"].clone()
     };
-    for number in 0.. {
+    for number in 0..10 {
         let before = first_readable().await;
         let create = format!("group create {prefix}{number} --hunt new --beginning");
-        ask(live, &create).await.done_saying(NOTICE);
-        let shown = ask(live, &format!("group get {prefix}{number}")).await;
+        let (status, text) = ask_text(live, &create).await;
+        assert_eq!((status, text.contains(NOTICE)), (0, true), "{text}");
+        assert_contains!(text, "created");
+        let (status, text) = ask_text(live, &format!("group get {prefix}{number}")).await;
         if first_readable().await == before {
-            shown.done_quietly();
+            assert_eq!((status, text.contains(NOTICE)), (0, false), "{text}");
+            assert_contains!(text, "new");
             return;
         }
     }
+    panic!("retention keeps deleting, although nothing is appended");
 }
 
 async fn check_commands(live: &[String]) {

@@ -191,7 +191,10 @@ impl EarlierFailures {
         if refusal.reason == ErrorReason::WrongCluster || refusal.reason == ErrorReason::Deadline {
             return;
         }
-        if refusal.has_reason() {
+        if refusal.reason == ErrorReason::LeadershipLost {
+            // The client reports this itself for a silent node, so it must not hide a live node's refusal.
+            self.with_reason.get_or_insert(refusal);
+        } else if refusal.has_reason() {
             self.with_reason = Some(refusal);
         } else if self.transport.len() < QUOTED_FAILURES_MAX
             && self
@@ -203,10 +206,12 @@ impl EarlierFailures {
         }
     }
 
-    /// Returns the last attempt's refusal. If that attempt got no response or ran out of time,
+    /// Returns the last attempt's refusal. If that attempt got no response or was cut short,
     /// appends the earlier failures to the message.
     fn add_to(self, mut last: Refusal) -> Refusal {
-        if last.has_reason() && last.reason != ErrorReason::Deadline {
+        let is_cut_short =
+            last.reason == ErrorReason::Deadline || last.reason == ErrorReason::LeadershipLost;
+        if last.has_reason() && !is_cut_short {
             return last;
         }
         let (verb, mut quoted) = match self.with_reason {
@@ -218,5 +223,24 @@ impl EarlierFailures {
             last.message = format!("{}; an earlier attempt {verb}: {earlier}", last.message);
         }
         last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::own_refusal;
+
+    #[test]
+    fn a_silent_node_does_not_hide_the_refusal_of_a_live_one() {
+        let refusal = |reason, message| own_refusal(tonic::Code::Unavailable, reason, message);
+        let silence = refusal(ErrorReason::LeadershipLost, "node 3 is silent");
+        for last in [silence.clone(), transport_refusal("a timeout")] {
+            let mut earlier = EarlierFailures::default();
+            earlier.note(refusal(ErrorReason::Overloaded, "the disk is full"));
+            earlier.note(silence.clone());
+            let message = earlier.add_to(last).message;
+            assert!(message.ends_with("the disk is full"), "{message}");
+        }
     }
 }

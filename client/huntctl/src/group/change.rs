@@ -270,7 +270,7 @@ impl Change<'_> {
         request: proto::ControlGroupRequest,
         report: Report,
     ) -> Result<(), Failure> {
-        let id = request.request_id;
+        let (id, is_dry_run) = (request.request_id, request.dry_run);
         let changed = self
             .client
             .control_group(request)
@@ -283,7 +283,7 @@ impl Change<'_> {
                         .is_none_or(String::is_empty),
                     _ => false,
                 };
-                if id != 0 && !is_untouched {
+                if id != 0 && !is_dry_run && !is_untouched {
                     output::print_message(&format!(
                         "this may be partly applied; to finish it safely, repeat the command with --request-id {id}"
                     ));

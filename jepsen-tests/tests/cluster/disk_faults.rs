@@ -10,7 +10,9 @@ use std::time::Duration;
 use huntlog_client::proto::TakeSnapshotRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_jepsen::{Cluster, ClusterError, Injection, LoopDisk, NodeProcess, Throttle, channel};
+use huntlog_jepsen::{
+    Cluster, ClusterError, Injection, LoopDisk, NodeProcess, Throttle, binary, channel,
+};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -161,6 +163,40 @@ async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
         bring_up(&mut cluster, victim).await;
     }
     load.check(&cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all slow"]
+async fn a_disk_that_fails_while_the_index_opens_causes_no_panic() {
+    require(Injection::unavailable());
+    let mut cluster = Cluster::start(1).await.expect("a cluster");
+    cluster.node(1).stop().await.expect("stopped");
+    let spec = cluster.node(1).spec().clone();
+    let index = spec.data_dir().join("index");
+    // Each start gets one step further, until the disk fails after sled has opened its file.
+    for first_failure in 1.. {
+        let output = tokio::process::Command::new("timeout")
+            .args(["60", "strace", "-f", "-o", "/dev/null"])
+            .arg(format!("--inject=openat:error=EIO:when={first_failure}+"))
+            .arg("--inject=fsync:error=EIO:when=2+")
+            .arg(format!("--trace-path={}", index.display()))
+            .arg(format!("--trace-path={}", index.join("db").display()))
+            .arg(binary("huntlog-node").expect("built"))
+            .args(["run", "--config"])
+            .arg(spec.config_file())
+            .env_remove("HUNTLOG_NODE__DATA_DIR")
+            .output()
+            .await
+            .expect("it runs");
+        let log = String::from_utf8_lossy(&output.stderr);
+        assert!(!log.contains("panicked at"), "{log}");
+        assert_eq!(output.status.code(), Some(LACKING), "{log}");
+        assert_contains!(log, "check the disk");
+        if log.contains("the index did not close cleanly") {
+            break;
+        }
+    }
+    bring_up(&mut cluster, 1).await;
 }
 
 /// Waits until another node follows a leader other than `victim`.

@@ -58,9 +58,16 @@ impl SledStore {
                 .open()
         })?;
         let opened = |path: &Path| fs::File::open(path).map_err(disk("open"));
+        let synced = match (opened(&dir.join("db")), opened(dir)) {
+            (Ok(file), Ok(directory)) => [file, directory],
+            (Err(error), _) | (_, Err(error)) => {
+                close(db, dir);
+                return Err(error);
+            }
+        };
         Ok(Self {
             db: Some(db),
-            synced: [opened(&dir.join("db"))?, opened(dir)?],
+            synced,
             dir: dir.to_owned(),
             forgotten: AtomicBool::new(false),
             eviction: Eviction::default(),
@@ -92,9 +99,20 @@ pub(super) fn wait_until_unlocked(path: &Path) {
     let _ = file.unlock();
 }
 
+/// Drops the database. sled then writes and syncs its remaining data. If that fails, sled
+/// panics, and the panic is caught and logged here.
+fn close(db: sled::Db, dir: &Path) {
+    if let Err(panic) = caught(|| drop(db)) {
+        tracing::error!(
+            dir = %dir.display(),
+            reason = crate::error::panic_message(&*panic),
+            "the index did not close cleanly; what it lacks is replayed by the next start"
+        );
+    }
+}
+
 impl Drop for SledStore {
-    /// Drops the database. sled then writes and syncs its remaining data. If that fails, sled
-    /// panics, and the panic is caught and logged here.
+    /// Closes the database.
     ///
     /// After a disk failure in a running storage, the database is leaked instead. The process
     /// is about to end, which frees the memory and the lock. After a failure while the
@@ -104,12 +122,8 @@ impl Drop for SledStore {
         let Some(db) = self.db.take() else { return };
         if *self.forgotten.get_mut() {
             std::mem::forget(db);
-        } else if let Err(panic) = caught(|| drop(db)) {
-            tracing::error!(
-                dir = %self.dir.display(),
-                reason = crate::error::panic_message(&*panic),
-                "the index did not close cleanly; what it lacks is replayed by the next start"
-            );
+        } else {
+            close(db, &self.dir);
         }
     }
 }

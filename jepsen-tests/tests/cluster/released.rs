@@ -45,6 +45,7 @@ const HUNTCTL: &str = r#"
     hunt history pier --frames 2
     hunt whatif pier --accept steps=8
     hunt amend pier --accept steps=8 --yes
+    hunt announce pier hello
     player get pier ada
     player list pier
     player reinstate pier bo

@@ -9,7 +9,7 @@ env:
 jobs:
   packages:
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     env:
       # The maintainer of the Debian packages. Set both variables in the repository's settings.
       DEBFULLNAME: ${{ vars.DEBFULLNAME }}

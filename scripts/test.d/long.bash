@@ -98,8 +98,8 @@ long() {
             "$target/debug/huntlog-jepsen" matrix --short --out "$scratch/short"
             ;;
         upgrade)
-            # Tests also need the last release without fast failover, and that of the previous feature level.
-            upgrade_from "1b; /^v0.1[01].0 /b; \$b; d"
+            # Tests also need the last releases without fast failover, level 12 and AmendmentService.
+            upgrade_from "1b; /^v0.1[012].0 /b; \$b; d"
             jepsen-tests/python/environment "$target/python"
             test_clusters --include-ignored --nocapture upgrade:: an_upgraded_cluster version_skew_is \
                 --skip write_the --skip older_releases

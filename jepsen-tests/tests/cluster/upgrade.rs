@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::erasure::restart_compacted;
 use crate::support::{
     Answer, LONG_TIMERS, Load, ask, assert_contains, bring_up, check_all_nodes, content,
-    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare, previous_release,
+    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare_release, previous_release,
     read_json, run, run_text, start_nodes, take_snapshot, tar, until, upgrade_node,
 };
 
@@ -227,12 +227,7 @@ async fn give_directory_back(old: &Path, level: u32) {
 #[ignore = "scripts/test --all upgrade"]
 async fn finalize_raises_every_partition_of_the_release_before() {
     let (previous, name) = (LATEST_LEVEL - 1, previous_release());
-    let old = old_release(&name);
-    let mut cluster = prepare(3, 4, LONG_TIMERS);
-    cluster
-        .nodes_mut()
-        .iter_mut()
-        .for_each(|node| node.set_program(&old));
+    let mut cluster = prepare_release(&name, 3, 4);
     assert_eq!(start(&mut cluster).await, previous);
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");

@@ -24,9 +24,9 @@ pub(crate) async fn bring_up(cluster: &mut Cluster, id: u64) {
     cluster.wait_ready().await.expect("ready");
 }
 
-/// Prepares nodes that run the [`previous_release`](super::previous_release), which must be built.
-pub(crate) fn prepare_previous(nodes: u64, partitions: u32) -> Cluster {
-    let old = super::old_release(&super::previous_release());
+/// Prepares nodes that run the release `name`, which must be built.
+pub(crate) fn prepare_release(name: &str, nodes: u64, partitions: u32) -> Cluster {
+    let old = super::old_release(name);
     let mut cluster = prepare(nodes, partitions, LONG_TIMERS);
     for node in cluster.nodes_mut() {
         node.set_program(&old);

@@ -23,13 +23,24 @@ fn in_target(file: &str) -> Option<PathBuf> {
     places.find(|place| place.is_file())
 }
 
+const RELEASES: &str = include_str!("../../../../scripts/releases");
+
 /// Returns the node's binary of the release `name`.
 pub(crate) fn old_release(name: &str) -> PathBuf {
-    let mut releases = include_str!("../../../../scripts/releases").lines();
+    let mut releases = RELEASES.lines();
     let release = releases.find_map(|line| line.strip_prefix(name)?.trim().split_once(' '));
     let (commit, _level) = release.expect("a known release");
     in_target(&format!("upgrade/{commit}/target/release/huntlog-node"))
         .unwrap_or_else(|| panic!("this test needs {name}, which `scripts/upgrade {name}` builds"))
+}
+
+/// The name of the last release before this version, whatever its feature level.
+pub(crate) fn last_release() -> &'static str {
+    let names = RELEASES.lines().filter_map(|line| line.split(' ').next());
+    names
+        .rev()
+        .find(|name| *name != concat!("v", env!("CARGO_PKG_VERSION")))
+        .expect("an earlier release")
 }
 
 /// The name of the first release with the feature level before the latest.

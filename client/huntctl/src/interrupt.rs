@@ -10,11 +10,12 @@ use crate::failure::Failure;
 pub(crate) async fn interruptible(
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    let mut terminate =
-        signal(SignalKind::terminate()).map_err(Failure::io("listening for SIGTERM"))?;
+    let listen = |kind| signal(kind).map_err(Failure::io("listening for signals"));
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     tokio::select! {
         result = work => result,
-        _ = tokio::signal::ctrl_c() => Err(Failure::Other("interrupted".to_owned())),
+        _ = interrupt.recv() => Err(Failure::Other("interrupted".to_owned())),
         _ = terminate.recv() => Err(Failure::Other("terminated".to_owned())),
     }
 }

@@ -43,7 +43,7 @@ pub(super) use oldest_first::OldestFirst;
 pub(super) use one_home::OneHome;
 pub(super) use remembered::Remembered;
 pub(super) use replicated::{REPLICAS, replicated};
-pub(super) use retained::{Kept, covered, retained, unpinned};
+pub(super) use retained::{Kept, NodeHistory, covered, longest_retained, retained, unpinned};
 pub(super) use same_state::SameState;
 
 /// A node's report of its own state.

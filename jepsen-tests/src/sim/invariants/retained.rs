@@ -15,8 +15,6 @@ pub(in crate::sim) struct Kept {
 const SEGMENT_OVER_BYTES: u64 = 128 << 10;
 
 /// Checks that a node retains at least `retention` bytes of log; `None` means the whole log.
-/// Call it for the node that retains the most: the others may have less because they installed
-/// a snapshot.
 pub(in crate::sim) fn retained(
     node: u64,
     kept: Kept,
@@ -43,6 +41,27 @@ pub(in crate::sim) fn retained(
         ));
     }
     Ok(())
+}
+
+/// One node's history of a partition, with the verdict of [`retained`].
+pub(in crate::sim) struct NodeHistory {
+    pub(in crate::sim) from: u64,
+    /// Whether the node lacks the newest acknowledged entry.
+    pub(in crate::sim) is_behind: bool,
+    pub(in crate::sim) verdict: Result<(), String>,
+}
+
+/// Returns the verdict on the history that starts first. The others may start at an installed snapshot.
+///
+/// Right after it installs a snapshot, a node can have the earliest start and no entries yet. So if
+/// a node that is behind has too little, the next node must have enough.
+pub(in crate::sim) fn longest_retained(mut histories: Vec<NodeHistory>) -> Result<(), String> {
+    histories.sort_by_key(|history| history.from);
+    let deciding = histories
+        .iter()
+        .find(|history| history.verdict.is_ok() || !history.is_behind)
+        .or(histories.first());
+    deciding.map_or(Ok(()), |history| history.verdict.clone())
 }
 
 /// I29: checks that a node has deleted the segment `number`, after far more than it retains was
@@ -84,6 +103,25 @@ mod tests {
         assert_eq!(kept(70, 400_000, 1_000), Ok(()));
         assert!(kept(70, 300_000, 199_999).is_err());
         assert_eq!(kept(70, 300_000, 200_000), Ok(()));
+    }
+
+    #[test]
+    fn only_a_node_that_is_behind_may_start_first_and_have_too_little() {
+        let short = |from, is_behind| NodeHistory {
+            from,
+            is_behind,
+            verdict: Err("too little".to_owned()),
+        };
+        let enough = |from| NodeHistory {
+            from,
+            is_behind: false,
+            verdict: Ok(()),
+        };
+        assert!(longest_retained(vec![short(50, true), enough(50)]).is_ok());
+        assert!(longest_retained(vec![short(50, true), enough(74)]).is_ok());
+        assert!(longest_retained(vec![enough(74), short(50, false)]).is_err());
+        assert!(longest_retained(vec![short(50, true), short(74, false), enough(90)]).is_err());
+        assert!(longest_retained(vec![short(50, true)]).is_err());
     }
 
     #[test]

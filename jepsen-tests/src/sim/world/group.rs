@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::sim::clients::{Operator, Shared};
 use crate::sim::disk::{Remains, SEGMENT_BYTES};
-use crate::sim::invariants::{Held, Kept, durable, retained};
+use crate::sim::invariants::{Held, NodeHistory, durable, longest_retained, retained};
 use crate::sim::node::Setup;
 
 pub(in crate::sim) struct Group {
@@ -47,7 +47,7 @@ impl Group {
             return Ok(());
         }
         let mut disks = BTreeMap::new();
-        let mut most: Option<(u64, Kept)> = None;
+        let mut histories = Vec::new();
         for (id, remains) in remains {
             let (held, kept) = remains.holds(self.shared.partition, acknowledged);
             disks.insert(*id, held);
@@ -66,26 +66,27 @@ impl Group {
                     continue;
                 }
             }
-            most = most
-                .into_iter()
-                .chain([(*id, kept)])
-                .min_by_key(|(_, kept)| kept.from);
+            // A node with a longer retention may have got its copy from one with the shortest.
+            let retention = if remains.is_compacted() {
+                // A compaction leaves the same entries in fewer bytes.
+                setup.retention_bytes.map(|_| 0)
+            } else {
+                setup.retention_bytes
+            };
+            histories.push(NodeHistory {
+                from: kept.from,
+                is_behind: held == Held::Nothing,
+                verdict: retained(*id, kept, SEGMENT_BYTES, retention),
+            });
         }
         let mut coverage = self.shared.coverage.lock();
         coverage.disks_judged += 1;
         // I1 (a quorum has synced every acknowledged entry) is judged at the end of the run,
         // because the newest set of voters may not have been reported yet.
         self.disks_seen.push((acknowledged, disks));
-        most.map_or(Ok(()), |(id, kept)| {
-            coverage.retention_judged += u64::from(kept.from > 1);
-            // A node with a longer retention may have got its copy from one with the shortest.
-            let retention = match remains[&id].is_compacted() {
-                // A compaction leaves the same entries in fewer bytes.
-                true => setup.retention_bytes.map(|_| 0),
-                false => setup.retention_bytes,
-            };
-            retained(id, kept, SEGMENT_BYTES, retention)
-        })
+        let earliest = histories.iter().map(|history| history.from).min();
+        coverage.retention_judged += u64::from(earliest > Some(1));
+        longest_retained(histories)
     }
 
     /// Checks I1 against the states of the disks that were captured during the run.

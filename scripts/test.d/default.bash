@@ -34,7 +34,7 @@ run_default() {
         # The default of macOS is 256 open files.
         ulimit -Sn 4096 2>/dev/null || true
     fi
-    echo "test: building; the first build takes 7 to 12 minutes on two cores, and the tests 2 to 4 more"
+    echo "test: building; the first build takes 9 to 12 minutes on two cores, and the tests 3 to 4 more"
     workspace build --no-default-features --bins --tests
     took "the build"
     # --ci runs the property tests with all their cases.

@@ -15,6 +15,7 @@ use super::amendment::Amendment;
 use crate::errors::{ApiError, refused};
 use crate::limits;
 use crate::routing::{Call, Hop, NodeContext, Route};
+use crate::transport::handlers;
 use crate::wire::amendment_from_proto;
 
 type Reports = BoxStream<'static, Result<v1::AmendResponse, Status>>;
@@ -81,10 +82,15 @@ impl AmendmentApi {
     }
 }
 
-#[tonic::async_trait]
 impl AmendmentService for AmendmentApi {
     type AmendStream = Reports;
 
+    handlers! { AmendmentApi:
+        amend(v1::AmendRequest) -> Reports;
+    }
+}
+
+impl AmendmentApi {
     async fn amend(&self, request: Request<v1::AmendRequest>) -> Result<Response<Reports>, Status> {
         let call = Call::of(&request);
         let reports = self.start(request.into_inner(), call).await;

@@ -15,6 +15,7 @@ use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::platform::describe_host;
 use crate::routing::{Call, NodeContext};
+use crate::transport::handlers;
 use crate::wire::page_size_within;
 
 pub(crate) struct DebugApi {
@@ -39,8 +40,16 @@ impl DebugApi {
     }
 }
 
-#[tonic::async_trait]
 impl DebugService for DebugApi {
+    handlers! { DebugApi:
+        get_diagnostics(v1::GetDiagnosticsRequest) -> v1::GetDiagnosticsResponse;
+        list_log_lines(v1::ListLogLinesRequest) -> v1::ListLogLinesResponse;
+        list_audit_lines(v1::ListAuditLinesRequest) -> v1::ListAuditLinesResponse;
+        describe_host(v1::DescribeHostRequest) -> v1::DescribeHostResponse;
+    }
+}
+
+impl DebugApi {
     async fn get_diagnostics(
         &self,
         request: Request<v1::GetDiagnosticsRequest>,

@@ -23,7 +23,7 @@ use crate::routing::{
     Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
 };
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
-use crate::transport::ConnectionInfo;
+use crate::transport::{ConnectionInfo, handlers};
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
 pub(crate) struct EventApi {
@@ -56,8 +56,21 @@ fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
     response
 }
 
-#[tonic::async_trait]
 impl EventService for EventApi {
+    type AppendStreamStream = AppendStream;
+    type ReadStream = PageStream;
+    type SubscribeStream = PageStream;
+
+    handlers! { EventApi:
+        open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
+        append(v1::AppendRequest) -> v1::AppendResponse;
+        append_stream(Streaming<v1::AppendRequest>) -> AppendStream;
+        read(v1::ReadRequest) -> PageStream;
+        subscribe(v1::SubscribeRequest) -> PageStream;
+    }
+}
+
+impl EventApi {
     async fn open_session(
         &self,
         request: Request<v1::OpenSessionRequest>,
@@ -122,8 +135,6 @@ impl EventService for EventApi {
         appended.map(Response::new).map_err(refused)
     }
 
-    type AppendStreamStream = AppendStream;
-
     async fn append_stream(
         &self,
         request: Request<Streaming<v1::AppendRequest>>,
@@ -156,12 +167,10 @@ impl EventService for EventApi {
         Ok(response)
     }
 
-    type ReadStream = PageStream;
-
     async fn read(
         &self,
         request: Request<v1::ReadRequest>,
-    ) -> Result<Response<Self::ReadStream>, Status> {
+    ) -> Result<Response<PageStream>, Status> {
         let call = Call::of_read(&request);
         let consumer = self.note_consumer(&call, "a reader", request.get_ref().filter.as_ref());
         let started = start_read(&self.context, request.into_inner(), &call).await;
@@ -170,12 +179,10 @@ impl EventService for EventApi {
         Ok(pages_response(stream, &call))
     }
 
-    type SubscribeStream = PageStream;
-
     async fn subscribe(
         &self,
         request: Request<v1::SubscribeRequest>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
+    ) -> Result<Response<PageStream>, Status> {
         let call = Call::of_read(&request);
         let subscribed =
             ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())

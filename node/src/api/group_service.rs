@@ -25,6 +25,7 @@ use crate::errors::{ApiError, partly_done, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
+use crate::transport::handlers;
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
 
 pub(crate) struct GroupApi {
@@ -300,8 +301,17 @@ macro_rules! group_service {
         changes { $($change:ident($asked:ident, $check:ident) -> $changed:ident;)* }
         queries { $($query:ident($question:ident) -> $response:ident;)* }
     ) => {
-        #[tonic::async_trait]
         impl GroupService for GroupApi {
+            type WorkStream = WorkStream;
+
+            handlers! { GroupApi:
+                $($change(v1::$asked) -> v1::$changed;)*
+                $($query(v1::$question) -> v1::$response;)*
+                work(Streaming<v1::WorkRequest>) -> WorkStream;
+            }
+        }
+
+        impl GroupApi {
             $(async fn $change(&self, request: Request<v1::$asked>) -> Result<Response<v1::$changed>, Status> {
                 let changes = self.change(request, wire::$check, |mut client, mut request, partitions| async move {
                     request.get_mut().partitions = partitions;
@@ -316,8 +326,6 @@ macro_rules! group_service {
                 let ask = async |channel, request| client(channel).$query(request).await;
                 respond(self.context.or_relay(served, &call, request.into_inner(), ask).await)
             })*
-
-            type WorkStream = WorkStream;
 
             async fn work(
                 &self,

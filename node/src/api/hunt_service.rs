@@ -16,6 +16,7 @@ use super::scoreboard_history::{HistoryStream, start_history};
 use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
+use crate::transport::handlers;
 use crate::wire::{
     Visibility, clue_stats_to_proto, fill_page, find_player, frozen_hunt_to_proto, hunt_id,
     hunt_to_proto, page, page_size_within, player_id, player_to_proto, rows_to_proto,
@@ -195,8 +196,22 @@ macro_rules! serve_or_forward {
     }};
 }
 
-#[tonic::async_trait]
 impl HuntService for HuntApi {
+    type GetScoreboardHistoryStream = HistoryStream;
+
+    handlers! { HuntApi:
+        get_hunt(v1::GetHuntRequest) -> v1::GetHuntResponse;
+        get_scoreboard_history(v1::GetScoreboardHistoryRequest) -> HistoryStream;
+        what_if(v1::WhatIfRequest) -> v1::WhatIfResponse;
+        list_hunts(v1::ListHuntsRequest) -> v1::ListHuntsResponse;
+        locate_hunt(v1::LocateHuntRequest) -> v1::LocateHuntResponse;
+        get_player(v1::GetPlayerRequest) -> v1::GetPlayerResponse;
+        list_players(v1::ListPlayersRequest) -> v1::ListPlayersResponse;
+        get_scoreboard(v1::GetScoreboardRequest) -> v1::GetScoreboardResponse;
+    }
+}
+
+impl HuntApi {
     async fn get_hunt(
         &self,
         request: Request<v1::GetHuntRequest>,
@@ -213,8 +228,6 @@ impl HuntService for HuntApi {
         };
         respond(self.context.or_relay(served, &call, request, ask).await)
     }
-
-    type GetScoreboardHistoryStream = HistoryStream;
 
     async fn get_scoreboard_history(
         &self,

@@ -3,7 +3,6 @@
 
 mod heartbeats;
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -24,7 +23,7 @@ use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::partition::{Partition, Partitions, ReadIndexError, wall_clock_ms};
 
-use crate::transport::ConnectionInfo;
+use crate::transport::{ConnectionInfo, handlers};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
 
 #[derive(Clone)]
@@ -168,15 +167,37 @@ macro_rules! pass_to_raft {
     }};
 }
 
-#[tonic::async_trait]
-impl PeerService for PeerServer {
-    type AppendStreamStream =
-        Pin<Box<dyn Stream<Item = Result<peer::AppendEntriesResponse, Status>> + Send>>;
+type Responses<T> = futures::stream::BoxStream<'static, Result<T, Status>>;
 
+impl PeerService for PeerServer {
+    type AppendStreamStream = Responses<peer::AppendEntriesResponse>;
+    type BeatsStream = Responses<peer::BeatsResponse>;
+
+    handlers! { PeerServer:
+        append_stream(Streaming<peer::AppendEntriesRequest>) -> Responses<peer::AppendEntriesResponse>;
+        beats(Streaming<peer::BeatsRequest>) -> Responses<peer::BeatsResponse>;
+        append_entries(peer::AppendEntriesRequest) -> peer::AppendEntriesResponse;
+        vote(peer::VoteRequest) -> peer::VoteResponse;
+        pre_vote(peer::VoteRequest) -> peer::VoteResponse;
+        install_snapshot(Streaming<peer::InstallSnapshotRequest>) -> peer::InstallSnapshotResponse;
+        transfer_leader(peer::TransferLeaderRequest) -> peer::TransferLeaderResponse;
+        read_index(peer::ReadIndexRequest) -> peer::ReadIndexResponse;
+        compare_digest(peer::CompareDigestRequest) -> peer::CompareDigestResponse;
+        compare_log(peer::CompareLogRequest) -> peer::CompareLogResponse;
+        confirm_drop(peer::ConfirmDropRequest) -> peer::ConfirmDropResponse;
+        compare_access(peer::CompareAccessRequest) -> peer::CompareAccessResponse;
+        hello(peer::HelloRequest) -> peer::HelloResponse;
+        announce(peer::AnnounceRequest) -> peer::AnnounceResponse;
+        reserve_pool(peer::ReservePoolRequest) -> peer::ReservePoolResponse;
+        adopt(peer::AdoptRequest) -> peer::AdoptResponse;
+    }
+}
+
+impl PeerServer {
     async fn append_stream(
         &self,
         request: Request<Streaming<peer::AppendEntriesRequest>>,
-    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+    ) -> Result<Response<Responses<peer::AppendEntriesResponse>>, Status> {
         let this = self.clone();
         let connection = ConnectionInfo::end_in(request.extensions());
         // A stopping node ends the stream itself. A leader that has nothing to send would
@@ -211,12 +232,10 @@ impl PeerService for PeerServer {
         )))
     }
 
-    type BeatsStream = futures::stream::BoxStream<'static, Result<peer::BeatsResponse, Status>>;
-
     async fn beats(
         &self,
         request: Request<Streaming<peer::BeatsRequest>>,
-    ) -> Result<Response<Self::BeatsStream>, Status> {
+    ) -> Result<Response<Responses<peer::BeatsResponse>>, Status> {
         Ok(Response::new(self.respond_to_beats(request)))
     }
 

@@ -4,6 +4,7 @@
 mod accept;
 mod access_layer;
 mod browser;
+mod handlers;
 mod handshake;
 mod info;
 mod movable;
@@ -16,6 +17,7 @@ mod timer;
 pub(crate) use accept::{Acceptor, Connection};
 pub(crate) use access_layer::AccessLayer;
 pub(crate) use browser::{is_foreign, is_known_host};
+pub(crate) use handlers::handlers;
 pub(crate) use handshake::secure_dialer;
 pub(crate) use info::ConnectionInfo;
 pub(crate) use movable::move_to_read_pool;

@@ -21,7 +21,7 @@ use super::reading::respond;
 use crate::cluster::MemberChanger;
 use crate::errors::{ApiError, refused};
 use crate::routing::{Call, NodeContext};
-use crate::transport::ConnectionInfo;
+use crate::transport::{ConnectionInfo, handlers};
 use crate::wire::pools_to_proto;
 use cluster_watch::ClusterReports;
 pub(super) use cluster_watch::ClusterWatch;
@@ -59,8 +59,35 @@ where
     call.caller.audit_call(arguments, work).await
 }
 
-#[tonic::async_trait]
 impl AdminService for AdminApi {
+    type WatchClusterStream = ClusterReports;
+    type ReadLogStream = backup::LogStream;
+
+    handlers! { AdminApi:
+        get_status(v1::GetStatusRequest) -> v1::GetStatusResponse;
+        watch_cluster(v1::WatchClusterRequest) -> ClusterReports;
+        transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse;
+        take_snapshot(v1::TakeSnapshotRequest) -> v1::TakeSnapshotResponse;
+        reload_node(v1::ReloadNodeRequest) -> v1::ReloadNodeResponse;
+        list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
+        init_cluster(v1::InitClusterRequest) -> v1::InitClusterResponse;
+        list_members(v1::ListMembersRequest) -> v1::ListMembersResponse;
+        add_member(v1::AddMemberRequest) -> v1::AddMemberResponse;
+        promote_member(v1::PromoteMemberRequest) -> v1::PromoteMemberResponse;
+        drain_node(v1::DrainNodeRequest) -> v1::DrainNodeResponse;
+        finalize_upgrade(v1::FinalizeUpgradeRequest) -> v1::FinalizeUpgradeResponse;
+        accept_time(v1::AcceptTimeRequest) -> v1::AcceptTimeResponse;
+        read_log(v1::ReadLogRequest) -> backup::LogStream;
+        record_backup(v1::RecordBackupRequest) -> v1::RecordBackupResponse;
+        set_placement(v1::SetPlacementRequest) -> v1::SetPlacementResponse;
+        get_placement(v1::GetPlacementRequest) -> v1::GetPlacementResponse;
+        add_pool(v1::AddPoolRequest) -> v1::AddPoolResponse;
+        remove_member(v1::RemoveMemberRequest) -> v1::RemoveMemberResponse;
+        cancel_removal(v1::CancelRemovalRequest) -> v1::CancelRemovalResponse;
+    }
+}
+
+impl AdminApi {
     async fn get_status(
         &self,
         request: Request<v1::GetStatusRequest>,
@@ -96,8 +123,6 @@ impl AdminService for AdminApi {
             placement_replicas: self.changer.state().liveness().placement_replicas(),
         }))
     }
-
-    type WatchClusterStream = ClusterReports;
 
     async fn watch_cluster(
         &self,
@@ -220,12 +245,10 @@ impl AdminService for AdminApi {
         audited(request, |request, call| self.accept(request, call)).await
     }
 
-    type ReadLogStream = backup::LogStream;
-
     async fn read_log(
         &self,
         request: Request<v1::ReadLogRequest>,
-    ) -> Result<Response<Self::ReadLogStream>, Status> {
+    ) -> Result<Response<backup::LogStream>, Status> {
         audited(request, async |request, call| {
             respond(self.stream_log(request, call).await)
         })

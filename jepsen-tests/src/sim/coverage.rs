@@ -46,6 +46,11 @@ pub(super) struct Coverage {
     pub(super) retention_judged: u64,
     /// Deletions that were checked in a log whose segments were not in the order of time.
     pub(super) deletions_out_of_order: u64,
+    /// Deletions for the size limit that were checked in a log with wrong stamps.
+    pub(super) deletions_misdated: u64,
+    pub(super) deletions_by_age: u64,
+    /// Stamps that were checked against the true time.
+    pub(super) stamps_judged: u64,
     /// Reads of a node's log from its first retained offset to its end.
     pub(super) kept_read: u64,
     pub(super) batches_of_forgotten: u64,
@@ -219,6 +224,9 @@ impl Coverage {
             ("forgettings_judged", self.forgettings_judged),
             ("retention_judged", self.retention_judged),
             ("deletions_out_of_order", self.deletions_out_of_order),
+            ("deletions_misdated", self.deletions_misdated),
+            ("deletions_by_age", self.deletions_by_age),
+            ("stamps_judged", self.stamps_judged),
             ("kept_read", self.kept_read),
             ("batches_of_forgotten", self.batches_of_forgotten),
             ("reads", self.reads),

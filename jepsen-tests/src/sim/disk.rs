@@ -5,17 +5,18 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_ids::LogId;
+use huntlog_ids::{LogId, NodeId};
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_proto::peer::Membership;
 use huntlog_storage::{
-    Crash, LogEntry, OpenReport, Options, PartitionId, SimFiles, SimIndex, Storage,
+    Crash, LogEntry, OpenReport, Options, PartitionId, PartitionLog, SimFiles, SimIndex, Storage,
 };
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use prost::Message as _;
 use tokio::sync::Notify;
 
-use super::invariants::{Held, Kept, OldestFirst};
+use super::interpose::true_time_ms;
+use super::invariants::{Deletions, Held, Kept, NewEntry, stamp_of};
 use super::random::Random;
 
 /// The size at which segments are sealed: small, so that a short run has several.
@@ -55,7 +56,11 @@ struct State {
     searched: Option<BTreeMap<PartitionId, LogId>>,
     /// The memberships that were found since they were last taken.
     memberships: Vec<Logged>,
-    deletions: OldestFirst,
+    deletions: Deletions,
+    /// The true time since which the disk has been working without a break; `None` while it is idle.
+    busy_since_ms: Option<u64>,
+    /// The entries that this node has appended as a leader, since they were last taken.
+    new_entries: Vec<NewEntry>,
 }
 
 /// A membership entry in a partition's log.
@@ -69,6 +74,19 @@ fn membership_in(entry: &LogEntry) -> Option<Membership> {
     Membership::decode(entry.payload.strip_prefix(&[MEMBERSHIP_TAG])?).ok()
 }
 
+/// Returns the cached entries of `log` after the one in `searched`, newest first, and moves that on.
+fn appended_since(
+    log: &PartitionLog,
+    searched: &mut BTreeMap<PartitionId, LogId>,
+) -> impl Iterator<Item = LogEntry> {
+    let last = log.last();
+    let before = last.and_then(|last| searched.insert(log.id(), last));
+    let cached = |index| log.read_cached(index..index + 1)?.pop();
+    let indexes = 0..last.map_or(0, |last| last.index + 1);
+    let entries = indexes.rev().map_while(cached);
+    entries.take_while(move |entry| Some(entry.id) > before)
+}
+
 impl State {
     /// Records the memberships among the entries that are about to be written.
     fn note_memberships(&mut self, storage: &Storage) {
@@ -77,19 +95,13 @@ impl State {
         };
         for partition in storage.partitions() {
             let log = storage.partition(partition);
-            let Some(last) = log.last() else { continue };
-            let before = searched.insert(partition, last);
-            let cached = |index| log.read_cached(index..index + 1)?.pop();
-            let new = (0..=last.index).rev().map_while(cached);
-            let found = new
-                .take_while(|entry| Some(entry.id) > before)
-                .filter_map(|entry| {
-                    Some(Logged {
-                        partition: partition.0,
-                        id: entry.id,
-                        membership: membership_in(&entry)?,
-                    })
-                });
+            let found = appended_since(&log, searched).filter_map(|entry| {
+                Some(Logged {
+                    partition: partition.0,
+                    id: entry.id,
+                    membership: membership_in(&entry)?,
+                })
+            });
             self.memberships.extend(found);
         }
     }
@@ -103,7 +115,8 @@ impl State {
             if let Some((oldest, newest)) = closed.first().zip(closed.last()) {
                 self.segments = oldest.number..newest.number + 1;
             }
-            self.deletions.observe(storage, self.segment_bytes_max);
+            self.deletions
+                .observe(storage, self.segment_bytes_max, true_time_ms());
         }
     }
 
@@ -228,7 +241,9 @@ impl Disk {
                 segments: 0..1,
                 searched: None,
                 memberships: Vec::new(),
-                deletions: OldestFirst::default(),
+                deletions: Deletions::default(),
+                busy_since_ms: None,
+                new_entries: Vec::new(),
             })),
         }
     }
@@ -280,8 +295,12 @@ impl Disk {
         std::mem::take(&mut state.memberships)
     }
 
+    pub(super) fn take_new_entries(&self) -> Vec<NewEntry> {
+        std::mem::take(&mut self.state.lock().new_entries)
+    }
+
     /// Returns the checker of the latest process's deletions.
-    pub(super) fn deletions(&self) -> MappedMutexGuard<'_, OldestFirst> {
+    pub(super) fn deletions(&self) -> MappedMutexGuard<'_, Deletions> {
         MutexGuard::map(self.state.lock(), |state| &mut state.deletions)
     }
 
@@ -399,14 +418,17 @@ impl Disk {
     /// Opens the storage on the disk, and drives it from a task of this runtime.
     pub(super) fn open(
         &self,
+        node: NodeId,
         options: Options,
     ) -> Result<(Storage, OpenReport), huntlog_storage::OpenError> {
-        let work = Arc::new(Notify::new());
-        let wake = work.clone();
+        let (work, appended) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+        let waiters = [work.clone(), appended.clone()];
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
             reserve_bytes: 0,
-            on_queued: Some(Arc::new(move || wake.notify_one())),
+            on_queued: Some(Arc::new(move || {
+                waiters.iter().for_each(|waiter| waiter.notify_one())
+            })),
             ..options
         };
         let (storage, report) = Storage::open_simulated(&self.files, &self.index, options)?;
@@ -419,6 +441,7 @@ impl Disk {
         self.state.lock().is_awaited = false;
         self.resize(&storage);
         tokio::spawn(drive(storage.clone(), self.clone(), work));
+        tokio::spawn(watch_stamps(storage.clone(), self.clone(), node, appended));
         Ok((storage, report))
     }
 }
@@ -437,12 +460,17 @@ fn offline_options() -> Options {
 async fn drive(storage: Storage, disk: Disk, work: Arc<Notify>) {
     let state = &disk.state;
     loop {
+        let idle_from_ms = true_time_ms();
         // A notification and a time-out both mean: look for work.
         let _ = tokio::time::timeout(IDLE, work.notified()).await;
+        if true_time_ms() > idle_from_ms {
+            state.lock().busy_since_ms = None;
+        }
         loop {
             if storage.queued() > 0 {
                 let takes = {
                     let mut state = state.lock();
+                    state.busy_since_ms.get_or_insert_with(true_time_ms);
                     let range = state.sync();
                     state.random.within(&range)
                 };
@@ -460,6 +488,35 @@ async fn drive(storage: Storage, disk: Disk, work: Arc<Notify>) {
             if !has_worked {
                 break;
             }
+        }
+    }
+}
+
+/// Records the entries that `node` appends as a leader, at once even if its disk is slow.
+async fn watch_stamps(storage: Storage, disk: Disk, node: NodeId, appended: Arc<Notify>) {
+    let last_of = |id| Some((id, storage.partition(id).last()?));
+    let mut searched = storage
+        .partitions()
+        .into_iter()
+        .filter_map(last_of)
+        .collect();
+    disk.state.lock().busy_since_ms = None;
+    loop {
+        appended.notified().await;
+        let (mut state, now_ms) = (disk.state.lock(), true_time_ms());
+        // A stamped entry can have waited for Raft, while Raft waited for the disk.
+        let earliest_ms = state.busy_since_ms.unwrap_or(now_ms);
+        for partition in storage.partitions() {
+            let log = storage.partition(partition);
+            let own = appended_since(&log, &mut searched).filter(|entry| entry.id.node_id == node);
+            state.new_entries.extend(own.filter_map(|entry| {
+                Some(NewEntry {
+                    partition,
+                    index: entry.id.index,
+                    stamp_ms: stamp_of(&entry)?,
+                    stamped_ms: earliest_ms..=now_ms,
+                })
+            }));
         }
     }
 }

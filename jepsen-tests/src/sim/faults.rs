@@ -55,6 +55,8 @@ pub enum Fault {
     PowerCutAll,
     /// Every process dies at once.
     KillAll,
+    /// Every machine is off for seconds, hours or days, and they start at different times.
+    ClusterOutage,
     /// A process is paused.
     Pause,
     /// The leader's process is paused.

@@ -25,6 +25,8 @@ pub(super) struct Process {
     drift_ppm: i64,
     /// Simulated time not yet passed on to its runtime, in nanoseconds.
     owed_nanos: i64,
+    /// The time by which the drift has put its clocks ahead so far, in nanoseconds.
+    drifted_nanos: i64,
     wall_ahead_ms: i64,
 }
 
@@ -42,6 +44,7 @@ impl Process {
             activity: Activity::Running,
             drift_ppm: 0,
             owed_nanos: 0,
+            drifted_nanos: 0,
             wall_ahead_ms: 0,
         }
     }
@@ -59,6 +62,10 @@ impl Process {
     /// Sets the drift of its monotonic clock, in parts per million.
     pub(super) fn set_drift_ppm(&mut self, drift_ppm: i64) {
         self.drift_ppm = drift_ppm;
+    }
+
+    pub(super) fn drifted_ms(&self) -> i64 {
+        self.drifted_nanos / 1_000_000
     }
 
     pub(super) fn pause(&mut self, now: Duration) {
@@ -86,7 +93,9 @@ impl Process {
             return;
         }
         let tick = i64::try_from(tick.as_nanos()).expect("a tick is short");
-        self.owed_nanos += tick + tick * self.drift_ppm / 1_000_000;
+        let drift = tick * self.drift_ppm / 1_000_000;
+        self.drifted_nanos += drift;
+        self.owed_nanos += tick + drift;
         // A runtime's timers have a resolution of one millisecond.
         let millis = self.owed_nanos / 1_000_000;
         self.owed_nanos -= millis * 1_000_000;

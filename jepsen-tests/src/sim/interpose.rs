@@ -30,6 +30,8 @@ thread_local! {
     static READING: Cell<bool> = const { Cell::new(false) };
     /// The world's time, which clocks show while no host is running.
     static WORLD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// The time that has passed while no machine ran, in milliseconds.
+    static SKIPPED_MS: Cell<i64> = const { Cell::new(0) };
     /// The offset of the running host's wall clock, in milliseconds; positive when it is
     /// ahead.
     static WALL_AHEAD_MS: Cell<i64> = const { Cell::new(0) };
@@ -45,6 +47,17 @@ pub(super) fn begin(seed: u64) {
 /// Sets the time that clocks show while no host is running.
 pub(super) fn set_world_time(elapsed: Duration) {
     WORLD.set(elapsed);
+}
+
+/// Moves the true time and all wall clocks forward, but no monotonic clock.
+pub(super) fn skip_time(time: Duration) {
+    SKIPPED_MS.set(SKIPPED_MS.get() + i64::try_from(time.as_millis()).expect("some days"));
+}
+
+/// Returns the time that a right wall clock shows, in milliseconds since 1970.
+pub(super) fn true_time_ms() -> u64 {
+    let elapsed_ms = i64::try_from(WORLD.get().as_millis()).expect("a short run");
+    (1_000 * WALL_START_SECONDS + SKIPPED_MS.get() + elapsed_ms).unsigned_abs()
 }
 
 /// Sets the offset of the wall clock for the host that runs next, in milliseconds.
@@ -96,7 +109,7 @@ pub(super) unsafe extern "C" fn clock_gettime(
     let mut seconds = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
     let mut nanos = i64::from(now.subsec_nanos());
     if clock == libc::CLOCK_REALTIME {
-        let ahead_ms = WALL_AHEAD_MS.get();
+        let ahead_ms = SKIPPED_MS.get() + WALL_AHEAD_MS.get();
         seconds += WALL_START_SECONDS + ahead_ms.div_euclid(1000);
         nanos += ahead_ms.rem_euclid(1000) * 1_000_000;
         seconds += nanos / 1_000_000_000;

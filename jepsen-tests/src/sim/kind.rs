@@ -6,12 +6,16 @@ use clap::ValueEnum;
 const PLACED_EVERY: u64 = 3;
 /// Of the other seeds, and of those in scaled worlds, one in this many has a pooled world.
 const POOLED_EVERY: u64 = 16;
+/// Of the seeds that would have a plain world, one in this many has a timed one.
+const TIMED_EVERY: u64 = 5;
 
 /// A kind of world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum WorldKind {
     /// Every node has every partition, and no partition is added.
     Plain,
+    /// Mostly idle partitions under retention, with long outages and wrong clocks, also on one node.
+    Timed,
     /// One of the following kinds, chosen by the seed.
     Scaled,
     /// Replicas move, while nodes are added, removed and lost.
@@ -29,12 +33,13 @@ pub enum WorldKind {
 impl WorldKind {
     /// Returns the kind of a seed's world, which is never [`Self::Scaled`].
     pub(super) fn of(seed: u64, asked: Option<Self>) -> Self {
-        use WorldKind::{Calm, Growing, Moving, Plain, Pooled, Retaining, Scaled};
+        use WorldKind::{Calm, Growing, Moving, Plain, Pooled, Retaining, Scaled, Timed};
         const PLACED: [WorldKind; 5] = [Moving, Retaining, Growing, Calm, Moving];
         let placed = PLACED[usize::try_from(seed % PLACED.len() as u64).expect("below a length")];
         match asked {
             None if seed.is_multiple_of(PLACED_EVERY) => placed,
             None | Some(Scaled) if seed.is_multiple_of(POOLED_EVERY) => Pooled,
+            None if seed.is_multiple_of(TIMED_EVERY) => Timed,
             None => Plain,
             Some(Scaled) => placed,
             Some(kind) => kind,

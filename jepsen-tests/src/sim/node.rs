@@ -56,6 +56,7 @@ pub(super) struct Setup {
     pub(super) snapshot_every: Duration,
     /// The retention of nodes without a profile. No node has a shorter one.
     pub(super) retention_bytes: Option<u64>,
+    pub(super) retention_age: Option<Duration>,
     /// The nodes that differ from the others, including those that are yet to be added.
     pub(super) profiles: BTreeMap<u64, Profile>,
     pub(super) limits: Limits,
@@ -185,7 +186,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
             every_seconds: setup.snapshot_every.as_secs(),
         },
         retention: RetentionConfig {
-            max_age_seconds: 0,
+            max_age_seconds: setup.retention_age.map_or(0, |age| age.as_secs()),
             max_bytes: profile.retention_bytes.unwrap_or(0),
         },
         log: LogConfig {
@@ -234,10 +235,10 @@ impl Platform for SimPlatform {
 
     fn open_storage(
         &self,
-        _node: &NodeConfig,
+        node: &NodeConfig,
         options: Options,
     ) -> Result<(Storage, OpenReport), PlatformStorageError> {
-        Ok(self.disk.open(options)?)
+        Ok(self.disk.open(NodeId(node.id), options)?)
     }
 }
 

@@ -21,6 +21,7 @@ mod stray;
 mod subscriber;
 mod unlocker;
 mod watcher;
+mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -59,6 +60,7 @@ pub(super) use stray::Stray;
 pub(super) use subscriber::{Disk as SubscriberDisk, Subscriber};
 pub(super) use unlocker::{Disk as UnlockerDisk, Unlocker};
 pub(super) use watcher::{Seen, Watcher};
+pub(super) use writer::Writer;
 
 use super::coverage::Coverage;
 use super::faults::Fault;

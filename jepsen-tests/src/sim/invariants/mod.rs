@@ -5,6 +5,7 @@
 mod bounded;
 mod converged;
 mod damage_reported;
+mod deletions;
 mod durable;
 mod erased;
 mod fits;
@@ -17,16 +18,19 @@ mod levels_rise;
 mod never_back;
 mod no_early_healing;
 mod not_needed;
+mod old_enough;
 mod oldest_first;
 mod one_home;
 mod remembered;
 mod replicated;
 mod retained;
 mod same_state;
+mod true_stamps;
 
 pub(super) use bounded::bounded;
 pub(super) use converged::{Standing, converged};
 pub(super) use damage_reported::{Explained, Known, damage_reported};
+pub(super) use deletions::{Deletions, stamp_of};
 pub(super) use durable::{Held, durable};
 pub(super) use erased::{Erased, marker, markers_in};
 pub(super) use fits::fits;
@@ -39,12 +43,12 @@ pub(super) use levels_rise::LevelsRise;
 pub(super) use never_back::NeverBack;
 pub(super) use no_early_healing::no_early_healing;
 pub(super) use not_needed::not_needed;
-pub(super) use oldest_first::OldestFirst;
 pub(super) use one_home::OneHome;
 pub(super) use remembered::Remembered;
 pub(super) use replicated::{REPLICAS, replicated};
 pub(super) use retained::{Kept, NodeHistory, covered, longest_retained, retained, unpinned};
 pub(super) use same_state::SameState;
+pub(super) use true_stamps::{NewEntry, TrueStamps};
 
 /// A node's report of its own state.
 #[derive(Debug, Clone, Default)]

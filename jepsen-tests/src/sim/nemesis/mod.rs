@@ -383,6 +383,11 @@ impl Nemesis {
             Fault::KillMajority => self.kill_majority(world, scene),
             Fault::PowerCutAll => self.crash(world, &scene.ids, Crash::Power),
             Fault::KillAll => self.crash(world, &scene.ids, Crash::Process),
+            Fault::ClusterOutage => {
+                let hit = self.crash(world, &scene.ids, Crash::Power);
+                world.skip_time(&mut self.random);
+                hit
+            }
             Fault::Pause => self.pause(world, fault, someone)?,
             Fault::PauseLeader => self.pause(world, fault, leader?)?,
             Fault::DiskSlow => {

@@ -1,6 +1,7 @@
 //! One run of one seed, in this process.
 
 mod scaled;
+mod timed;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -83,6 +84,9 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     let mut random = Random::new(plan.seed, 0);
     let plain = plan.partitions.map(|_| WorldKind::Plain);
     let kind = WorldKind::of(plan.seed, plan.world.or(plain));
+    if kind == WorldKind::Timed {
+        return timed::run(plan, &trace);
+    }
     // Most graphs of three nodes are no harder than the other partitions.
     let five = random.one_in(3) || plan.favoured == Some(Fault::PartitionGraph);
     let mut nodes = if five { 5 } else { 3 };
@@ -95,6 +99,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         snapshot_bytes: 20_000 << random.below(6),
         snapshot_every: Duration::from_secs(2 + random.below(20)),
         retention_bytes: random.one_in(3).then(|| 40_000 + random.below(260_000)),
+        retention_age: None,
         profiles: BTreeMap::new(),
         limits: Limits {
             group_keys_max: *of_groups.pick(&[2, 4, 65_536]),
@@ -270,21 +275,31 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         let too_little = too_little.chain(not_judged(&world.common().coverage.lock()));
         violations.extend(too_little.map(|why| format!("no verdict: {why}")));
     }
-    let panics = trace.panics().into_iter();
+    let outcome = outcome(&world, nodes, violations, judgement.counts.ops);
+    (outcome, history)
+}
+
+/// Sums up a run that has ended.
+fn outcome(
+    world: &World,
+    nodes: u64,
+    mut violations: Vec<String>,
+    ops: BTreeMap<String, Outcomes>,
+) -> Outcome {
+    let panics = world.trace.panics().into_iter();
     violations.extend(panics.map(|Panic { host, text }| format!("a panic on {host}: {text}")));
     let coverage = world.common().coverage.lock().clone();
-    let outcome = Outcome {
-        seed: plan.seed,
+    Outcome {
+        seed: world.seed,
         violations,
-        trace: trace.digest(),
+        trace: world.trace.digest(),
         simulated_ms: u64::try_from(world.now.as_millis()).unwrap_or(u64::MAX),
         nodes,
-        partitions,
+        partitions: world.setup.layout.total(),
         faults: coverage.faults(),
-        ops: outcomes_of_all(judgement.counts.ops),
+        ops: outcomes_of_all(ops),
         coverage: coverage.rows(),
-    };
-    (outcome, history)
+    }
 }
 
 /// The kinds of the clients' operations, by their names in the history.
@@ -314,6 +329,10 @@ fn not_judged(coverage: &Coverage) -> Vec<String> {
         (
             "no node was held against its limits (I11)",
             coverage.bounds_judged,
+        ),
+        (
+            "no stamp was held against the true time (I49)",
+            coverage.stamps_judged,
         ),
     ]
     .into_iter()

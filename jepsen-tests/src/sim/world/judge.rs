@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Group, World};
 use crate::sim::disk::Remains;
 use crate::sim::invariants::{
-    Explained, Known, OldestFirst, REFUSAL_COUNTS, bounded, damage_reported, lease_kept, not_needed,
+    Explained, Known, REFUSAL_COUNTS, bounded, damage_reported, lease_kept, not_needed,
 };
 use crate::sim::node::Counted;
 use crate::sim::request_faults::RequestFaultInjector;
@@ -16,8 +16,6 @@ use crate::sim::trace::{LOG_IS_CUT, PORT_IS_CLOSED};
 pub(super) const JUDGE: Duration = Duration::from_millis(2_500);
 /// The interval between checks of the disks while a disk is slow.
 const JUDGE_SLOW: Duration = Duration::from_millis(400);
-/// The time in which a healthy node takes the snapshots that a deletion needs.
-const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl World {
     /// Checks newly acknowledged entries against the disks, from time to time. The checks
@@ -82,44 +80,6 @@ impl World {
             let judged = group.judge_disks();
             group.shared.seen.lock().violations.extend(judged);
         }
-    }
-
-    /// Collects the disks' verdicts on the entries that retention has deleted.
-    pub(super) fn note_deletions(&mut self) {
-        let wrong = self
-            .nodes
-            .values()
-            .filter(|node| !node.clock_faults.is_empty());
-        self.had_wrong_clocks |= wrong.count() > 1;
-        for (id, node) in &self.nodes {
-            let mut deletions = node.disk.deletions();
-            if self.had_wrong_clocks {
-                *deletions = OldestFirst::default();
-            }
-            let found = deletions.violations.drain(..);
-            self.violations
-                .extend(found.map(|text| format!("{text}, on node {id}")));
-            let judged = std::mem::take(&mut deletions.judged_out_of_order);
-            if judged > 0 {
-                self.common().coverage.lock().deletions_out_of_order += judged;
-            }
-        }
-    }
-
-    /// Checks that no member keeps entries that are much older than those it has deleted (I47).
-    pub(in crate::sim) fn judge_order_of_deletions(&mut self) {
-        let judge = |world: &Self| {
-            let mut running = world
-                .nodes
-                .iter()
-                .filter(|(_, node)| node.process.is_some());
-            running.try_for_each(|(id, node)| {
-                let caught_up = node.disk.deletions().caught_up();
-                caught_up.map_err(|text| format!("{text}, on node {id}"))
-            })
-        };
-        self.run_until(DELETION_TIMEOUT, |world| judge(world).is_ok());
-        self.violations.extend(judge(self).err());
     }
 
     /// Increments a coverage counter if the partitions currently have different leaders.

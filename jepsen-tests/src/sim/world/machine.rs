@@ -36,6 +36,8 @@ pub(in crate::sim) struct NodeMachine {
     pub(in crate::sim) next_compaction: Option<bool>,
     /// The number of processes that the machine has run so far.
     pub(in crate::sim) life: u64,
+    /// The time at which the last of them started.
+    pub(super) started: Duration,
     /// The fault that has planned a torn write on its disk.
     pub(super) to_tear: Option<Fault>,
     /// The number of its disk's failed syncs when its process was started.
@@ -60,6 +62,7 @@ impl NodeMachine {
             next_levels: None,
             next_compaction: None,
             life: 0,
+            started: Duration::ZERO,
             to_tear: None,
             syncs_failed_before: 0,
             syncs_failed_counted: 0,
@@ -75,6 +78,11 @@ impl NodeMachine {
             drift_ppm: sum.drift_ppm + fault.drift_ppm,
         };
         self.clock_faults.values().fold(ClockFault::default(), sum)
+    }
+
+    /// Returns the time by which the machine's wall clock is ahead of the true time.
+    pub(super) fn wall_error_ms(&self) -> i64 {
+        self.clock().wall_ahead_ms + self.process.as_ref().map_or(0, Process::drifted_ms)
     }
 
     /// Applies the machine's clock offset and drift to its process.

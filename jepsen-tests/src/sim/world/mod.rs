@@ -6,6 +6,7 @@ mod group;
 mod judge;
 mod machine;
 mod moves;
+mod time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -26,8 +27,7 @@ use super::disk::Disk;
 use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
-use super::invariants::OldestFirst;
-use super::invariants::{Explained, damage_reported};
+use super::invariants::{Deletions, Explained, TrueStamps, damage_reported};
 use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
@@ -67,8 +67,7 @@ pub(super) struct World {
     judged: (u64, Duration),
     /// Nodes that were told that they are no longer members.
     reported_removed: BTreeSet<u64>,
-    /// Whether several clocks were ever wrong at once, so that stamps may not tell the entries' ages.
-    had_wrong_clocks: bool,
+    stamps: TrueStamps,
     pub(super) violations: Vec<String>,
 }
 
@@ -138,7 +137,7 @@ impl World {
             clock,
             judged: (0, Duration::ZERO),
             reported_removed: BTreeSet::new(),
-            had_wrong_clocks: false,
+            stamps: TrueStamps::default(),
             violations: Vec::new(),
         }
     }
@@ -204,7 +203,7 @@ impl World {
         let changed = machine.next_levels.take();
         machine.levels = changed.unwrap_or(machine.levels);
         let config = config(id, &machine.initial, &self.setup);
-        *machine.disk.deletions() = OldestFirst::new(config.retention.max_bytes);
+        *machine.disk.deletions() = Deletions::new(&config.retention, self.stamps.times.clone());
         let (main, handle) = node_process(
             config,
             &self.setup,
@@ -223,6 +222,7 @@ impl World {
         machine.process = Some(process);
         machine.handle = Some(handle);
         machine.life += 1;
+        machine.started = self.now;
         machine.syncs_failed_before = machine.disk.syncs_failed();
         machine.set_clock();
         let levels = machine.levels;
@@ -417,6 +417,7 @@ impl World {
             self.note_leaders();
         }
         self.judge_errors();
+        self.judge_stamps();
         self.note_deletions();
         self.note_failed_syncs();
         self.darken_broken();

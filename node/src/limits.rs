@@ -768,6 +768,8 @@ const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= RESPONSE_BYTES_MAX)
 pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for which a leader's retention waits for snapshots on their way to followers.
 pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
+/// Time for which a reading of the clocks must last before retention deletes because of it.
+pub(crate) const CLOCK_TRUST_DELAY: Duration = Duration::from_hours(1);
 /// Smallest size limit that the retention accepts: two segments.
 pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
 /// The segments that retention replays before it deletes them and goes on.

@@ -271,6 +271,14 @@ bugs! {
     FormerPeersIgnored "former-peers-ignored" => "I48",
     /// A node that has repeated an append of unknown outcome reports a later refusal as not applied.
     RefusalHidesUnknown "refusal-hides-unknown" => "I10",
+    /// A leader that does not know the other clocks continues from the log's last stamp.
+    StampWithoutClocks "stamp-without-clocks" => "I49",
+    /// Retention by size deletes all entries before the watermark, also in the newest segments.
+    WatermarkOverrulesSegments "watermark-overrules-segments" => "I47",
+    /// An entry with a stamp in the future keeps all later segments on the disk.
+    FutureStampsPin "future-stamps-pin" => "I47",
+    /// Retention by age acts on every reading of the clocks at once.
+    RetentionTrustsClock "retention-trusts-clock" => "I50",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

@@ -166,6 +166,10 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::UncallableLeaderStays => of_kind(WorldKind::Plain, Some(Fault::Firewall)),
         KnownBug::ElectionsNeverBackOff => of_kind(WorldKind::Plain, Some(Fault::DiskSlowAll)),
         KnownBug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
+        KnownBug::StampWithoutClocks
+        | KnownBug::WatermarkOverrulesSegments
+        | KnownBug::FutureStampsPin
+        | KnownBug::RetentionTrustsClock => of_kind(WorldKind::Timed, None),
         KnownBug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
         KnownBug::QuorumlessLeaderBeats | KnownBug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))

@@ -38,6 +38,7 @@ pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch
 pub(crate) use identity::{mint, mint_member, new_uuid};
 pub use leadership::balance::balance_leaders;
 pub use leadership::transfer::{drain_partitions, transfer_leader};
+pub(crate) use liveness::probe_clocks_on_demand;
 pub(crate) use liveness::test_calls_to_leaders;
 pub use liveness::{measure_disk, pace_heartbeats, probe_members};
 pub use membership::changer::{Added, Change, MemberChanger};

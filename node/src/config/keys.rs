@@ -269,7 +269,8 @@ keys! {
         max_age_seconds: u64 = Ok(0), number(0, 100 * 366 * 24 * 3600);
         /// Delete the oldest events while the log is larger than this, at least 134217728 (128
         /// MiB). The log can exceed the limit by a tenth and two segments of 64 MiB. After a
-        /// restore, a join or a move, it can reach about twice the limit. 0 sets no limit.
+        /// restore, a join, a move or a wrong clock, it can reach about twice the limit. 0 sets no
+        /// limit.
         max_bytes: u64 = Ok(0), retention_bytes;
     }
     /// The filter and the format of log lines.

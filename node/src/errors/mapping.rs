@@ -281,6 +281,7 @@ impl ErrorMapping {
                 Self::level(table::LEVEL_TOO_LOW, *have, *need)
             }
             WriteError::TimeJump(jump) => Self::time_jump(table::TIME_JUMP, jump),
+            WriteError::ClocksUnknown => table::CLOCKS_UNKNOWN.into(),
             WriteError::LeadershipLost => table::LEADERSHIP_LOST.into(),
             WriteError::NodeFailed => table::NODE_FAILED.into(),
         }
@@ -402,6 +403,7 @@ impl ErrorMapping {
             AdminError::NoOtherVoter => table::NO_OTHER_VOTER.into(),
             AdminError::Timeout(_) => table::NOT_DONE_YET.into(),
             AdminError::ClocksPast(jump) => Self::time_jump(table::CLOCKS_PAST, jump),
+            AdminError::ClocksUnknown => table::CLOCKS_UNKNOWN.into(),
             AdminError::Empty => table::LOG_EMPTY.into(),
             AdminError::Snapshot(_) | AdminError::Stopped(_) => table::NODE_FAILED.into(),
         }

@@ -34,7 +34,7 @@ fn write_errors() -> Vec<WriteError> {
     vec![
         NotLeader { leader: TWO, node: Some(node) },
         NotLeader { leader: TWO, node: None },
-        NoLeader, Stopping, LeadershipLost, NodeFailed, TimeJump(JUMP),
+        NoLeader, Stopping, LeadershipLost, NodeFailed, TimeJump(JUMP), ClocksUnknown,
         Overloaded { in_flight_bytes: 64 },
         FeatureLevel { have: 1, need: 2 },
     ]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::write::TimeJump;
+use super::write::{TimeJump, WriteError};
 use huntlog_raft::{NodeId, PartitionId, Stopped};
 
 /// Error of an operation on a partition. Its message says what happened. The table in
@@ -42,6 +42,8 @@ pub enum AdminError {
     /// the log.
     #[error("{0}")]
     ClocksPast(TimeJump),
+    #[error("{}", WriteError::ClocksUnknown)]
+    ClocksUnknown,
     #[error("there is nothing in the log yet")]
     Empty,
     #[error("the snapshot could not be written: {0}; the previous one is kept")]

@@ -54,7 +54,7 @@ pub(crate) use retention::{
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
-    AppendBudget, AppendRoom, Committed, LogClock, TimeJump, WriteError, WriteResult,
+    AppendBudget, AppendRoom, Committed, LogClock, Moment, TimeJump, WriteError, WriteResult,
     time_in_words, wall_clock_ms,
 };
 

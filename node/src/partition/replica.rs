@@ -330,17 +330,9 @@ impl Replica {
         &self.clock
     }
 
-    /// Returns the stamp that an entry would get now, in milliseconds since 1970. Fails
-    /// while the clocks are too far ahead of the log.
+    /// Like [`Self::log_time_ms`], but fails while the clocks are too far ahead of the log.
     pub(super) fn now_ms(&self) -> Result<u64, TimeJump> {
         self.clock.now_ms(self.log.id())
-    }
-
-    /// Returns the stamp of an entry that is proposed now, in milliseconds since 1970.
-    pub(super) fn stamp_ms(&self) -> Result<u64, TimeJump> {
-        self.clock
-            .stamp(self.log.id())
-            .map(|stamp| self.announced_time_ms(stamp))
     }
 
     /// Returns the time of `stamp`. If the stamp moves the log's time far ahead, logs a warning

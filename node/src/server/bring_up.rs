@@ -20,9 +20,9 @@ use super::watchers::{
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_members,
-    raise_to_founding_level, reconcile_members, refuse_stale_directory, remember_peers,
-    test_calls_to_leaders, watch_placement, write_first_members,
+    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_clocks_on_demand,
+    probe_members, raise_to_founding_level, reconcile_members, refuse_stale_directory,
+    remember_peers, test_calls_to_leaders, watch_placement, write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
@@ -258,6 +258,7 @@ impl BringUp {
         tasks.spawn(test_calls_to_leaders(cluster.clone(), self.timings()));
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
         tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));
+        tasks.spawn(probe_clocks_on_demand(cluster.clone(), clock.clone()));
         tasks.spawn(follow_members(
             cluster.clone(),
             clock.clone(),

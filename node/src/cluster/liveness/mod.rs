@@ -12,5 +12,6 @@ pub(crate) use calls::test_calls_to_leaders;
 pub use disk::measure_disk;
 pub use heartbeats::pace_heartbeats;
 pub(super) use leaders::{LeaderReport, announce};
+pub(crate) use probes::probe_clocks_on_demand;
 pub use probes::probe_members;
 pub(crate) use view::Liveness;

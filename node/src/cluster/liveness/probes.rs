@@ -13,7 +13,7 @@ use crate::cluster::identity::RemovedFromCluster;
 use crate::cluster::probe::{probe_member, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::{LogClock, Partition};
+use crate::partition::{LogClock, Moment, Partition};
 use crate::telemetry::Metrics;
 
 /// Asks the members periodically for their clocks, the history they keep, and whether they
@@ -43,6 +43,7 @@ pub async fn probe_members(
         });
         let _ = future::select_all(joined).await;
         let members = partitions.members();
+        let moment = Moment::now();
         let questions =
             members
                 .iter()
@@ -57,7 +58,7 @@ pub async fn probe_members(
                         count: it.partition_count,
                     });
                     partitions.note_pools(&Vec::from_iter(pools));
-                    clock.observe(*id, response.clock_unix_ms, asked.elapsed());
+                    clock.observe(*id, response.clock_unix_ms, moment);
                     metrics
                         .peer(*id)
                         .round_trip_seconds
@@ -75,6 +76,7 @@ pub async fn probe_members(
                 });
         let began = Instant::now();
         let (responses, ()) = tokio::join!(future::join_all(questions), cluster.note_own_report());
+        clock.note_round(moment);
         if responses
             .iter()
             .flatten()
@@ -135,8 +137,25 @@ pub async fn probe_members(
             clippy::cast_precision_loss,
             reason = "a skew of 2^53 ms is not told finer"
         )]
-        let ahead_seconds = clock.skew().ahead_ms as f64 / 1_000.0;
+        let ahead_seconds = clock.ahead_ms() as f64 / 1_000.0;
         metrics.node.clock_skew_seconds.set(ahead_seconds);
+    }
+}
+
+/// Asks the members for their clocks whenever a stamp waits for them. The regular round can be a
+/// second away, or wait that long for a silent member.
+pub(crate) async fn probe_clocks_on_demand(cluster: Arc<ClusterState>, clock: Arc<LogClock>) {
+    loop {
+        clock.until_wanted().await;
+        let (own, members) = (cluster.identity().local(), cluster.partitions().members());
+        let others = members.iter().filter(|(id, _)| **id != own.node_id);
+        let questions = others.map(async |(id, node)| {
+            let asked = Moment::now();
+            if let Ok(response) = probe_member(&own, cluster.peers(), *id, node).await {
+                clock.observe(*id, response.clock_unix_ms, asked);
+            }
+        });
+        future::join_all(questions).await;
     }
 }
 

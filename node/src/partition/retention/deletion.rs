@@ -20,6 +20,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use huntlog_machine::RecordHeader;
 use huntlog_raft::{MachineRules, RaftGroup};
@@ -33,10 +34,11 @@ use super::rebuild_records;
 use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::snapshot_through;
 use super::stamps::read_stamp;
+use super::steady_time::SteadyTime;
 use crate::limits;
-use crate::partition::PartitionTotal;
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
+use crate::partition::{PartitionTotal, time_in_words, wall_clock_ms};
 use crate::telemetry::Attempts;
 
 pub(in crate::partition) struct RetentionTask {
@@ -64,9 +66,17 @@ impl RetentionTask {
         let partition = self.replica.log().id().0;
         let mut rounds = self.replica.rounds(limits::RETENTION_CHECK_INTERVAL);
         let mut delay = TransferDelay::new();
+        let mut time = SteadyTime::new(self.retention.max_age);
+        let mut has_warned = false;
         loop {
             rounds.tick().await;
-            match self.round(&mut delay).await {
+            let clock_ms = self.clock_ms();
+            let steady_ms = time.observe(clock_ms);
+            let is_waiting =
+                Duration::from_millis(clock_ms - steady_ms) > limits::LOG_TIME_LEAD_WARNING;
+            has_warned =
+                is_waiting && (has_warned || self.warn_of_waiting(clock_ms, steady_ms).await);
+            match self.round(&mut delay, steady_ms).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {
                     tracing::warn!(partition, %error, "a snapshot that the retained history needs cannot be read, copied or derived; retention deletes nothing for now");
@@ -84,7 +94,32 @@ impl RetentionTask {
         }
     }
 
-    async fn round(&self, delay: &mut TransferDelay) -> Result<(), RoundError> {
+    /// Returns the present time by the clocks, but at most by the log, so that neither deletes early.
+    fn clock_ms(&self) -> u64 {
+        let own_ms = u64::try_from(wall_clock_ms()).unwrap_or(0);
+        let clocks_ms = self.replica.clock().clocks_ms().unwrap_or(own_ms);
+        // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
+        self.replica.now_ms().unwrap_or(0).min(clocks_ms)
+    }
+
+    /// Warns if more entries are too old by `clock_ms` than by `steady_ms`. Returns whether it has warned.
+    async fn warn_of_waiting(&self, clock_ms: u64, steady_ms: u64) -> bool {
+        let Some(kept) = self.replica.log().history().first().cloned() else {
+            return false;
+        };
+        let last_due = async |now_ms| self.survey_segments(kept.start, now_ms).await.ok()?.1.last;
+        let holds_back = last_due(clock_ms).await > last_due(steady_ms).await;
+        if holds_back {
+            tracing::warn!(
+                partition = self.replica.log().id().0,
+                clocks = time_in_words(clock_ms),
+                "retention by age waits for up to an hour, because the node has started or the clocks have jumped; correct them now if they are wrong"
+            );
+        }
+        holds_back
+    }
+
+    async fn round(&self, delay: &mut TransferDelay, now_ms: u64) -> Result<(), RoundError> {
         if delay.applies(self.has_transfer()) {
             return Ok(());
         }
@@ -95,7 +130,7 @@ impl RetentionTask {
         let Some(kept_start) = kept_start else {
             return Ok(());
         };
-        let (segments, Due { last, is_overdue }) = self.survey_segments(kept_start).await?;
+        let (segments, Due { last, is_overdue }) = self.survey_segments(kept_start, now_ms).await?;
         if self.replica.is_dormant() && !planted!(DormantTailPins) {
             copy_dormant_tail(&self.storage, &self.replica, &segments).await;
         }
@@ -272,6 +307,7 @@ impl RetentionTask {
     async fn survey_segments(
         &self,
         kept_start: u64,
+        now_ms: u64,
     ) -> Result<(Vec<ClosedSegment>, Due), RoundError> {
         let replica = self.replica.clone();
         let (retention, shared) = (self.retention, self.total.is_several());
@@ -283,27 +319,17 @@ impl RetentionTask {
                 .into_iter()
                 .skip_while(|segment| segment.last_index < Some(kept_start))
                 .collect();
-            let time_of = |index| match shared {
-                true => log_time_at(&replica, index),
-                false => read_stamp(log, index).ok()?,
-            };
-            // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
-            // If the log is ahead instead, the clocks count, so that its lead deletes nothing early.
-            let lead = replica.clock().lead(log.id()).unwrap_or_default();
-            let lead_ms = u64::try_from(lead.as_millis()).unwrap_or(u64::MAX);
-            let now_ms = replica
-                .now_ms()
-                .map_or(0, |now_ms| now_ms.saturating_sub(lead_ms));
             let expired = replica.budgets.expired.lock().get(&log.id()).copied();
-            let mut by_age = retention.due_by_age(&kept, now_ms, time_of);
-            if shared && retention.max_bytes.is_some() && by_age.last.is_some() {
+            let mut by_age =
+                retention.due_by_age(&kept, now_ms, |index| log_time_at(&replica, index));
+            if shared && retention.max_bytes.is_some() {
                 // A blank entry of an idle partition looks old even in a new segment. Without it,
                 // that segment would no longer count towards the size limit.
                 let is_stamped = |index| read_stamp(log, index).is_ok_and(|stamp| stamp.is_some());
-                let ends = kept.iter().rev().filter_map(|segment| segment.last_index);
-                by_age.last = ends
-                    .filter(|end| Some(*end) <= by_age.last)
-                    .find(|end| Some(*end) == first_segment_end || is_stamped(*end));
+                let may_go = |index: &u64| Some(*index) <= first_segment_end || is_stamped(*index);
+                by_age.last = by_age
+                    .last
+                    .and_then(|last| (kept_start..=last).rfind(may_go));
             }
             let by_size = retention.due_by_size(&kept, open_bytes, expired);
             (kept, by_age.union(&by_size))

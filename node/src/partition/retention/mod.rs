@@ -8,6 +8,7 @@ mod rebuild_records;
 mod rebuild_snapshot;
 mod snapshots;
 mod stamps;
+mod steady_time;
 mod unloadable_snapshots;
 mod watermark;
 #[cfg(test)]

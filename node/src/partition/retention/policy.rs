@@ -11,7 +11,7 @@ use crate::limits;
 /// limit is exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// The age at which events may be deleted, measured in the log's time.
+    /// The age at which events may be deleted.
     pub max_age: Option<Duration>,
     /// The total size of all segments above which the oldest are deleted.
     pub max_bytes: Option<u64>,
@@ -37,8 +37,7 @@ impl Retention {
         now_ms: u64,
         time_of: impl Fn(u64) -> Option<u64>,
     ) -> Due {
-        // Raft's internal entries have no time stamp, so a segment that ends with one has no known
-        // age. It is deleted once a later segment is too old.
+        // A segment of unknown age is deleted once a later segment is too old.
         let last_older_than = |age: Duration| {
             let ends = segments.iter().filter_map(|segment| segment.last_index);
             ends.filter_map(|index| Some((index, now_ms.saturating_sub(time_of(index)?))))
@@ -52,14 +51,15 @@ impl Retention {
         })
     }
 
-    /// Returns the entries that exceed the size limit.
+    /// Returns the entries whose segments exceed the size limit, and whose stamps do not protect them (I47).
+    /// `protected_from` is the log index of the first that is protected; `None` if that is not known yet.
     pub(super) fn due_by_size(
         &self,
         segments: &[ClosedSegment],
         open_bytes: u64,
-        expired: Option<Expired>,
+        protected_from: Option<u64>,
     ) -> Due {
-        let Some((max_bytes, expired)) = self.max_bytes.zip(expired) else {
+        let Some((max_bytes, protected_from)) = self.max_bytes.zip(protected_from) else {
             return Due::default();
         };
         let last_beyond = |limit: u64| {
@@ -74,15 +74,20 @@ impl Retention {
             .map(|segment| segment.bytes)
             .fold(0, u64::max);
         let beyond_limit = last_beyond(max_bytes);
-        let beyond_tolerance = last_beyond(tolerated_bytes(max_bytes, largest));
-        let (last, is_overdue_in_time) = match expired {
-            Expired::BySegments => (beyond_limit, false),
-            Expired::Below { end, is_overdue } => (end.checked_sub(1), is_overdue),
+        let tolerated_bytes = tolerated_bytes(max_bytes, largest);
+        let beyond_tolerance = last_beyond(tolerated_bytes);
+        let before_protected = protected_from.checked_sub(1);
+        let last = match planted!(WatermarkOverrulesSegments) && protected_from < u64::MAX {
+            true => before_protected,
+            false => beyond_limit.min(before_protected),
         };
-        let is_overdue_in_size = beyond_tolerance.is_some() && beyond_tolerance <= last;
-        // In a log that is out of order, the size does not tell how far the deletion is behind.
-        let is_in_order = (beyond_tolerance..=beyond_limit).contains(&last);
-        let is_overdue = is_overdue_in_size || (is_overdue_in_time && !is_in_order);
+        // A young entry can keep the log above its limit. Then only the segments before it count.
+        let freed = segments
+            .iter()
+            .take_while(|segment| segment.last_index <= last);
+        let freed_bytes: u64 = freed.map(|segment| segment.bytes).sum();
+        let is_overdue = beyond_tolerance.is_some()
+            && (beyond_tolerance <= last || freed_bytes > tolerated_bytes - max_bytes);
         Due { last, is_overdue }
     }
 }
@@ -90,19 +95,6 @@ impl Retention {
 /// Returns the size that the log may reach while deletion waits for a snapshot to become old enough.
 pub(super) fn tolerated_bytes(max_bytes: u64, segment_bytes: u64) -> u64 {
     max_bytes.saturating_add(max_bytes / 10 + 2 * segment_bytes)
-}
-
-/// The entries of one partition that the size limit no longer covers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::partition) enum Expired {
-    /// Those in the first segments, because there are no stamps to compare.
-    BySegments,
-    /// Those below the log index `end`.
-    Below {
-        end: u64,
-        /// Whether the oldest of them precedes the watermark by more than the tolerance.
-        is_overdue: bool,
-    },
 }
 
 /// The entries of one partition that are to be deleted.
@@ -188,27 +180,28 @@ mod tests {
             max_bytes,
         };
         let by_age = retention.due_by_age(&segments(), 60_000, |index| Some(index * 1_000));
-        let by_size = retention.due_by_size(&segments(), 50, Some(Expired::BySegments));
+        let by_size = retention.due_by_size(&segments(), 50, Some(u64::MAX));
         by_age.union(&by_size).last
     }
 
     #[test]
-    fn the_watermark_overrules_the_order_of_the_segments() {
-        let due = |max_bytes, end, is_overdue| {
+    fn an_entry_goes_only_if_both_its_segment_and_its_stamp_are_old() {
+        let due = |max_bytes, end| {
             let retention = Retention {
                 max_age: None,
                 max_bytes: Some(max_bytes),
             };
-            let due =
-                retention.due_by_size(&segments(), 50, Some(Expired::Below { end, is_overdue }));
+            let due = retention.due_by_size(&segments(), 50, Some(end));
             (due.last, due.is_overdue)
         };
         // In order, the size decides when a snapshot is derived.
-        assert_eq!(due(350, 21, true), (Some(20), false));
-        assert_eq!(due(150, 41, false), (Some(40), true));
-        // The first segments have young entries, or the last have old ones.
-        assert_eq!(due(150, 5, false), (Some(4), false));
-        assert_eq!(due(350, 51, true), (Some(50), true));
+        assert_eq!(due(350, 21), (Some(20), false));
+        assert_eq!(due(150, 41), (Some(40), true));
+        // The last segments have old stamps.
+        assert_eq!(due(350, 51), (Some(20), false));
+        // Young stamps keep some of the segments beyond the limit.
+        assert_eq!(due(10, 15), (Some(14), false));
+        assert_eq!(due(10, 25), (Some(24), true));
     }
 
     #[test]

@@ -1,32 +1,36 @@
-//! The watermark of retention by size: one time for all partitions, before which entries expire (I47).
+//! The watermark of retention by size: one time for all partitions, which protects all later entries (I47).
 //!
 //! The order of the segments is not always the order of time. For example, a restore writes one
 //! partition after another, so the first segment can have the newest events. The segments are
 //! therefore ranked by their oldest entries. The youngest that fit into the limit are kept, and the
 //! oldest entry among them is the watermark.
 //!
+//! Stamps can be wrong, so the watermark only protects entries. It never deletes one whose segment is
+//! within the limit.
+//!
 //! Storage can only remove the first segment. So a young entry there keeps later, expired segments on
 //! the disk, until a whole limit of younger entries has been written.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::Instant;
 
 use huntlog_raft::blocking::spawn_blocking;
-use huntlog_storage::{PartitionId, ReadError, SegmentContents, Storage};
+use huntlog_storage::{ClosedSegment, PartitionId, ReadError, SegmentContents, Storage};
 use parking_lot::Mutex;
 
-use super::policy::{Expired, tolerated_bytes};
+use super::policy::tolerated_bytes;
 use super::stamps::Stamps;
 use crate::limits;
-use crate::partition::{Budgets, LogClock, wall_clock_ms};
+use crate::partition::{Budgets, LogClock};
 use crate::telemetry::{Job, Metrics};
 
 /// The number of parts in which a large limit is ranked. Each costs a read for every partition.
 const RANKED_SEGMENTS: u64 = 100;
 
-/// The result of the last round. Nothing has expired in a partition that is missing.
-pub(in crate::partition) type ExpiredEntries = Arc<Mutex<BTreeMap<PartitionId, Expired>>>;
+/// The result of the last round: the log index below which each partition's entries are older than the
+/// watermark. Nothing has expired in a partition that is missing.
+pub(in crate::partition) type ExpiredEntries = Arc<Mutex<BTreeMap<PartitionId, u64>>>;
 
 /// Tells the partitions periodically which of their entries have expired.
 pub(crate) async fn advance_watermark(
@@ -41,10 +45,10 @@ pub(crate) async fn advance_watermark(
     let mut attempts = metrics.attempts(Job::Retention);
     loop {
         rounds.tick().await;
-        let partitions = search.storage.partitions().into_iter();
-        let lead = partitions.filter_map(|id| clock.lead(id)).max();
-        let now_ms = u64::try_from(wall_clock_ms() - clock.skew().ahead_ms).unwrap_or(0);
-        let round = spawn_blocking(move || (search.run(now_ms, lead), search));
+        let clocks_ms = clock.clocks_ms();
+        let mut ahead = search.storage.partitions();
+        ahead.retain(|id| clock.lead(*id).is_some());
+        let round = spawn_blocking(move || (search.run(clocks_ms, &ahead, Instant::now()), search));
         let Ok((found, returned)) = round.await else {
             return;
         };
@@ -60,7 +64,7 @@ pub(crate) async fn advance_watermark(
                 if before == 0 && excess_bytes > 0 {
                     tracing::warn!(
                         excess_bytes,
-                        "the log exceeds retention.max_bytes, because a restore or a catch-up has stored new events before old ones; keep room for it to grow by that limit once more"
+                        "the log exceeds retention.max_bytes, because a restore, a catch-up or a wrong clock has put new stamps before old ones; keep room for it to grow by that limit once more"
                     );
                 }
             }
@@ -76,7 +80,7 @@ pub(crate) async fn advance_watermark(
 
 #[derive(Default)]
 pub(super) struct Found {
-    pub(super) expired: BTreeMap<PartitionId, Expired>,
+    pub(super) expired: BTreeMap<PartitionId, u64>,
     /// The size by which the log will still exceed the limit after the deletion; 0 within the tolerance.
     pub(super) excess_bytes: u64,
 }
@@ -85,10 +89,9 @@ pub(super) struct Search {
     storage: Storage,
     max_bytes: u64,
     stamps: BTreeMap<PartitionId, Stamps>,
-    /// It does not go back when old entries arrive, so those expire at once.
-    watermark_ms: u64,
-    /// A tenth of the time that the kept segments span.
-    tolerance_ms: u64,
+    /// The partitions with stamps in the future: since when that is so, and the number of the segment
+    /// that was open then.
+    ahead_since: BTreeMap<PartitionId, (Instant, u64)>,
 }
 
 impl Search {
@@ -97,56 +100,64 @@ impl Search {
             storage,
             max_bytes,
             stamps: BTreeMap::new(),
-            watermark_ms: 0,
-            tolerance_ms: 0,
+            ahead_since: BTreeMap::new(),
         }
     }
 
-    /// Finds the expired entries. `lead` is the most by which a log is ahead of the clocks. Blocks.
-    pub(super) fn run(&mut self, now_ms: u64, lead: Option<Duration>) -> Result<Found, ReadError> {
+    /// Finds the expired entries. `clocks_ms` is the time of the voters' clocks, if it is known, and
+    /// the logs of `ahead` end in the future. Blocks.
+    pub(super) fn run(
+        &mut self,
+        clocks_ms: Option<u64>,
+        ahead: &[PartitionId],
+        now: Instant,
+    ) -> Result<Found, ReadError> {
         self.stamps.values_mut().for_each(Stamps::forget_deleted);
         let partitions = self.storage.partitions();
+        let mut found = Found::default();
+        // One partition is always in order.
+        if partitions.len() == 1 || planted!(SegmentOrderTakenForAge) {
+            let expired = partitions.into_iter().map(|id| (id, u64::MAX));
+            found.expired = expired.collect();
+            return Ok(found);
+        }
+
         let (closed, open_bytes) = self.storage.partition(PartitionId(0)).segments();
         let sizes = closed
             .iter()
             .map(|segment| segment.bytes)
             .chain([open_bytes]);
         let (log_bytes, largest) = (sizes.clone().sum::<u64>(), sizes.fold(1, u64::max));
-
-        // After a correction of the clocks, a watermark in the future would expire new entries.
-        if self.watermark_ms > now_ms {
-            self.watermark_ms = 0;
-        }
-        let mut beyond_limit = Vec::new();
+        let mut segments = Vec::new();
         if log_bytes > self.max_bytes {
-            beyond_limit = self.advance(largest, now_ms)?;
-            // One partition is always in order. Stamps far in the future make new entries look old.
-            let is_ahead = lead > Some(Duration::from_millis(self.tolerance_ms));
-            if partitions.len() == 1 || is_ahead || planted!(SegmentOrderTakenForAge) {
-                let expired = partitions.into_iter().map(|id| (id, Expired::BySegments));
-                return Ok(Found {
-                    expired: expired.collect(),
-                    excess_bytes: 0,
-                });
-            }
+            segments = self.merged_segments(self.max_bytes / largest / RANKED_SEGMENTS + 1);
         }
+        let watermark_ms = self.watermark_ms(&segments, largest)?;
 
-        let mut found = Found::default();
-        let mut removable = beyond_limit.len();
+        let mut removable = segments.as_slice();
         for id in partitions {
-            let end_in =
-                |segment: &SegmentContents| segment.entries.get(&id).map_or(0, |range| range.end);
-            let segments_end = beyond_limit.iter().map(end_in).fold(0, u64::max);
-            let (end, is_overdue) = self.expired_in(id, segments_end)?;
-            found.expired.insert(id, Expired::Below { end, is_overdue });
-            removable = beyond_limit[..removable]
-                .iter()
-                .take_while(|segment| end_in(segment) <= end)
-                .count();
+            let stamps = self.stamps_of(id);
+            let committed_end = stamps.committed().end;
+            let older_end = stamps.end_before(watermark_ms)?;
+            let protected = stamps.first_in(older_end..committed_end)?;
+            let is_future = protected
+                .zip(clocks_ms)
+                .is_some_and(|((_, stamp_ms), now_ms)| stamp_ms > now_ms);
+            let stays_ahead = self.stays_ahead(id, is_future || ahead.contains(&id), &closed, now);
+            let end = protected
+                .filter(|_| !(is_future && stays_ahead))
+                .map_or(committed_end, |(index, _)| index);
+            found.expired.insert(id, end);
+
+            let has_expired = |segment: &&SegmentContents| {
+                segment
+                    .entries
+                    .get(&id)
+                    .is_none_or(|range| range.end <= end)
+            };
+            removable = &removable[..removable.iter().take_while(has_expired).count()];
         }
-        let removed = beyond_limit[..removable]
-            .iter()
-            .map(|segment| segment.bytes);
+        let removed = removable.iter().map(|segment| segment.bytes);
         let remaining_bytes = log_bytes.saturating_sub(removed.sum());
         if remaining_bytes > tolerated_bytes(self.max_bytes, largest) {
             found.excess_bytes = remaining_bytes - self.max_bytes;
@@ -154,55 +165,51 @@ impl Search {
         Ok(found)
     }
 
-    /// Returns the fields of [`Expired::Below`]. The partition's entries below `segments_end` precede
-    /// all kept segments.
-    fn expired_in(&mut self, id: PartitionId, segments_end: u64) -> Result<(u64, bool), ReadError> {
-        let (watermark_ms, tolerance_ms) = (self.watermark_ms, self.tolerance_ms);
-        let stamps = self.stamps_of(id);
-        let committed = stamps.committed();
-        let older_end = stamps.end_before(watermark_ms)?;
-        let younger = stamps.first_in(older_end..committed.end)?;
-        let younger_start = younger.map_or(committed.end, |(index, _)| index);
-        // The entries between those two are Raft's own, and expire with their segment.
-        let end = segments_end.min(younger_start).max(older_end);
-        let oldest = stamps.first_in(committed)?;
-        let is_overdue = oldest.is_some_and(|(_, stamp_ms)| stamp_ms + tolerance_ms < watermark_ms);
-        Ok((end, is_overdue))
+    /// Returns whether a partition's stamps have been in the future for so long that they protect nothing.
+    ///
+    /// Such a stamp would keep all later segments on the disk until the clocks reach it. But the clocks
+    /// can be the wrong ones, so they must say so for an hour, or while a whole limit is written.
+    fn stays_ahead(
+        &mut self,
+        id: PartitionId,
+        is_ahead: bool,
+        closed: &[ClosedSegment],
+        now: Instant,
+    ) -> bool {
+        if !is_ahead || planted!(FutureStampsPin) {
+            self.ahead_since.remove(&id);
+            return false;
+        }
+        let open = closed.last().map_or(0, |segment| segment.number + 1);
+        let (since, open_then) = *self.ahead_since.entry(id).or_insert((now, open));
+        let later = closed.iter().filter(|segment| segment.number > open_then);
+        now >= since + limits::CLOCK_TRUST_DELAY
+            || later.map(|segment| segment.bytes).sum::<u64>() >= self.max_bytes
     }
 
-    /// Moves the watermark to the youngest segments that fit into the limit, and returns the segments
-    /// before the first of those.
-    fn advance(
+    /// Returns the oldest stamp in the youngest `segments` that fit into the limit; 0 without segments.
+    fn watermark_ms(
         &mut self,
+        segments: &[SegmentContents],
         segment_bytes: u64,
-        now_ms: u64,
-    ) -> Result<Vec<SegmentContents>, ReadError> {
-        let mut segments =
-            self.merged_segments(self.max_bytes / segment_bytes / RANKED_SEGMENTS + 1);
+    ) -> Result<u64, ReadError> {
         // A segment without stamps is as old as the next one.
         let (mut ranked, mut oldest_ms) = (Vec::new(), None);
-        for (position, segment) in segments.iter().enumerate().rev() {
+        for segment in segments.iter().rev() {
             oldest_ms = self.oldest_stamp(segment)?.or(oldest_ms);
-            ranked.extend(oldest_ms.map(|stamp_ms| (stamp_ms, position)));
+            ranked.extend(oldest_ms.map(|stamp_ms| (stamp_ms, segment.bytes)));
         }
         ranked.sort_unstable();
 
-        let (mut oldest_kept_ms, mut first_kept, mut kept_bytes) = (0, ranked.len(), 0);
-        for (stamp_ms, position) in ranked.iter().rev() {
-            oldest_kept_ms = *stamp_ms;
-            first_kept = first_kept.min(*position);
-            kept_bytes += segments[*position].bytes;
+        let (mut watermark_ms, mut kept_bytes) = (0, 0);
+        for (stamp_ms, bytes) in ranked.into_iter().rev() {
+            watermark_ms = stamp_ms;
+            kept_bytes += bytes;
             if kept_bytes + segment_bytes > self.max_bytes {
                 break;
             }
         }
-        if oldest_kept_ms <= now_ms {
-            self.watermark_ms = self.watermark_ms.max(oldest_kept_ms);
-        }
-        let newest_ms = ranked.last().map_or(0, |(stamp_ms, _)| *stamp_ms);
-        self.tolerance_ms = newest_ms.saturating_sub(self.watermark_ms.max(oldest_kept_ms)) / 10;
-        segments.truncate(first_kept);
-        Ok(segments)
+        Ok(watermark_ms)
     }
 
     /// Returns the segments, oldest first, with each `count` of them merged into one.

@@ -2,31 +2,21 @@
 //!
 //! Applying an entry does not read a clock: a hunt starts and ends by the stamps in the log. A
 //! leader's own clock may be wrong, so a stamp stays within a second of the median of the
-//! voters' clocks. Without clock readings from a quorum, a new stamp is the last stamp plus the
-//! elapsed monotonic time.
+//! voters' clocks. While that median is unknown, nothing is stamped (I49).
 //!
 //! The log's time never goes back, so a step too far ahead could not be undone. A step above a
 //! limit needs an operator's consent. After a smaller one, the log is ahead of the corrected clocks.
 //! Its time then advances at half speed until they reach it, so that lockouts still end (I42).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use huntlog_raft::{NodeId, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::voter_clocks::{CLOCK_SKEW_MAX_MS, Moment, VoterClocks};
 use crate::limits;
-
-#[expect(clippy::cast_possible_truncation, reason = "a second")]
-const CLOCK_SKEW_MAX_MS: i64 = limits::CLOCK_SKEW_MAX.as_millis() as i64;
-
-/// Returns this host's wall clock, in milliseconds since 1970.
-pub(crate) fn wall_clock_ms() -> i64 {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |age| i64::try_from(age.as_millis()).unwrap_or(i64::MAX))
-}
 
 /// Error when the clocks are so far ahead of the log's time that catching up needs an
 /// operator's consent.
@@ -62,17 +52,14 @@ pub struct LogClock {
     state: Mutex<State>,
     /// Notified when voters or their clocks become known.
     learnt: Notify,
+    /// Notified when a stamp waits for them.
+    wanted: Notify,
 }
 
 struct State {
     /// The running partitions, with or without a stamp.
     partitions: BTreeSet<PartitionId>,
-    voters: BTreeSet<NodeId>,
-    own_id: NodeId,
-    /// The other voters' clocks: the reading in milliseconds, and when it was taken.
-    /// Differences from this node's clock are not stored, because they would become wrong
-    /// when that clock jumps.
-    clocks_ms: BTreeMap<NodeId, (i64, Instant)>,
+    clocks: VoterClocks,
     /// The last stamp of each partition's log. The stamps are kept apart because an operator
     /// approves a time jump for one partition at a time.
     last: BTreeMap<PartitionId, LastStamp>,
@@ -81,13 +68,12 @@ struct State {
 /// A stamp in milliseconds, and the instant at which it was recorded.
 type LastStamp = (u64, Instant);
 
-/// A reading of the clocks, for metrics and readiness.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ClockSkew {
-    /// The time by which this node's clock is ahead of the voters' median.
-    pub ahead_ms: i64,
-    /// Whether the clocks of a quorum are known.
-    pub quorum: bool,
+/// A moment, with the time that the voters' clocks show at it.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::partition) struct Present {
+    moment: Moment,
+    /// `None` if their time is unknown.
+    clocks_ms: Option<u64>,
 }
 
 impl LogClock {
@@ -95,33 +81,37 @@ impl LogClock {
         Self {
             state: Mutex::new(State {
                 partitions: BTreeSet::new(),
-                voters: BTreeSet::new(),
-                own_id,
-                clocks_ms: BTreeMap::new(),
+                clocks: VoterClocks::new(own_id),
                 last: BTreeMap::new(),
             }),
             learnt: Notify::new(),
+            wanted: Notify::new(),
         }
     }
 
     /// Sets the cluster's voters. The median of their clocks bounds the stamps of all partitions.
     pub fn set_voters(&self, voters: BTreeSet<NodeId>) {
-        let mut state = self.state.lock();
-        let state = &mut *state;
-        state.voters = voters;
-        state
-            .clocks_ms
-            .retain(|peer, _| state.voters.contains(peer));
+        self.state.lock().clocks.voters = voters;
         self.learnt.notify_waiters();
     }
 
-    /// Records a peer's clock: the peer has just responded with `clock_ms`, and the question
-    /// and response together took `round_trip`.
-    pub fn observe(&self, peer: NodeId, clock_ms: i64, round_trip: Duration) {
-        let now_ms = clock_ms.saturating_add(whole_ms(round_trip / 2));
-        let reading = (now_ms, Instant::now());
-        self.state.lock().clocks_ms.insert(peer, reading);
+    /// Records a peer's clock: the peer was `asked`, and has just responded with `clock_ms`.
+    pub(crate) fn observe(&self, peer: NodeId, clock_ms: i64, asked: Moment) {
+        let mut state = self.state.lock();
+        state.clocks.observe(peer, clock_ms, asked, Moment::now());
+        state.present(BTreeSet::new);
         self.learnt.notify_waiters();
+    }
+
+    /// Records the end of a round of probes that `began` earlier.
+    pub(crate) fn note_round(&self, began: Moment) {
+        self.state.lock().clocks.probed = Some(began);
+        self.learnt.notify_waiters();
+    }
+
+    /// Waits until a stamp needs the peers' clocks, and cannot wait for the next regular probe.
+    pub(crate) async fn until_wanted(&self) {
+        self.wanted.notified().await;
     }
 
     /// Makes sure that the stamps of `partition` do not fall behind `time_ms`, the time of
@@ -129,15 +119,22 @@ impl LogClock {
     pub fn note_applied(&self, partition: PartitionId, time_ms: u64) {
         let mut state = self.state.lock();
         state.partitions.insert(partition);
+        state.clocks.note_stamp(time_ms);
         state.advance(partition, time_ms, Instant::now());
     }
 
+    /// Returns the time of the voters' clocks in milliseconds since 1970, if it is known.
+    pub(in crate::partition) fn clocks_ms(&self) -> Option<u64> {
+        self.state.lock().present(BTreeSet::new).clocks_ms
+    }
+
     /// Returns by how much the log of `partition` is ahead of the clocks, if that is more than their
-    /// usual differences explain. Call it regularly: it also records the time that a log has lost.
+    /// usual differences explain.
     pub fn lead(&self, partition: PartitionId) -> Option<Duration> {
-        let mut state = self.state.lock();
-        let lead_ms = state.review_lead(partition, Instant::now(), wall_clock_ms())?;
-        Some(Duration::from_millis(lead_ms)).filter(|lead| *lead > limits::LOG_TIME_LEAD_WARNING)
+        let clocks_ms = self.clocks_ms()?;
+        let (log_ms, _) = at_half_speed(self.last_of(partition), Instant::now())?;
+        let lead = Duration::from_millis(log_ms.checked_sub(clocks_ms)?);
+        (lead > limits::LOG_TIME_LEAD_WARNING).then_some(lead)
     }
 
     /// Leaves a stopped partition out of [`Self::too_far_ahead`].
@@ -145,58 +142,63 @@ impl LogClock {
         self.state.lock().partitions.remove(&partition);
     }
 
-    /// Waits until the log has a stamp or a quorum's clocks are known. Before that, a stamp
-    /// would rest on this node's own clock alone, which may be wrong. Waits for
-    /// [`limits::HELLO_TIMEOUT`] at most.
-    pub(in crate::partition) async fn known(&self, partition: PartitionId) {
-        let known = async {
+    /// Returns the present for a leader, whose partition has these `voters`. If the time of the clocks is
+    /// unknown, asks for them, and gives up after [`limits::HELLO_TIMEOUT`].
+    pub(in crate::partition) async fn present(
+        &self,
+        voters: impl Fn() -> BTreeSet<NodeId>,
+    ) -> Option<Present> {
+        let known = || {
+            let present = self.state.lock().present(&voters);
+            (present.clocks_ms.is_some() || planted!(StampWithoutClocks)).then_some(present)
+        };
+        if let Some(present) = known() {
+            return Some(present);
+        }
+        self.wanted.notify_one();
+        let learning = async {
             loop {
                 let learnt = self.learnt.notified();
-                let is_known = {
-                    let state = self.state.lock();
-                    let median_ms = state.median_ms(None, Instant::now(), wall_clock_ms());
-                    state.last.contains_key(&partition) || median_ms.is_some()
-                };
-                if is_known {
-                    return;
+                if let Some(present) = known() {
+                    return present;
                 }
                 learnt.await;
             }
         };
-        // On a timeout, the log's first stamp comes from this node's own clock.
-        let _ = tokio::time::timeout(limits::HELLO_TIMEOUT, known).await;
+        tokio::time::timeout(limits::HELLO_TIMEOUT, learning)
+            .await
+            .ok()
     }
 
-    /// Returns the stamp that an entry of `partition` would get now, in milliseconds since
-    /// 1970.
+    /// Returns the log's time as it is now, in milliseconds since 1970. While the time of the clocks is
+    /// unknown, it can be wrong.
     ///
     /// # Errors
     /// When the clocks are too far ahead for an entry to be proposed.
     pub fn now_ms(&self, partition: PartitionId) -> Result<u64, TimeJump> {
-        let state = self.state.lock();
-        let last = state.last.get(&partition).copied();
-        state.checked(last, Instant::now(), wall_clock_ms())
+        let present = self.state.lock().present(BTreeSet::new);
+        present.checked(self.last_of(partition))
     }
 
     /// Returns the first partition whose log time is too far behind the clocks.
     pub fn too_far_ahead(&self) -> Option<(PartitionId, TimeJump)> {
-        let state = self.state.lock();
-        let (now, wall_ms) = (Instant::now(), wall_clock_ms());
+        let mut state = self.state.lock();
+        let present = state.present(BTreeSet::new);
         state.partitions.iter().find_map(|partition| {
-            let last = state.last.get(partition).copied();
-            let jump = state.checked(last, now, wall_ms).err()?;
+            let jump = present.checked(state.last.get(partition).copied()).err()?;
             Some((*partition, jump))
         })
     }
 
     /// Returns the stamp of an entry that is proposed now. The entry may never be committed, so
     /// only [`Self::note_applied`] records its time.
-    pub(in crate::partition) fn stamp(&self, partition: PartitionId) -> Result<Stamp, TimeJump> {
-        let state = self.state.lock();
-        let last = state.last.get(&partition).copied();
-        let (now, wall_ms) = (Instant::now(), wall_clock_ms());
-        let time_ms = state.checked(last, now, wall_ms)?;
-        Ok(Stamp::new(last, now, time_ms))
+    pub(in crate::partition) fn stamp(
+        &self,
+        partition: PartitionId,
+        present: Present,
+    ) -> Result<Stamp, TimeJump> {
+        let last = self.last_of(partition);
+        Ok(Stamp::new(last, present.moment.at, present.checked(last)?))
     }
 
     /// Returns a stamp like [`Self::stamp`], but without a limit on the step.
@@ -206,12 +208,11 @@ impl LogClock {
     pub(in crate::partition) fn accept(
         &self,
         partition: PartitionId,
+        present: Present,
         until_ms: u64,
     ) -> Result<Stamp, TimeJump> {
-        let state = self.state.lock();
-        let last = state.last.get(&partition).copied();
-        let (now, wall_ms) = (Instant::now(), wall_clock_ms());
-        let clock_ms = state.reading(last, now, wall_ms);
+        let (last, now) = (self.last_of(partition), present.moment.at);
+        let clock_ms = present.reading(last);
         if clock_ms > until_ms {
             let log_ms = extrapolated(last, now).unwrap_or(0);
             return Err(TimeJump { log_ms, clock_ms });
@@ -219,25 +220,23 @@ impl LogClock {
         Ok(Stamp::new(last, now, clock_ms))
     }
 
-    /// Returns the difference between this node's clock and the voters' median.
-    pub fn skew(&self) -> ClockSkew {
-        let (state, wall_ms) = (self.state.lock(), wall_clock_ms());
-        let newest = state.last.values().max().copied();
-        let median = state.median_ms(newest, Instant::now(), wall_ms);
-        ClockSkew {
-            ahead_ms: median.map_or(0, |median| wall_ms.saturating_sub(median)),
-            quorum: median.is_some(),
-        }
+    /// Returns the time by which this node's clock is ahead of the voters' median.
+    pub fn ahead_ms(&self) -> i64 {
+        self.state.lock().clocks.own_lead_ms(Moment::now())
+    }
+
+    /// Returns whether the voters that respond show different times, and none is known to be right.
+    pub(crate) fn is_disputed(&self) -> bool {
+        self.state.lock().clocks.are_disputed(Moment::now())
+    }
+
+    fn last_of(&self, partition: PartitionId) -> Option<LastStamp> {
+        self.state.lock().last.get(&partition).copied()
     }
 }
 
 fn exceeds(step: Duration, from_ms: u64, to_ms: u64) -> bool {
     u128::from(to_ms.saturating_sub(from_ms)) > step.as_millis()
-}
-
-/// Converts to milliseconds, rounded down.
-fn whole_ms(time: Duration) -> i64 {
-    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the log's time at `now`: the last stamp plus the time elapsed since. `None` if there
@@ -275,25 +274,21 @@ impl State {
         }
     }
 
-    fn review_lead(&mut self, partition: PartitionId, now: Instant, wall_ms: i64) -> Option<u64> {
-        let last = self.last.get(&partition).copied();
-        let clock_ms = u64::try_from(self.median_ms(last, now, wall_ms)?).unwrap_or(0);
-        let (log_ms, at) = at_half_speed(last, now)?;
-        let lead_ms = log_ms.checked_sub(clock_ms)?;
-        // Without the others' clocks, time would be extrapolated at full speed from the old stamp.
-        self.last.insert(partition, (log_ms, at));
-        Some(lead_ms)
+    fn present(&mut self, other_voters: impl FnOnce() -> BTreeSet<NodeId>) -> Present {
+        let moment = Moment::now();
+        let clocks_ms = self.clocks.read(moment, other_voters);
+        Present {
+            moment,
+            clocks_ms: clocks_ms.map(|time_ms| u64::try_from(time_ms).unwrap_or(0)),
+        }
     }
+}
 
+impl Present {
     /// Returns the time of the clocks, unless that is too far ahead of the log.
-    fn checked(
-        &self,
-        last: Option<LastStamp>,
-        now: Instant,
-        wall_ms: i64,
-    ) -> Result<u64, TimeJump> {
-        let clock_ms = self.reading(last, now, wall_ms);
-        let before = extrapolated(last, now);
+    fn checked(self, last: Option<LastStamp>) -> Result<u64, TimeJump> {
+        let clock_ms = self.reading(last);
+        let before = extrapolated(last, self.moment.at);
         let too_far = before.is_some_and(|log_ms| exceeds(limits::TIME_STEP_MAX, log_ms, clock_ms));
         let log_ms = before.unwrap_or(0);
         let beyond = log_ms <= limits::LOG_TIME_MAX_MS && clock_ms > limits::LOG_TIME_MAX_MS;
@@ -303,47 +298,20 @@ impl State {
         }
     }
 
-    fn reading(&self, last: Option<LastStamp>, now: Instant, wall_ms: i64) -> u64 {
-        let bounded = self.median_ms(last, now, wall_ms).map(|median| {
-            wall_ms.clamp(
-                median.saturating_sub(CLOCK_SKEW_MAX_MS),
-                median.saturating_add(CLOCK_SKEW_MAX_MS),
-            )
-        });
+    fn reading(self, last: Option<LastStamp>) -> u64 {
+        let (now, wall_ms) = (
+            self.moment.at,
+            u64::try_from(self.moment.wall_ms).unwrap_or(0),
+        );
+        let Some(clocks_ms) = self.clocks_ms else {
+            return extrapolated(last, now).unwrap_or(wall_ms);
+        };
+        let bounded_ms = wall_ms.clamp(
+            clocks_ms.saturating_sub(CLOCK_SKEW_MAX_MS),
+            clocks_ms.saturating_add(CLOCK_SKEW_MAX_MS),
+        );
         let least = at_half_speed(last, now).filter(|_| !planted!(LogTimeStandsStill));
-        let least_ms = least.map_or(0, |(least_ms, _)| least_ms);
-        match bounded {
-            Some(bounded) => u64::try_from(bounded).unwrap_or(0).max(least_ms),
-            None => extrapolated(last, now).unwrap_or_else(|| u64::try_from(wall_ms).unwrap_or(0)),
-        }
-    }
-
-    /// Returns the voters' median clock; `None` without fresh clocks of a quorum.
-    fn median_ms(&self, last: Option<LastStamp>, now: Instant, wall_ms: i64) -> Option<i64> {
-        let fresh = limits::CLOCK_FRESH;
-        let mut clocks: Vec<i64> = self
-            .voters
-            .iter()
-            .filter_map(|voter| {
-                if *voter == self.own_id {
-                    return Some(wall_ms);
-                }
-                let (clock_ms, at) = self.clocks_ms.get(voter)?;
-                let age = now.duration_since(*at);
-                (age <= fresh).then(|| clock_ms.saturating_add(whole_ms(age)))
-            })
-            .collect();
-        if clocks.len() <= self.voters.len() / 2 {
-            return None;
-        }
-        clocks.sort_unstable();
-        // Of two middle clocks the lower one counts, so that time does not run ahead. But a clock that
-        // is well behind the log, and further from it than the other, has probably been set back.
-        let (lower, upper) = (clocks[(clocks.len() - 1) / 2], clocks[clocks.len() / 2]);
-        let log_ms = i64::try_from(extrapolated(last, now).unwrap_or(0)).unwrap_or(i64::MAX);
-        let is_set_back = log_ms.saturating_sub(lower) > 2 * CLOCK_SKEW_MAX_MS
-            && log_ms.abs_diff(upper) < log_ms.abs_diff(lower);
-        Some(if is_set_back { upper } else { lower })
+        bounded_ms.max(least.map_or(0, |(least_ms, _)| least_ms))
     }
 }
 

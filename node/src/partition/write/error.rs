@@ -26,6 +26,10 @@ pub enum WriteError {
     /// The clocks are too far ahead of the log.
     #[error("{0}: the jump needs an operator's approval")]
     TimeJump(TimeJump),
+    #[error(
+        "the leader cannot tell the time, because no majority of the voters has responded with clocks that agree"
+    )]
+    ClocksUnknown,
     /// The entry was appended, and its outcome is unknown to this node.
     #[error("this node lost its leadership while the request was in flight")]
     LeadershipLost,

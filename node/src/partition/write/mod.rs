@@ -5,11 +5,13 @@ mod clock;
 mod error;
 mod proposer;
 mod ticks;
+mod voter_clocks;
 
 pub(crate) use append_budget::{AppendBudget, AppendRoom};
 pub(super) use clock::Stamp;
-pub(crate) use clock::{LogClock, TimeJump, time_in_words, wall_clock_ms};
+pub(crate) use clock::{LogClock, TimeJump, time_in_words};
 pub(crate) use error::WriteError;
 pub(crate) use proposer::{Committed, HeldAppends, WriteResult};
 pub(super) use proposer::{Proposer, ProposerParts};
 pub(super) use ticks::{accept_time, propose_ticks};
+pub(crate) use voter_clocks::{Moment, wall_clock_ms};

@@ -29,18 +29,23 @@ pub(in crate::partition) async fn propose_ticks(raft: RaftGroup, replica: Arc<Re
                 .chain(view.keys_due_ms())
                 .min()
         };
-        // While the clocks are too far ahead of the log, nothing is due.
-        let now_ms = replica.now_ms().unwrap_or(0);
         let leads = state.state().leads();
-        let wait = match due_ms.filter(|_| leads) {
-            None => None,
-            Some(due_ms) if now_ms < due_ms => {
-                Some(Duration::from_millis(due_ms - now_ms).min(DUE_CHECK_INTERVAL))
+        // A new leader asks for the clocks here, before the first write needs them.
+        let present = match leads {
+            true => replica.clock().present(|| raft.state().voters()).await,
+            false => None,
+        };
+        let stamp =
+            present.and_then(|present| replica.clock().stamp(replica.log().id(), present).ok());
+        let wait = match (due_ms.filter(|_| leads), stamp) {
+            (None, _) => None,
+            // While the clocks are unknown or too far ahead of the log, nothing is due.
+            (Some(_), None) => Some(DUE_CHECK_INTERVAL),
+            (Some(due_ms), Some(stamp)) if stamp.time_ms < due_ms => {
+                Some(Duration::from_millis(due_ms - stamp.time_ms).min(DUE_CHECK_INTERVAL))
             }
-            Some(_) => {
-                let Ok(stamp_ms) = replica.stamp_ms() else {
-                    continue;
-                };
+            (Some(_), Some(stamp)) => {
+                let stamp_ms = replica.announced_time_ms(stamp);
                 // Whether the tick was applied or lost, the next iteration looks at the
                 // machine again.
                 match propose_tick(&raft, &replica, stamp_ms).await {
@@ -92,10 +97,13 @@ pub(in crate::partition) async fn accept_time(
     until_ms: u64,
 ) -> Result<(u64, bool), AdminError> {
     let log_ms = || replica.machine().view().time_ms();
-    if replica.now_ms().is_ok() {
+    let (clock, partition) = (replica.clock(), replica.log().id());
+    let present = clock.present(|| raft.state().voters()).await;
+    let present = present.ok_or(AdminError::ClocksUnknown)?;
+    if clock.stamp(partition, present).is_ok() {
         return Ok((log_ms(), false));
     }
-    let stamp = replica.clock().accept(replica.log().id(), until_ms);
+    let stamp = clock.accept(partition, present, until_ms);
     let stamp_ms = replica.announced_time_ms(stamp.map_err(AdminError::ClocksPast)?);
     propose_tick(raft, replica, stamp_ms).await?;
     Ok((log_ms(), true))

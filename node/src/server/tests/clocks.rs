@@ -3,7 +3,7 @@
 use huntlog_raft::NodeId;
 
 use super::*;
-use crate::partition::{AdminError, wall_clock_ms};
+use crate::partition::{AdminError, Moment, wall_clock_ms};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -14,7 +14,7 @@ fn set_ahead(nodes: &Nodes, days: i64) {
     let clock = partition.replica().clock();
     clock.set_voters([NodeId(7)].into());
     let clock_ms = wall_clock_ms() + days * DAY_MS as i64;
-    clock.observe(NodeId(7), clock_ms, Duration::ZERO);
+    clock.observe(NodeId(7), clock_ms, Moment::now());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

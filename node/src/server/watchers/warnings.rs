@@ -74,18 +74,17 @@ pub(in crate::server) async fn watch_clock(
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         rounds.tick().await;
-        let skew = clock.skew();
-        if u128::from(skew.ahead_ms.unsigned_abs()) > limits::CLOCK_SKEW_MAX.as_millis() {
+        let ahead_ms = clock.ahead_ms();
+        if clock.is_disputed() {
+            let message = "this node cannot tell the time, and refuses writes if it leads: the clocks of the running voters differ; check each of them, or start the other voters";
+            health.warn(Condition::ClockSkew, message.to_owned());
+        } else if u128::from(ahead_ms.unsigned_abs()) > limits::CLOCK_SKEW_MAX.as_millis() {
             health.warn(
                 Condition::ClockSkew,
                 format!(
                     "this node's clock is {} ms {} the voters' median; fix the clock",
-                    skew.ahead_ms.unsigned_abs(),
-                    if skew.ahead_ms > 0 {
-                        "ahead of"
-                    } else {
-                        "behind"
-                    }
+                    ahead_ms.unsigned_abs(),
+                    if ahead_ms > 0 { "ahead of" } else { "behind" }
                 ),
             );
         } else {

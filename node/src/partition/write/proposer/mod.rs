@@ -401,16 +401,16 @@ impl Proposer {
     ) {
         let replica = &parts.replica;
         // The entry carries the time, because apply reads no clock.
-        replica.clock().known(replica.log().id()).await;
-        let stamp_ms = match replica.stamp_ms() {
-            Ok(stamp_ms) => stamp_ms,
-            Err(jump) => {
-                return refuse(
-                    submissions,
-                    &WriteError::TimeJump(jump),
-                    &self.shared.metrics,
-                );
-            }
+        let clock = replica.clock();
+        let stamp = match clock.present(|| parts.raft.state().voters()).await {
+            Some(present) => clock
+                .stamp(replica.log().id(), present)
+                .map_err(WriteError::TimeJump),
+            None => Err(WriteError::ClocksUnknown),
+        };
+        let stamp_ms = match stamp {
+            Ok(stamp) => replica.announced_time_ms(stamp),
+            Err(error) => return refuse(submissions, &error, &self.shared.metrics),
         };
         let mut builder = EntryBuilder::new(stamp_ms, replica.digest_check());
         for submission in &submissions {

@@ -21,7 +21,7 @@ fn three_real_nodes_lose_and_duplicate_nothing_when_their_leader_is_killed() {
 #[test]
 fn a_simulated_cluster_keeps_the_invariants_under_faults() {
     let output = Command::new(env!("CARGO_BIN_EXE_huntlog-jepsen"))
-        .args("sim --seeds 4 --partitions 1 --ticks 3000".split(' '))
+        .args("sim --seeds 6 --partitions 1 --ticks 3000".split(' '))
         .output()
         .expect("it starts");
     let text = [output.stdout, output.stderr].concat();

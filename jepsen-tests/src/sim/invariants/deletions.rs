@@ -19,6 +19,7 @@ pub(super) struct Entry {
     pub(super) stamp_ms: u64,
     pub(super) true_ms: u64,
     pub(super) bytes: u64,
+    pub(super) segment: u64,
     /// The size of the log from the start of the entry's segment on.
     pub(super) bytes_to_end: u64,
     pub(super) is_in_open_segment: bool,
@@ -35,6 +36,8 @@ pub(in crate::sim) struct Deletions {
     starts: BTreeMap<PartitionId, u64>,
     /// In the order of their segments.
     entries: Vec<Entry>,
+    /// The entries that are deleted, but whose segments are still on the disk.
+    deleted: Vec<Entry>,
     /// The size of the largest segment so far.
     segment_bytes: u64,
     /// The true time of the newest entry that was deleted for the size limit.
@@ -83,7 +86,10 @@ impl Deletions {
         (self.starts, self.segments) = (starts, closed);
         self.segment_bytes = segment_bytes.max(open_bytes);
         self.judge(closed_bytes + open_bytes, now_ms);
-        self.entries = read_entries(storage, &self.times);
+        let before = std::mem::replace(&mut self.entries, read_entries(storage, &self.times));
+        let is_deleted = |entry: &Entry| Some(&entry.index) < self.starts.get(&entry.partition);
+        self.deleted.extend(before.into_iter().filter(is_deleted));
+        self.deleted.retain(|entry| entry.segment >= first);
     }
 
     /// Requires that one of the limits explains each deleted entry.
@@ -107,7 +113,8 @@ impl Deletions {
         }
         // A segment is deleted whole, although the limit falls inside it.
         let least_bytes = self.max_bytes.saturating_sub(self.segment_bytes);
-        let judged = oldest_first::is_displaced(newest, &self.entries, log_bytes, least_bytes);
+        let on_disk = [&self.deleted[..], &self.entries].concat();
+        let judged = oldest_first::is_displaced(newest, &on_disk, log_bytes, least_bytes);
         self.violations.extend(judged.err());
     }
 
@@ -116,6 +123,19 @@ impl Deletions {
     pub(in crate::sim) fn caught_up(&self) -> Result<(), String> {
         let limits = (self.max_bytes, self.segment_bytes);
         oldest_first::caught_up(&self.entries, self.newest_deleted_ms, limits)
+    }
+
+    /// Checks that the log has at most twice its limit, plus the usual tolerance and the segments
+    /// at both ends of the excess.
+    pub(in crate::sim) fn is_bounded(&self) -> Result<(), String> {
+        let bytes: u64 = self.segments.iter().map(|segment| segment.bytes).sum();
+        if bytes <= 2 * self.max_bytes + self.max_bytes / 10 + 4 * self.segment_bytes {
+            return Ok(());
+        }
+        Err(format!(
+            "I47: the log stays at {bytes} bytes, with a limit of {}",
+            self.max_bytes
+        ))
     }
 
     /// Checks that the closed segments have expired, in a log that has been idle since `idle_from_ms`.
@@ -154,6 +174,7 @@ fn read_entries(storage: &Storage, times: &TrueTimes) -> Vec<Entry> {
                     stamp_ms,
                     true_ms: true_ms.copied().unwrap_or(stamp_ms),
                     bytes: entry.payload.len() as u64,
+                    segment: segment.number,
                     bytes_to_end,
                     is_in_open_segment: segment.number == open.number,
                 })

@@ -18,7 +18,7 @@ pub(super) fn is_displaced(
     let stamps_tell = !has_wrong_stamps(entries);
     let older = entries.iter().filter(|entry| {
         entry.true_ms + SKEW_MS < deleted.true_ms
-            && (stamps_tell || entry.bytes_to_end >= deleted.bytes_to_end)
+            && (stamps_tell || entry.segment <= deleted.segment)
     });
     let older_bytes: u64 = older.map(|entry| entry.bytes).sum();
     if log_bytes >= least_bytes + older_bytes {
@@ -79,6 +79,7 @@ mod tests {
             stamp_ms,
             true_ms,
             bytes: 400,
+            segment: 2_000 - bytes_to_end,
             bytes_to_end,
             ..Entry::default()
         }

@@ -15,7 +15,7 @@ use crate::sim::clients::{MachineChange, Phase, Program as _, Writer};
 use crate::sim::disk::SEGMENT_BYTES;
 use crate::sim::faults::Fault;
 use crate::sim::interpose::true_time_ms;
-use crate::sim::invariants::unpinned;
+use crate::sim::invariants::Deletions;
 use crate::sim::kind::WorldKind;
 use crate::sim::nemesis::NEW;
 use crate::sim::net::LinkQuality;
@@ -238,8 +238,10 @@ impl Episodes {
     fn set_minority_wrong(&mut self) {
         let ids = self.shuffled_ids();
         self.set_wrong(&ids[..ids.len() / 2]);
-        if self.random.one_in(2) {
-            self.stop_cluster();
+        match self.random.below(3) {
+            0 => self.stop_cluster(),
+            1 => self.suspend_cluster(),
+            _ => {}
         }
         self.order_some();
         self.await_writer();
@@ -267,32 +269,19 @@ impl Episodes {
         self.await_writer();
     }
 
-    /// Writes to one partition until every node has deleted the segments that it has now. Wrong stamps
-    /// may delay that, but only by a bounded number of bytes (I47).
+    /// Writes far more than the size limit to one partition. The stamps of the idle ones may be wrong, but
+    /// must not keep all that on the disk (I47).
     fn require_bounded_size(&mut self) {
         let Some(max_bytes) = self.world.setup.retention_bytes else {
             return;
         };
-        let open = |id: &u64| (*id, self.world.nodes[id].disk.segments().end);
-        let open: Vec<_> = self.ids.iter().map(open).collect();
-        let judge = |world: &World| {
-            let oldest = |id| world.nodes[id].disk.segments().start;
-            open.iter()
-                .try_for_each(|(id, number)| unpinned(*id, *number, oldest(id)))
-        };
         let partition = self.draw_partition();
-        let events = (3 * max_bytes + 8 * SEGMENT_BYTES) / Writer::EVENT_BYTES as u64;
-        for _ in 0..events {
+        for _ in 0..(3 * max_bytes + 6 * SEGMENT_BYTES) / Writer::EVENT_BYTES as u64 {
             self.writer.order(partition);
-            let pace = Duration::from_millis(150);
-            if self.world.run_until(pace, |world| judge(world).is_ok()) {
-                break;
-            }
+            self.wait(Duration::from_millis(100));
         }
         self.await_writer();
-        self.world.run_until(RECOVERY, |world| judge(world).is_ok());
-        let pinned = judge(&self.world).map_err(|text| format!("I47: the log grows; {text}"));
-        self.world.violations.extend(pinned.err());
+        self.world.await_deletions(Deletions::is_bounded);
     }
 
     /// Restarts each node gracefully, which closes its segment, and requires that the idle log expires.

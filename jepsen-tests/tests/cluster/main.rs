@@ -48,3 +48,4 @@ mod support;
 mod surroundings;
 mod two_clusters;
 mod upgrade;
+mod wrong_times;

@@ -55,8 +55,25 @@ test("the manual's samples", async (t) => {
     for (const encoding of ["utf8", "latin1"]) {
       const headers = { "X-Player": Buffer.from("zoë", encoding).toString("latin1"), "Idempotency-Key": "1" };
       const response = await fetch("http://127.0.0.1:8080/guess?clue=bollard&answer=seven", { method: "POST", headers });
-      const body = await response.json();
-      assert.equal(body.outcomes?.[0].accepted?.effects[0].clue_solved.points, 5, JSON.stringify(body));
+      assert.deepEqual(await response.json(), { correct: true });
     }
+  });
+
+  await t.test("the game server's verdicts reveal nothing of the play during a freeze", async (t) => {
+    start(t, ["node", "server.mjs"]);
+    await untilListening("http://127.0.0.1:8080");
+    await append([{ hunt: "pier", scoreboard_frozen: {} }, { hunt: "pier", player: "cy", player_registered: {} }]);
+    const guess = (key, query) =>
+      fetch(`http://127.0.0.1:8080/guess?${query}`, { method: "POST", headers: { "X-Player": "cy", "Idempotency-Key": key } });
+    for (const [key, answer, verdict] of [
+      ["1", "six", { correct: false }],
+      ["2", "seven", { correct: true }],
+      ["3", "seven", { rejected: "clue_solved", correct: false }],
+    ]) {
+      assert.deepEqual(await (await guess(key, `clue=bollard&answer=${answer}`)).json(), verdict);
+    }
+    const refused = await guess("4", "answer=seven");
+    assert.equal(refused.status, 400);
+    assert.match((await refused.json()).detail, /clue/);
   });
 });

@@ -109,6 +109,9 @@ test("a solve opens clues for that team, and a hint costs points", async () => {
   await guess(owls, "gate", "four", "is wrong");
   await guess(owls, "gate", "Five!", "Correct!");
   await inspect(owls, "right");
+  assert.equal(await owls.getByRole("button", { name: "hint" }).count(), 0);
+  await owls.getByText("Hint 1 (costs 2)").tap();
+  await inspect(owls, "confirm");
   await press(owls, "Take hint 1");
   await see(owls, "They have a queen");
   await see(owls, "Points: 8");
@@ -138,6 +141,25 @@ test("a second phone joins by a link that is in no URL, header or log", async ()
   await see(owls, "wasps");
   const seen = log + JSON.stringify(await Promise.all(headers));
   assert.ok(log.includes("/join") && !seen.includes(link.split(".").at(-1)));
+});
+
+test("the link works in a tab that is at /join already", async () => {
+  const link = await owls.getByLabel("secret link").inputValue();
+  for (const isAtError of [false, true]) {
+    const page = await browser.newPage(phone);
+    await page.goto(`${SITE}/join`);
+    if (isAtError) {
+      await page.getByLabel("Secret link").fill(link.slice(0, -1));
+      await press(page, "Join");
+      await see(page, "not valid");
+    }
+    await Promise.all([page.waitForEvent("load"), page.evaluate((it) => location.assign(it), link)]);
+    assert.equal(page.url(), `${SITE}/join`);
+    await press(page, "Join");
+    await see(page, "You have joined");
+    await page.close();
+  }
+  assert.ok(!log.includes(link.split(".").at(-1)));
 });
 
 test("a guess counts once when the leader is killed", async () => {

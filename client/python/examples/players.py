@@ -18,13 +18,13 @@ from urllib.parse import unquote
 from flask import Flask, abort, redirect, render_template, request, session, url_for
 from flask.typing import ResponseReturnValue
 from texts import Texts
-from views import View, fold
+from views import View, fold, fold_answer
 from werkzeug import Response
 from werkzeug.exceptions import HTTPException
 
 import huntlog
 from huntlog import events
-from huntlog.v1.definition_pb2 import HuntState
+from huntlog.v1.definition_pb2 import ANSWER_MATCH_EXACT, HuntState
 from huntlog.v1.hunt_service_pb2 import PLAYER_STATUS_ACTIVE, Player
 
 HUNT = os.environ.get("SITE_HUNT", "orchard")
@@ -155,9 +155,11 @@ def guess() -> Response:
     answer = request.form["answer"].strip()
     if not answer:
         return redirect_home("Type an answer first.")
-    event = events.clue_attempted(HUNT, require_team(), request.form["clue"], answer)
-    outcome = append_once(event, request.form["nonce"])
+    team, clue = require_team(), request.form["clue"]
     quoted = answer if len(answer) <= 60 else f"{answer[:60]}…"  # It has to fit into the cookie.
+    if is_known_wrong(team, clue, answer):
+        return redirect_home(f"✗ “{quoted}” is wrong. Your team has tried it already.", "wrong")
+    outcome = append_once(events.clue_attempted(HUNT, team, clue, answer), request.form["nonce"])
     if outcome.has_effect("clue_solved"):
         return report(outcome, f"✓ Correct! “{quoted}” solves it.", "right")
     return report(outcome, f"✗ “{quoted}” is wrong.", "wrong")
@@ -199,7 +201,7 @@ def show_cluster_error(error: huntlog.Error) -> ResponseReturnValue:
 @functools.cache
 def view_of_hunt() -> View:
     kinds = ["announced", "player_registered", "player_renamed", "player_erased"]
-    return View(client, hunts=HUNT, kinds=kinds)
+    return View(client, hunts=HUNT, kinds=[*kinds, "answers_changed", "definition_amended"])
 
 
 @functools.lru_cache(maxsize=10_000)
@@ -226,6 +228,17 @@ def require_team() -> str:
     if "team" not in session:
         abort(403, "Register a team first.")
     return str(session["team"])
+
+
+def is_known_wrong(team: str, clue: str, answer: str) -> bool:
+    """Returns whether the team has tried the answer in vain since the answers last changed."""
+    clues = client.hunt(HUNT, public_view=True).definition.clues
+    is_exact = any(it.id == clue and it.match == ANSWER_MATCH_EXACT for it in clues)
+    normalise = str if is_exact else fold_answer
+    since = view_of_hunt().update().answers_revision
+    guesses = view_of_team(team).update().guesses.get(clue, [])
+    wrong = {normalise(it.answer) for it in guesses if it.is_wrong and it.revision > since}
+    return normalise(answer) in wrong
 
 
 def append_once(event: huntlog.Event, nonce: str) -> huntlog.Outcome:

@@ -1,10 +1,11 @@
 """A view of the hunt's events, cached in memory. An update reads only the new events."""
 
 import re
+import string
 import threading
 import time
 import unicodedata
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 import huntlog
 from huntlog.v1.event_pb2 import Announced
@@ -19,13 +20,25 @@ def fold(name: str) -> str:
     return " ".join(unicodedata.normalize("NFKC", JOINERS.sub("", name)).casefold().split())
 
 
+def fold_answer(answer: str) -> str:
+    """Approximates the normal form of an answer. It keeps punctuation that is not ASCII."""
+    return "".join(it for it in fold(answer) if it not in f" {string.punctuation}")
+
+
+class Guess(NamedTuple):
+    answer: str
+    revision: int
+    is_wrong: bool
+
+
 class View:
     def __init__(self, client: huntlog.Client, **filter: Any) -> None:
         self._client, self._filter, self._lock = client, filter, threading.Lock()
         self._cursor, self._read_at = "earliest", 0.0
         self.names: dict[str, str] = {}
         self.announcements: list[Announced] = []
-        self.guesses: dict[str, list[str]] = {}
+        self.guesses: dict[str, list[Guess]] = {}
+        self.answers_revision = 0
 
     def update(self) -> Self:
         asked_at = time.monotonic()
@@ -34,11 +47,12 @@ class View:
                 started_at = time.monotonic()
                 with self._client.read(start=self._cursor, **self._filter) as reader:
                     for committed in list(reader):  # A read that fails midway changes nothing.
-                        self._apply(committed.event)
+                        self._apply(committed)
                 self._cursor, self._read_at = reader.cursor, started_at
         return self
 
-    def _apply(self, event: huntlog.Event) -> None:
+    def _apply(self, committed: huntlog.CommittedEvent) -> None:
+        event = committed.event
         match event.WhichOneof("kind"):
             case "player_registered" | "player_renamed" as kind:
                 self.names[event.player] = fold(getattr(event, kind).display_name)
@@ -46,6 +60,10 @@ class View:
                 self.names.pop(event.player, None)
             case "announced":
                 self.announcements.append(event.announced)
+            case "answers_changed" | "definition_amended":
+                self.answers_revision = committed.revision
             case "clue_attempted" if answer := event.clue_attempted.answer:
                 clue = event.clue_attempted.clue
-                self.guesses[clue] = [answer, *self.guesses.get(clue, [])][:GUESSES_SHOWN]
+                is_wrong = any(it.HasField("answer_wrong") for it in committed.effects)
+                guess = Guess(answer, committed.revision, is_wrong)
+                self.guesses[clue] = [guess, *self.guesses.get(clue, [])][:GUESSES_SHOWN]

@@ -169,11 +169,40 @@ def test_repeated_post_counts_once(site, owls):
     for _ in range(2):
         assert "is wrong" in owls.post("/guess", form)
     assert attempts(site) == 1
-    # The same answer from a new page counts, and so does another answer from the old page.
-    owls.guess("gate", "four")
+    # Another answer from the old page counts.
     for _ in range(2):
         assert "Correct!" in owls.post("/guess", form | {"answer": "five"})
-    assert attempts(site) == 3
+    assert attempts(site) == 2
+
+
+def test_wrong_answer_uses_one_attempt_for_all_phones(site, owls):
+    phone = Browser(site.app)
+    (link,) = re.findall(r'value="(http://localhost/join#.*?)"', owls.get())
+    phone.post("/join", phone.form(link=link))
+    assert "tried" not in owls.guess("gate", "twenty one")
+    assert "tried it already" in phone.guess("gate", "Twenty-one!")
+    assert attempts(site) == 1
+    phone.guess("gate", "5")
+    assert "solved this clue" in owls.guess("gate", "5")
+    assert "tried" not in owls.guess("hive", "r-42")
+    form = phone.form(clue="shed", answer="r-42")
+    owls.guess("shed", "r-42")
+    page = card(phone.post("/guess", form), "padlock")
+    assert "tried it already" in page and "Attempts left: 1" in page
+    assert "Correct!" in phone.guess("shed", "R-42")
+
+
+@pytest.mark.parametrize("kind", ["answers_changed", "definition_amended"])
+def test_wrong_answer_counts_again_after_a_correction(site, owls, kind):
+    owls.guess("gate", "four")
+    gate, *others = ORCHARD["clues"]
+    if kind == "answers_changed":
+        organise(site, kind, clue="gate", add=["four"])
+    else:
+        organise(
+            site, kind, definition=ORCHARD | {"clues": [gate | {"answers": ["four"]}, *others]}
+        )
+    assert "Correct!" in owls.guess("gate", "four")
 
 
 def test_registration_survives_a_lost_response(site):

@@ -5,7 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_proto::v1::ErrorReason;
+use huntlog_proto::disposition;
+use huntlog_proto::v1::{self, ErrorReason};
 use tonic::Code;
 
 /// The stable reason of a refusal, as in `google.rpc.ErrorInfo`. Can be compared with an
@@ -93,7 +94,7 @@ pub struct Refusal {
     pub reason: Reason,
     /// The node's message.
     pub message: String,
-    /// Whether this attempt was applied. Means nothing for reads.
+    /// Whether the write was applied, by any of the call's attempts. Means nothing for reads.
     pub disposition: Disposition,
     /// The time to wait before a retry, if retrying can help.
     pub retry_after: Option<Duration>,
@@ -131,6 +132,18 @@ impl Refusal {
             log_index: number("cut_log_index")?,
             offset: number("cut_offset")?,
         })
+    }
+
+    /// Makes one attempt's refusal that of the whole write, in its words and its metadata too.
+    fn set_disposition(&mut self, whole: Disposition) {
+        let on_wire = match whole {
+            Disposition::NotApplied => v1::Disposition::NotApplied,
+            Disposition::Unknown => v1::Disposition::Unknown,
+        };
+        self.disposition = whole;
+        self.message = disposition::reworded(&self.message, on_wire);
+        let name = disposition::name(on_wire).to_owned();
+        self.metadata.insert(disposition::KEY.to_owned(), name);
     }
 
     /// Returns whether the refusal has a reason. The transport's own errors have none.
@@ -278,7 +291,15 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    pub(crate) fn new(disposition: Disposition, cause: Cause) -> Self {
+    pub(crate) fn new(disposition: Disposition, mut cause: Cause) -> Self {
+        if let Cause::Refused(refusal)
+        | Cause::DeadlineExceeded {
+            last: Some(refusal),
+        } = &mut cause
+            && refusal.disposition != disposition
+        {
+            Arc::make_mut(refusal).set_disposition(disposition);
+        }
         match disposition {
             Disposition::NotApplied => Self::NotApplied { cause },
             Disposition::Unknown => Self::Unknown { cause },
@@ -303,7 +324,8 @@ impl AppendError {
     }
 }
 
-/// The error of a failed call that is not an append.
+/// The error of a failed call that is not an append. If the call changes something, the refusal's
+/// [`disposition`](Refusal::disposition) says whether it may have done so.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// A node or this client refused the call, and trying again cannot help.
@@ -336,6 +358,20 @@ pub enum CallError {
     /// The client is closed.
     #[error("the client is closed")]
     Closed,
+}
+
+impl CallError {
+    /// Applies I10 to the error of a write: if any attempt has an unknown outcome, that outweighs
+    /// the last attempt's refusal.
+    pub(crate) fn with_doubt(mut self, is_in_doubt: bool) -> Self {
+        if is_in_doubt
+            && let Self::Refused(refusal) | Self::Unavailable { last: refusal, .. } = &mut self
+            && !matches!(refusal.reason, Reason::Known(reason) if disposition::covers_earlier_attempts(reason))
+        {
+            Arc::make_mut(refusal).set_disposition(Disposition::Unknown);
+        }
+        self
+    }
 }
 
 /// The error for unusable settings or endpoints.

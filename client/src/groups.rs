@@ -8,7 +8,7 @@ use crate::cluster::Repeat;
 use crate::error::CallError;
 
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident($request:ident $(, $consistency:ident)?) -> $response:ident;)*) => {
+    ($($(#[$doc:meta])* $repeat:ident $name:ident($request:ident $(, $consistency:ident)?) -> $response:ident;)*) => {
         impl Client {$(
             $(#[$doc])*
             ///
@@ -17,7 +17,7 @@ macro_rules! calls {
             pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
                 $(let mut request = request;
                 self.fill_consistency(&mut request.$consistency);)?
-                self.ask(Repeat::Idempotent, request, rpc!(groups.$name))
+                self.ask(Repeat::$repeat, request, rpc!(groups.$name))
                 .await
             }
         )*}
@@ -26,19 +26,19 @@ macro_rules! calls {
 
 calls! {
     /// Creates a group, unless it exists with this policy.
-    create_group(CreateGroupRequest) -> CreateGroupResponse;
+    Idempotent create_group(CreateGroupRequest) -> CreateGroupResponse;
     /// Replaces a group's policy. The filter and the ordering have to stay.
-    update_group(UpdateGroupRequest) -> UpdateGroupResponse;
+    Idempotent update_group(UpdateGroupRequest) -> UpdateGroupResponse;
     /// Deletes a group, if it exists.
-    delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
+    Idempotent delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
     /// Returns a group's state and lag in each partition.
-    get_group(GetGroupRequest, consistency) -> GetGroupResponse;
+    Read get_group(GetGroupRequest, consistency) -> GetGroupResponse;
     /// Returns the names of all groups.
-    list_groups(ListGroupsRequest, consistency) -> ListGroupsResponse;
+    Read list_groups(ListGroupsRequest, consistency) -> ListGroupsResponse;
     /// Returns one page of a group's unfinished keys in one partition.
-    list_keys(ListKeysRequest, consistency) -> ListKeysResponse;
+    Read list_keys(ListKeysRequest, consistency) -> ListKeysResponse;
     /// Returns one page of a group's parked events in one partition.
-    list_parked(ListParkedRequest, consistency) -> ListParkedResponse;
+    Read list_parked(ListParkedRequest, consistency) -> ListParkedResponse;
 }
 
 impl Client {
@@ -54,7 +54,11 @@ impl Client {
         if request.request_id == 0 {
             request.request_id = self.cluster().next_seed();
         }
-        self.ask(Repeat::Idempotent, request, rpc!(groups.control_group))
-            .await
+        let repeat = if request.dry_run {
+            Repeat::Read
+        } else {
+            Repeat::Idempotent
+        };
+        self.ask(repeat, request, rpc!(groups.control_group)).await
     }
 }

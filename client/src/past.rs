@@ -1,13 +1,14 @@
 //! The calls about a hunt's past, other than those with a moment.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use huntlog_proto::v1;
 use tonic::{Status, Streaming};
 
 use crate::Client;
-use crate::cluster::Repeat;
-use crate::error::CallError;
+use crate::cluster::{Attempt, Repeat};
+use crate::error::{CallError, Disposition};
 use crate::status::{is_transient, refusal_of_status};
 
 /// The number of times that a stream of a replay begins again after it has broken.
@@ -36,7 +37,7 @@ impl Client {
         let (mut frames, mut restarts) = (Vec::new(), 0);
         loop {
             let opening = client.ask(
-                Repeat::Idempotent,
+                Repeat::Read,
                 request.clone(),
                 rpc!(hunts.get_scoreboard_history),
             );
@@ -70,17 +71,34 @@ impl Client {
         if what_if.feature_level == 0 {
             what_if.feature_level = EVENTS_LEVEL;
         }
-        let client = self.at(self.likely_partition(&what_if.hunt).await?);
+        let partition = self.likely_partition(&what_if.hunt).await?;
         let (mut last, mut restarts) = (v1::AmendResponse::default(), 0);
+        let repeat = if request.confirmation.is_empty() {
+            Repeat::Read
+        } else {
+            Repeat::Idempotent
+        };
+        let send = |attempt: Attempt| {
+            let request = attempt.request(request.clone());
+            async move { attempt.amendments().amend(request).await }
+        };
+        let mut is_in_doubt = false;
         loop {
-            let opening = client.ask(Repeat::Idempotent, request.clone(), rpc!(amendments.amend));
+            let opening = self.cluster.continue_call(
+                partition,
+                self.timeout(),
+                repeat,
+                &mut is_in_doubt,
+                &send,
+            );
+            let stream = opening.await?;
             let appended_before = last.appended;
             let receive = |report| {
                 last = report;
                 last.appended += appended_before;
                 observe(&last);
             };
-            let status = match read_all(opening.await?, receive).await {
+            let status = match read_all(stream, receive).await {
                 Ok(()) if last.what_if.is_some() => return Ok(last),
                 Ok(()) => Status::unavailable("the leader has stopped"),
                 Err(status) => status,
@@ -88,7 +106,13 @@ impl Client {
             if last.appended > appended_before {
                 restarts = 0;
             }
-            self.before_restart(&status, &mut restarts).await?;
+            let is_unknown = refusal_of_status(&status).disposition == Disposition::Unknown;
+            is_in_doubt |= repeat != Repeat::Read && is_unknown;
+            self.cluster
+                .has_unknown_attempt
+                .fetch_or(is_in_doubt, Relaxed);
+            let waited = self.before_restart(&status, &mut restarts).await;
+            waited.map_err(|error| error.with_doubt(is_in_doubt))?;
         }
     }
 
@@ -125,7 +149,7 @@ impl Client {
         }
         self.fill_consistency(&mut request.consistency);
         self.at(self.likely_partition(&request.hunt).await?)
-            .ask(Repeat::Idempotent, request, rpc!(hunts.what_if))
+            .ask(Repeat::Read, request, rpc!(hunts.what_if))
             .await
     }
 }

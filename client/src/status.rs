@@ -8,7 +8,7 @@ use std::time::Duration;
 use huntlog_proto::resolver::LookupError;
 use huntlog_proto::v1::{self, ErrorReason};
 use huntlog_tls::TlsRefused;
-use tonic::{Code, Status};
+use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt;
 
 use crate::error::{Disposition, Reason, Refusal};
@@ -110,7 +110,7 @@ pub(crate) fn is_transient(refusal: &Refusal) -> bool {
 }
 
 /// Converts a failed call's status to a refusal. If the status lacks huntlog's error details,
-/// as transport errors do, the disposition is UNKNOWN, unless the node's name was not resolved.
+/// as transport errors do, the disposition is UNKNOWN, unless no connection was made.
 #[must_use]
 pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
     if let Some(refusal) = tls_refusal(status) {
@@ -131,7 +131,9 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
     let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
     let disposition = match metadata.get("disposition").map(String::as_str) {
         Some("NOT_APPLIED") => Disposition::NotApplied,
-        _ if causes.any(|cause| cause.is::<LookupError>()) => Disposition::NotApplied,
+        _ if causes.any(|cause| cause.is::<LookupError>() || cause.is::<ConnectError>()) => {
+            Disposition::NotApplied
+        }
         _ => Disposition::Unknown,
     };
     Refusal {

@@ -211,6 +211,11 @@ impl Client {
         match error.cause() {
             Cause::Refused(refusal) => CallError::Refused(refusal.clone()),
             Cause::Closed => CallError::Closed,
+            Cause::DeadlineExceeded { last: Some(last) } => CallError::Unavailable {
+                timeout: self.timeout(),
+                attempts: 1,
+                last: last.clone(),
+            },
             cause => self.unavailable(cause.to_string()),
         }
     }

@@ -18,6 +18,8 @@ pub mod peer {
 }
 
 pub mod codec;
+#[doc(hidden)]
+pub mod disposition;
 pub mod encoded;
 pub mod keepalive;
 pub mod resolver;

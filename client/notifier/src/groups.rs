@@ -62,6 +62,9 @@ pub(crate) async fn init(
         }
         let is_created = create(client, endpoint, earlier.first().copied(), beginning).await?;
         let done = match is_created {
+            false if client.has_unknown_attempt() => {
+                "exists; a repeated request may have created it"
+            }
             false => "exists, and keeps its position",
             true if !earlier.is_empty() => "is created, and continues where the earlier one stands",
             true if beginning => "is created, and starts at the beginning of the log",

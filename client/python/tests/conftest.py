@@ -81,12 +81,12 @@ def intercept(monkeypatch):
     """Passes each Append through `hook(attempt, send)`. Returns the requests as they were sent."""
     original, sent = _cluster.Cluster.send, []
 
-    def intercept(hook):
+    def intercept(hook, intercepted="EventService/Append"):
         async def send(cluster, node, partition, method, request, *rest):
             def forward():
                 return original(cluster, node, partition, method, request, *rest)
 
-            if method != "EventService/Append":
+            if method != intercepted:
                 return await forward()
             sent.append(request.SerializeToString())
             return await hook(len(sent), forward)

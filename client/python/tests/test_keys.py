@@ -63,6 +63,27 @@ def test_failure_says_whether_it_may_be_applied(client, intercept, first, later,
         client.append(events.hunt_started("pier"), key="key", timeout=0.2)
 
 
+@pytest.mark.parametrize("method", ["EventService/Append", "GroupService/CreateGroup"])
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_words_and_metadata_agree_with_the_outcome(client, hunt, intercept, method, is_lost):
+    async def refuse(attempt, send):
+        if attempt == 1 and is_lost:
+            await send()
+            raise LOST
+        message = "no right; nothing was applied; use another identity"
+        raise NotApplied(message, "FORBIDDEN", {"disposition": "NOT_APPLIED"})
+
+    intercept(refuse, method)
+    with pytest.raises(OutcomeUnknown if is_lost else NotApplied, match="FORBIDDEN") as caught:
+        if method == "EventService/Append":
+            client.append(events.custom(hunt, "note"), key=hunt)
+        else:
+            client.create_group(f"of-{hunt}", hunts=[hunt])
+    assert ("nothing was applied" in str(caught.value)) != is_lost
+    assert ("may or may not be applied" in str(caught.value)) == is_lost
+    assert caught.value.metadata["disposition"] == ("UNKNOWN" if is_lost else "NOT_APPLIED")
+
+
 @pytest.mark.parametrize("key", ["", "é" * 128, "a\nb"])
 def test_bad_key_is_refused(client, key):
     with pytest.raises(NotApplied, match=r"INVALID.*key"):

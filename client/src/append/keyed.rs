@@ -17,40 +17,24 @@ use crate::Client;
 use crate::cluster::Repeat;
 use crate::error::{AppendError, CallError, Cause, Disposition, Refusal};
 use crate::limits;
-use crate::status::{is_transient, own_refusal, refusal_of_status};
+use crate::status::{is_transient, own_refusal};
 
-/// The attempts at one batch. Any that is not known to be refused may have been applied.
-#[derive(Default)]
-struct Attempts {
-    sent: AtomicU32,
-    not_applied: AtomicU32,
-}
-
-impl Attempts {
-    fn note_refusal(&self, refusal: &Refusal) {
-        if refusal.disposition == Disposition::NotApplied {
-            self.not_applied.fetch_add(1, Relaxed);
+/// Converts the error of a batch that may have been sent.
+fn append_error(error: CallError) -> AppendError {
+    match error {
+        CallError::Refused(refusal) if predates_keys(&refusal) => {
+            let message = "the node is too old for idempotency keys, which need release 0.11.0";
+            let too_old = own_refusal(Code::FailedPrecondition, ErrorReason::FeatureLevel, message);
+            AppendError::new(refusal.disposition, Cause::Refused(too_old.into()))
         }
-    }
-
-    fn into_error(self, error: CallError) -> AppendError {
-        let cause = match error {
-            CallError::Refused(refusal) if predates_keys(&refusal) => {
-                let message = "the node is too old for idempotency keys, which need release 0.11.0";
-                let reason = ErrorReason::FeatureLevel;
-                Cause::Refused(own_refusal(Code::FailedPrecondition, reason, message).into())
-            }
-            CallError::Refused(refusal) => Cause::Refused(refusal),
-            CallError::Unavailable { last, .. } => Cause::DeadlineExceeded { last: Some(last) },
-            _ => Cause::Closed,
-        };
-        // After these refusals the key is used up, so every earlier attempt is refused as well.
-        let is_decided = matches!(&cause, Cause::Refused(it)
-            if it.reason == ErrorReason::RevisionMismatch || it.reason == ErrorReason::KeyReused);
-        match is_decided || self.sent.into_inner() == self.not_applied.into_inner() {
-            true => AppendError::NotApplied { cause },
-            false => AppendError::Unknown { cause },
+        CallError::Refused(refusal) => {
+            AppendError::new(refusal.disposition, Cause::Refused(refusal))
         }
+        CallError::Unavailable { last, .. } => AppendError::new(
+            last.disposition,
+            Cause::DeadlineExceeded { last: Some(last) },
+        ),
+        _ => AppendError::new(Disposition::NotApplied, Cause::Closed),
     }
 }
 
@@ -96,11 +80,15 @@ impl Client {
         batch.idempotency_key = key.to_owned();
         batch.set_idempotency_window(self.key_window);
 
-        let attempts = Attempts::default();
-        let (response, sent_at) = match self.send_keyed(batch, &attempts).await {
-            Ok(sent) => sent,
-            Err(error) => return Err(attempts.into_error(error)),
-        };
+        let deadline = Instant::now() + self.timeout();
+        // The partition only chooses the node. Any node routes the batch by its hunts.
+        let partition = self.likely_partition(&batch.events[0].hunt).await;
+        let unsent = |error| append_error(error).cause().clone();
+        let partition =
+            partition.map_err(|error| AppendError::new(Disposition::NotApplied, unsent(error)))?;
+        let attempts = AtomicU32::new(0);
+        let sent = self.send_keyed(batch, partition, deadline, &attempts).await;
+        let (response, sent_at) = sent.map_err(append_error)?;
         let are_kept = !response.outcomes_dropped && response.outcomes.len() == count;
         Ok(Appended {
             partition: response.partition,
@@ -109,7 +97,7 @@ impl Client {
             log_index: response.log_index,
             committed_at: response.committed_at,
             outcomes: are_kept.then_some(response.outcomes),
-            attempts: attempts.sent.into_inner(),
+            attempts: attempts.into_inner(),
             sent_at: sent_at.into_std(),
         })
     }
@@ -118,13 +106,12 @@ impl Client {
     async fn send_keyed(
         &self,
         batch: v1::Batch,
-        attempts: &Attempts,
+        partition: u32,
+        deadline: Instant,
+        attempts: &AtomicU32,
     ) -> Result<(v1::AppendResponse, Instant), CallError> {
         let (cluster, timeout) = (&self.cluster, self.timeout());
-        let deadline = Instant::now() + timeout;
         let left = || deadline.saturating_duration_since(Instant::now());
-        // The partition only chooses the node. Any node routes the batch by its hunts.
-        let partition = self.likely_partition(&batch.events[0].hunt).await?;
         cluster.watch_leaders();
 
         // Try the shared stream.
@@ -133,13 +120,14 @@ impl Client {
         let streamed = self
             .keyed
             .append(cluster, partition, &batch, attempt_timeout);
+        let mut is_in_doubt = false;
         if let Some(result) = streamed.await {
-            attempts.sent.fetch_add(1, Relaxed);
+            attempts.fetch_add(1, Relaxed);
             let refusal = match result {
                 Ok(response) => return Ok((response, sent_at)),
                 Err(refusal) => refusal,
             };
-            attempts.note_refusal(&refusal);
+            is_in_doubt = refusal.disposition == Disposition::Unknown;
             if !is_transient(&refusal) {
                 return Err(CallError::Refused(Arc::new(refusal)));
             }
@@ -159,15 +147,15 @@ impl Client {
             partition,
             batch: Some(batch),
         };
-        let calls = cluster.call(
+        let calls = cluster.continue_call(
             partition,
             left(),
             Repeat::Idempotent,
+            &mut is_in_doubt,
             |attempt| async move {
-                attempts.sent.fetch_add(1, Relaxed);
+                attempts.fetch_add(1, Relaxed);
                 let (sent_at, request) = (Instant::now(), attempt.request(request.clone()));
                 let result = attempt.events().append(request).await;
-                let result = result.inspect_err(|it| attempts.note_refusal(&refusal_of_status(it)));
                 result.map(|response| response.map(|appended| (appended, sent_at)))
             },
         );

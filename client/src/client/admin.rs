@@ -16,7 +16,7 @@ impl Client {
     pub async fn status(&self) -> Result<v1::GetStatusResponse, CallError> {
         let request = v1::GetStatusRequest {};
         let send = |attempt, request| self.cluster.get_status(attempt, request);
-        self.ask(Repeat::Idempotent, request, send).await
+        self.ask(Repeat::Read, request, send).await
     }
 
     /// Returns the health, the metrics and the configuration of the node that responds.
@@ -25,7 +25,7 @@ impl Client {
     /// No response in time, or UNIMPLEMENTED from a release before 0.3.0.
     pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
         let request = v1::GetDiagnosticsRequest {};
-        self.ask(Repeat::Idempotent, request, rpc!(debug.get_diagnostics))
+        self.ask(Repeat::Read, request, rpc!(debug.get_diagnostics))
             .await
     }
 
@@ -37,7 +37,7 @@ impl Client {
         &self,
         request: v1::ListLogLinesRequest,
     ) -> Result<v1::ListLogLinesResponse, CallError> {
-        self.ask(Repeat::Idempotent, request, rpc!(debug.list_log_lines))
+        self.ask(Repeat::Read, request, rpc!(debug.list_log_lines))
             .await
     }
 
@@ -47,7 +47,7 @@ impl Client {
     /// Refused, or no response in time.
     pub async fn audit_lines(&self, count: u32) -> Result<v1::ListAuditLinesResponse, CallError> {
         let message = v1::ListAuditLinesRequest { page_size: count };
-        self.ask(Repeat::Idempotent, message, rpc!(debug.list_audit_lines))
+        self.ask(Repeat::Read, message, rpc!(debug.list_audit_lines))
             .await
     }
 
@@ -65,7 +65,7 @@ impl Client {
     /// Returns a description of the responding node's host.
     pub async fn describe_host(&self) -> Result<v1::DescribeHostResponse, CallError> {
         let request = v1::DescribeHostRequest {};
-        self.ask(Repeat::Idempotent, request, rpc!(debug.describe_host))
+        self.ask(Repeat::Read, request, rpc!(debug.describe_host))
             .await
     }
 
@@ -79,7 +79,7 @@ impl Client {
     ) -> Result<v1::ListSessionsResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
         request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, rpc!(admin.list_sessions))
+        self.ask(Repeat::Read, request, rpc!(admin.list_sessions))
             .await
     }
 
@@ -130,7 +130,7 @@ impl Client {
             partition: MEMBERS_PARTITION,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.list_members))
+            .ask(Repeat::Read, message, rpc!(admin.list_members))
             .await
     }
 

@@ -61,7 +61,7 @@ impl Client {
             }
         };
         let refusal = self
-            .ask(Repeat::Idempotent, v1::GetStatusRequest {}, &ask)
+            .ask(Repeat::Read, v1::GetStatusRequest {}, &ask)
             .await?;
         if refusal.cut(0).is_none() {
             return Err(CallError::Refused(refusal.into()));
@@ -111,7 +111,7 @@ impl Client {
         let timeout = self.timeout();
         let call = self
             .cluster
-            .call(request.partition, timeout, Repeat::Idempotent, |attempt| {
+            .call(request.partition, timeout, Repeat::Read, |attempt| {
                 let mut attempt = self.cluster.apart(&attempt);
                 attempt.cover_pools();
                 let request = attempt.request_without_deadline(request);

@@ -5,7 +5,7 @@ use huntlog_ids::{composed, shard_id};
 use huntlog_proto::v1::{self, RejectReason, event::Kind, event_outcome::Outcome};
 
 use super::Client;
-use crate::error::CallError;
+use crate::error::{CallError, Disposition};
 use crate::track::{invalid, not_found, shards_in_title};
 use crate::{event, limits};
 
@@ -94,7 +94,11 @@ impl Client {
             if let Err(cause) = self.append_erasure(id, events(id)).await {
                 let left = all[done..].to_vec();
                 return Err(match cause {
-                    CallError::Refused(_) if done == 0 => cause.into(),
+                    CallError::Refused(ref refusal)
+                        if done == 0 && refusal.disposition == Disposition::NotApplied =>
+                    {
+                        cause.into()
+                    }
                     _ => ErasureError::Unfinished { left, cause },
                 });
             }

@@ -22,7 +22,7 @@ impl Client {
         let at = request.at;
         let response = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, rpc!(hunts.get_hunt))
+            .ask(Repeat::Read, request, rpc!(hunts.get_hunt))
             .await?;
         check_moment_honoured(at, response.as_of).map(|()| response)
     }
@@ -40,7 +40,7 @@ impl Client {
         request.every_partition =
             self.pin.is_none() && (self.partition() == 0 || self.partitions().await? > 1);
         request.partition = self.partition();
-        self.ask(Repeat::Idempotent, request, rpc!(hunts.list_hunts))
+        self.ask(Repeat::Read, request, rpc!(hunts.list_hunts))
             .await
     }
 
@@ -57,7 +57,7 @@ impl Client {
         let at = request.at;
         let response = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, rpc!(hunts.get_player))
+            .ask(Repeat::Read, request, rpc!(hunts.get_player))
             .await?;
         check_moment_honoured(at, response.as_of).map(|()| response)
     }
@@ -72,7 +72,7 @@ impl Client {
     ) -> Result<v1::ListPlayersResponse, CallError> {
         self.fill_consistency(&mut request.consistency);
         self.at(self.likely_partition(&request.hunt).await?)
-            .ask(Repeat::Idempotent, request, rpc!(hunts.list_players))
+            .ask(Repeat::Read, request, rpc!(hunts.list_players))
             .await
     }
 
@@ -89,7 +89,7 @@ impl Client {
         let at = request.at;
         let response = self
             .at(request.partition)
-            .ask(Repeat::Idempotent, request, rpc!(hunts.get_scoreboard))
+            .ask(Repeat::Read, request, rpc!(hunts.get_scoreboard))
             .await?;
         check_moment_honoured(at, response.as_of).map(|()| response)
     }

@@ -8,6 +8,7 @@ mod placement;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use huntlog_ids::Layout;
@@ -163,7 +164,7 @@ impl Client {
     /// INVALID, or no response in time.
     pub async fn locate_hunt(&self, hunt: String) -> Result<v1::LocateHuntResponse, CallError> {
         let request = v1::LocateHuntRequest { hunt };
-        self.ask(Repeat::Idempotent, request, rpc!(hunts.locate_hunt))
+        self.ask(Repeat::Read, request, rpc!(hunts.locate_hunt))
             .await
     }
 
@@ -292,6 +293,14 @@ impl Client {
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.cluster.options.timeout
+    }
+
+    /// Returns whether this client or a clone has ever tried a write, other than an append, without
+    /// learning the outcome. A command that reports no change may then have found its own work done.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_unknown_attempt(&self) -> bool {
+        self.cluster.has_unknown_attempt.load(Relaxed)
     }
 
     /// Sends `message` until a node responds, within the client's time-out.

@@ -43,7 +43,7 @@ impl Client {
     pub async fn placement(&self) -> Result<v1::GetPlacementResponse, CallError> {
         let message = v1::GetPlacementRequest {};
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.get_placement))
+            .ask(Repeat::Read, message, rpc!(admin.get_placement))
             .await
     }
 

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
@@ -18,7 +19,9 @@ use crate::status::{Handling, handling, is_transient, transport_refusal};
 /// The rule for repeating a call when an attempt may have had an effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Repeat {
-    /// The call is idempotent and may be repeated.
+    /// The call changes nothing, and may be repeated.
+    Read,
+    /// The call is an idempotent write, and may be repeated.
     Idempotent,
     /// The call may be repeated, but not while an attempt may still be at work: it changes the node
     /// that gets it, or a second attempt would be refused meanwhile.
@@ -54,6 +57,23 @@ impl Cluster {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.continue_call(partition, timeout, repeat, &mut false, make)
+            .await
+    }
+
+    /// Does the same as [`Self::call`], for a write that has other attempts besides this call's.
+    /// `is_in_doubt` says whether any attempt so far has an unknown outcome.
+    pub(crate) async fn continue_call<T, F>(
+        &self,
+        partition: u32,
+        timeout: Duration,
+        repeat: Repeat,
+        is_in_doubt: &mut bool,
+        make: impl Fn(Attempt) -> F,
+    ) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let mut deadline = self.now() + timeout;
         let (mut replaying, mut replay) = (None, ReplayProgress::default());
         let mut backoff = self.backoff();
@@ -74,7 +94,7 @@ impl Cluster {
                     .await?;
                 is_sent = true;
                 let response = make(self.attempt(&address, limit)).map_err(refusal_of);
-                if repeat != Repeat::Idempotent {
+                if matches!(repeat, Repeat::AfterFailure | Repeat::OnlyIfNotApplied) {
                     return response.await;
                 }
                 self.unless_replaced(partition, &address, Instant::now(), response)
@@ -90,7 +110,10 @@ impl Cluster {
                         self.note_headers(partition, response.metadata());
                         return Ok(response.into_inner());
                     }
-                    Err(foreign) => *foreign,
+                    Err(foreign) => Refusal {
+                        disposition: Disposition::Unknown,
+                        ..*foreign
+                    },
                 },
                 Some(Err(mut refusal)) => {
                     // A transport error does not name the address, which may be the mistake.
@@ -123,21 +146,29 @@ impl Cluster {
             if !is_sent {
                 refusal.disposition = Disposition::NotApplied;
             }
+            *is_in_doubt &= !planted!(CallForgetsUnknown);
+            let was_in_doubt = *is_in_doubt;
+            if repeat != Repeat::Read && refusal.disposition == Disposition::Unknown {
+                *is_in_doubt = true;
+                self.has_unknown_attempt.store(true, Relaxed);
+            }
             self.judge_failure(partition, &address, &refusal);
             let repeatable = repeat != Repeat::OnlyIfNotApplied
                 || refusal.disposition == Disposition::NotApplied;
             if !is_transient(&refusal) || !repeatable || self.is_final(&refusal, attempts) {
+                // A node's own words are right if its attempt is the only one in doubt.
+                let needs_words = was_in_doubt || *is_in_doubt && !refusal.has_reason();
                 let refusal = earlier.add_to(refusal);
-                return Err(CallError::Refused(Arc::new(refusal)));
+                return Err(CallError::Refused(Arc::new(refusal)).with_doubt(needs_words));
             }
             let delay = backoff.next(refusal.retry_after);
             if self.now() + delay >= deadline {
-                let refusal = earlier.add_to(refusal);
-                return Err(CallError::Unavailable {
+                let error = CallError::Unavailable {
                     timeout,
                     attempts,
-                    last: self.last_word(refusal),
-                });
+                    last: self.last_word(earlier.add_to(refusal)),
+                };
+                return Err(error.with_doubt(*is_in_doubt));
             }
             tracing::debug!(node = %address, %refusal, ?delay, attempts, "retrying a call");
             let awaits_leader = handling(&refusal) == Handling::Unavailable;

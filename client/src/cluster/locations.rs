@@ -107,7 +107,7 @@ impl Cluster {
         }
         let timeout = deadline.checked_sub(self.now());
         let timeout = timeout.filter(|_| self.now() >= locations.paused_until)?;
-        let call = self.call(MEMBERS_PARTITION, timeout, Repeat::Idempotent, |attempt| {
+        let call = self.call(MEMBERS_PARTITION, timeout, Repeat::Read, |attempt| {
             let hunt = hunt.to_owned();
             async move {
                 let request = attempt.request(LocateHuntRequest { hunt });

@@ -130,7 +130,7 @@ impl Cluster {
         let call = self.call(
             MEMBERS_PARTITION,
             timeout,
-            Repeat::Idempotent,
+            Repeat::Read,
             |attempt| async move {
                 if let Some(count) = self.partitions.get() {
                     return Ok(Response::new(*count));

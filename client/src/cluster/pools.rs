@@ -79,7 +79,7 @@ impl Cluster {
         let call = self.call(
             MEMBERS_PARTITION,
             timeout,
-            Repeat::Idempotent,
+            Repeat::Read,
             |attempt| async move {
                 let request = attempt.request(v1::GetStatusRequest {});
                 attempt.admin().get_status(request).await

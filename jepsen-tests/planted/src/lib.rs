@@ -279,6 +279,8 @@ bugs! {
     FutureStampsPin "future-stamps-pin" => "I47",
     /// Retention by age acts on every reading of the clocks at once.
     RetentionTrustsClock "retention-trusts-clock" => "I50",
+    /// The client reports the last refusal of a write, although an earlier attempt has an unknown outcome.
+    CallForgetsUnknown "call-forgets-unknown" => "I10",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

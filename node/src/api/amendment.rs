@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::append::{batch_to_propose, committed};
 use super::event_service::open_session_here;
 use super::past::{Question, await_records, compare, now, question_of};
-use crate::errors::{ApiError, Operation, Resource};
+use crate::errors::{ApiError, Operation, Resource, after_unknown_attempt};
 use crate::limits;
 use crate::partition::{Partition, Work};
 use crate::routing::{Call, NodeContext};
@@ -49,6 +50,8 @@ pub(super) struct Amendment {
     pub(super) call: Call,
     pub(super) request: v1::AmendRequest,
     pub(super) what_if: v1::WhatIfRequest,
+    /// Whether a batch may be in the log.
+    pub(super) has_proposed: AtomicBool,
     pub(super) reports: watch::Sender<Result<v1::AmendResponse, Status>>,
 }
 
@@ -60,9 +63,20 @@ impl Amendment {
             gone = self.context.until_gone(&self.partition) => Err(gone),
         };
         if let Err(error) = ended {
-            // The error of a write would claim that nothing was applied, also after some batches.
-            let _ = self.reports.send(Err(error.into_status(Operation::Read)));
+            let _ = self.reports.send(Err(self.status_of(error)));
         }
+    }
+
+    /// Converts an error, which concerns one step, to the outcome of the whole amendment (I10).
+    fn status_of(&self, error: ApiError) -> Status {
+        if self.request.confirmation.is_empty() {
+            return error.into_status(Operation::Read);
+        }
+        let status = error.into_status(Operation::Write);
+        if self.has_proposed.load(Relaxed) {
+            return after_unknown_attempt(&status).unwrap_or(status);
+        }
+        status
     }
 
     fn report(&self, change: impl FnOnce(&mut v1::AmendResponse)) {
@@ -228,6 +242,7 @@ impl Amendment {
             let Some((amendment, command)) = next? else {
                 return Ok(false);
             };
+            self.has_proposed.store(true, Relaxed);
             let response = match held {
                 Some(held) => held.submit_first(command)?,
                 None => self.partition.submit(command)?,

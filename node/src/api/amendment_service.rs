@@ -75,6 +75,7 @@ impl AmendmentApi {
             call,
             request,
             what_if,
+            has_proposed: false.into(),
             reports,
         };
         tokio::spawn(Arc::new(amendment).run());

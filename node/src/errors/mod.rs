@@ -6,4 +6,4 @@ mod response;
 mod table;
 
 pub(crate) use error::{ApiError, Resource, Unauthenticated};
-pub(crate) use response::{Operation, is_not_applied, partly_done, refused};
+pub(crate) use response::{Operation, after_unknown_attempt, is_not_applied, partly_done, refused};

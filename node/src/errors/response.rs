@@ -5,7 +5,8 @@
 //! read the stable reason and the metadata instead.
 
 use huntlog_machine::past::PastError;
-use huntlog_proto::v1::Disposition;
+use huntlog_proto::disposition::{self, KEY as DISPOSITION, NOT_APPLIED_WORDS, UNKNOWN_WORDS};
+use huntlog_proto::v1::{Disposition, ErrorReason};
 use huntlog_proto::{ERROR_DOMAIN, v1};
 use tonic::Status;
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt as _};
@@ -16,9 +17,6 @@ use super::table::Row;
 use crate::limits;
 use crate::partition::AdminError;
 use crate::wire::FieldFault;
-
-/// The metadata key that says whether a write was applied (its disposition).
-const DISPOSITION: &str = "disposition";
 
 /// The kind of a request. Only the response to a write says whether it was applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +34,22 @@ pub(crate) fn is_not_applied(status: &Status) -> bool {
     let info = status.get_details_error_info();
     let disposition = info.and_then(|mut info| info.metadata.remove(DISPOSITION));
     disposition.as_deref() == Some("NOT_APPLIED")
+}
+
+/// Returns the status that replaces the refusal of a write, if an earlier attempt at the write has
+/// an unknown outcome (I10). Returns `None` if the status is right as it is.
+pub(crate) fn after_unknown_attempt(status: &Status) -> Option<Status> {
+    let mut details = status.get_error_details();
+    let mut info = details.error_info()?.clone();
+    let reason = ErrorReason::named(&info.reason)?;
+    if !is_not_applied(status) || disposition::covers_earlier_attempts(reason) {
+        return None;
+    }
+    info.metadata
+        .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
+    details.set_error_info(info.reason, info.domain, info.metadata);
+    let message = disposition::reworded(status.message(), Disposition::Unknown);
+    Some(Status::with_error_details(status.code(), message, details))
 }
 
 /// Copies the retry delay to the header that gRPC's built-in retries obey (gRFC A6).
@@ -57,8 +71,7 @@ impl ApiError {
         let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
         let message = self.message(&row, operation);
         if operation == Operation::Write {
-            let disposition = row.disposition.as_str_name();
-            let disposition = disposition.trim_start_matches("DISPOSITION_");
+            let disposition = disposition::name(row.disposition);
             metadata.insert(DISPOSITION.to_owned(), disposition.to_owned());
         }
         let mut details = ErrorDetails::new();
@@ -114,8 +127,8 @@ impl ApiError {
             return message;
         }
         let (disposition, next) = match (operation, row.disposition) {
-            (Operation::Write, Disposition::NotApplied) => ("; nothing was applied", row.next),
-            (Operation::Write, _) => ("; it may or may not be applied", row.next),
+            (Operation::Write, Disposition::NotApplied) => (NOT_APPLIED_WORDS, row.next),
+            (Operation::Write, _) => (UNKNOWN_WORDS, row.next),
             (Operation::Read, Disposition::Unknown) if row.retry_after.is_some() => ("", "retry"),
             (Operation::Read, _) => ("", row.next),
         };

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use futures::{FutureExt as _, Stream, StreamExt as _};
+use futures::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _};
 use http::{Request, Response};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -28,9 +28,12 @@ use tower::util::BoxCloneSyncService;
 use super::movable::{Http1Request, MovableTasks, move_to_read_pool, poll_move_to_close};
 use super::timer::MainTimer;
 use super::{Connection, ConnectionInfo};
-use crate::errors::Operation;
+use crate::errors::{Operation, after_unknown_attempt};
 use crate::routing::{NodeContext, QueuedSince, named_timeout};
 use crate::telemetry::Method;
+
+/// The header that gRPC's built-in retries add to each attempt but the first (gRFC A6).
+const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
 
 /// All that a port serves, behind its layers.
 pub(crate) type PortService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
@@ -69,7 +72,8 @@ impl HttpServer {
         let read_pool = context.read_pool().threads.clone();
         let tasks = MovableTasks { read_pool };
         let mut builder = Builder::new(tasks.clone());
-        builder.http1().timer(MainTimer::new());
+        // hyper's limit for headers also runs between requests. The connection has its own limits.
+        builder.http1().header_read_timeout(None);
         builder.http2().timer(MainTimer::new());
         Self { tasks, builder }
     }
@@ -153,7 +157,11 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
     fn call(&self, mut request: Request<Incoming>) -> Responding {
         request.extensions_mut().insert(self.info.clone());
         let timeout = named_timeout(request.headers());
-        let response = self.port.clone().call(request.map(Body::new));
+        let is_repeat = request.headers().contains_key(PREVIOUS_ATTEMPTS);
+        let mut response = self.port.clone().call(request.map(Body::new));
+        if is_repeat {
+            response = response.map_ok(admit_earlier_attempts).boxed();
+        }
         if self.is_http1 {
             respond_by_http1(response).boxed()
         } else if let Some(timeout) = timeout {
@@ -165,6 +173,16 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             response
         }
     }
+}
+
+/// gRPC shows its caller only the last attempt, and any earlier one may have been applied (I10).
+fn admit_earlier_attempts(mut response: Response<Body>) -> Response<Body> {
+    let refusal = Status::from_header_map(response.headers());
+    if let Some(status) = refusal.as_ref().and_then(after_unknown_attempt) {
+        let rewritten = status.into_http::<Body>().into_parts().0;
+        response.headers_mut().extend(rewritten.headers);
+    }
+    response
 }
 
 async fn respond_by_http1(response: Responding) -> Result<Response<Body>, Infallible> {

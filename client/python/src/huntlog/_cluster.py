@@ -18,7 +18,7 @@ from ._connection import Connection
 from ._failover import Failover, note_report
 from ._names import Name
 from ._node import Node
-from .errors import Cut, Error, NotApplied, from_status, timed_out
+from .errors import Cut, Error, NotApplied, OutcomeUnknown, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
 
@@ -37,6 +37,8 @@ _ID_HEADER = "huntlog-cluster-id"
 KNOWS_POOLS = {"huntlog-knows-pools": "1"}
 # Asks the node for signs of life during an upload, behind which a keepalive ping would queue.
 _RECEIPTS = {"huntlog-receipts": "1"}
+# These refusals hold for every attempt, also for one whose response was lost.
+_DECIDED = ("KEY_REUSED", "REVISION_MISMATCH")
 _PROGRESS = "progress_ppm"
 _POOL_PREFIX = re.compile(r"@([a-z0-9_-]{1,32})/")
 # gRPC has no status code for a failed handshake, so its messages tell the causes apart.
@@ -208,13 +210,39 @@ class Cluster:
     async def call(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
     ) -> M:
-        """Makes an idempotent call that any node takes for all partitions."""
+        """Makes a read that any node takes for all partitions."""
 
         async def attempt(timeout: float) -> M:
             node = await self.connect(0, timeout)
             return await self.send(node, 0, method, request, response, timeout)
 
         return await self.retry(0, attempt, timeout)
+
+    async def write(
+        self, partition: int, method: str, request: Message, response: type[M], timeout: float
+    ) -> M:
+        """Makes an idempotent write. Raises `NotApplied` or `OutcomeUnknown`.
+
+        An attempt of unknown outcome outweighs every later refusal.
+        """
+        unanswered = 0
+
+        async def attempt(timeout: float) -> M:
+            nonlocal unanswered
+            node = await self.connect(partition, timeout)
+            unanswered += 1
+            try:
+                return await self.send(node, partition, method, request, response, timeout)
+            except NotApplied as refusal:
+                unanswered -= 1
+                refusal.transient &= refusal.reason != "KEYS_FULL"  # Keys take hours to expire.
+                raise
+
+        try:
+            return await self.retry(partition, attempt, timeout)
+        except Error as error:
+            is_unknown = unanswered and error.reason not in _DECIDED
+            raise (OutcomeUnknown if is_unknown else NotApplied)._from(error) from None
 
     async def retry(
         self,

@@ -325,7 +325,7 @@ class AsyncClient:
         timeout: float | None = None,
         **policy: Any,
     ) -> groups.CreateGroupResponse:
-        """Creates a group, unless it exists with this policy. After an `Error`, call it again.
+        """Creates a group, unless it exists with this policy. After `OutcomeUnknown`, call it again.
 
         `policy` has fields of `GroupPolicy`, such as `ordering="player"` or `lease=30`.
         """
@@ -340,7 +340,7 @@ class AsyncClient:
             **convert(groups.CreateGroupRequest.DESCRIPTOR, fields),
         )
         method, timeout = "GroupService/CreateGroup", self._cluster.timeout_or(timeout)
-        created = await self._cluster.call(method, request, groups.CreateGroupResponse, timeout)
+        created = await self._cluster.write(0, method, request, groups.CreateGroupResponse, timeout)
         if any(change.estimated for change in created.partitions):
             why = "a node that was not reached may have older events, which a new group skips"
             warnings.warn(f"huntlog: group {group}: {why}", stacklevel=1)

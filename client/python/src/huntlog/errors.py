@@ -22,6 +22,16 @@ _TRANSIENT_CODES = {
     "UNKNOWN",
 }
 
+_UNKNOWN_WORDS = "; it may or may not be applied"
+# The words by which a node says whether one attempt was applied, each with its replacement.
+_VERDICTS = {
+    _UNKNOWN_WORDS: "",
+    "; nothing was applied": "",
+    "; nothing was changed": "",
+    "; retry, here or on another node": "",
+    " was not applied": " was refused",
+}
+
 
 class Cut(NamedTuple):
     """The point at which a restore has cut a partition's log."""
@@ -69,10 +79,18 @@ class Error(Exception):
 
     @classmethod
     def _from(cls, cause: "Error") -> Self:
+        """Converts the error of one attempt. The words and the metadata agree with the class."""
+        message, metadata = cause.message, cause.metadata
+        if issubclass(cls, OutcomeUnknown):
+            message = _without_verdict(message) + _UNKNOWN_WORDS
+            metadata = metadata | {"disposition": "UNKNOWN"}
+        elif issubclass(cls, NotApplied):
+            message = message.replace(_UNKNOWN_WORDS, "")
+            metadata = metadata | {"disposition": "NOT_APPLIED"}
         return cls(
-            cause.message,
+            message,
             cause.reason,
-            cause.metadata,
+            metadata,
             transient=cause.transient,
             retry_after=cause.retry_after,
         )
@@ -123,8 +141,12 @@ def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:
     return kind(message, info.reason, info.metadata, transient=transient, retry_after=delay)
 
 
+def _without_verdict(message: str) -> str:
+    for words, replacement in _VERDICTS.items():
+        message = message.replace(words, replacement)
+    return message
+
+
 def timed_out(timeout: float, last: Error | None) -> Error:
-    cause = f"; the last attempt failed with {last}" if last else ""
-    # That holds only for the last attempt.
-    cause = cause.replace("; nothing was applied", "")
+    cause = _without_verdict(f"; the last attempt failed with {last}") if last else ""
     return Error(f"no result within {round(timeout, 3):g} s{cause}", "DEADLINE", transient=True)

@@ -7,6 +7,7 @@ use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
 use huntlog_json::time::format_time;
+use huntlog_proto::disposition::UNKNOWN_WORDS;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -90,9 +91,11 @@ pub(crate) async fn open(
         }
         other => other.into(),
     };
+    // The session may have been opened after all, but the words are about the events.
+    let about_events = |why: &str| format!("{context}: {}", why.replace(UNKNOWN_WORDS, ""));
     opening
         .await
-        .map_err(|error| failure(error).during(context))
+        .map_err(|error| failure(error).reworded(about_events))
 }
 
 /// Prints the outcome of each event, and returns the number of rejected ones.
@@ -155,7 +158,7 @@ fn reason_of(outcome: &proto::EventOutcome) -> Option<Reason> {
 pub(crate) fn check_none_rejected(rejected: usize, total: usize) -> Result<(), Failure> {
     match rejected {
         0 => Ok(()),
-        _ => Err(Failure::Refused(format!(
+        _ => Err(Failure::Rejected(format!(
             "{rejected} of {total} events rejected by the rules of the hunt"
         ))),
     }

@@ -15,19 +15,6 @@ pub(crate) fn check_possible(yes: bool, format: Format, remedy: &str) -> Result<
     }
 }
 
-/// Asks only if standard input, output and error are all terminals. A script that runs at a terminal
-/// and redirects none of them needs --yes.
-pub(crate) async fn ask_at_terminal(
-    yes: bool,
-    format: Format,
-    question: &str,
-) -> Result<(), Failure> {
-    let is_terminal = std::io::stdin().is_terminal()
-        && std::io::stdout().is_terminal()
-        && std::io::stderr().is_terminal();
-    ask(yes || format != Format::Table || !is_terminal, question).await
-}
-
 /// Fails unless the user agrees, or has given --yes.
 #[expect(clippy::print_stderr, reason = "a prompt is no part of the output")]
 pub(crate) async fn ask(yes: bool, question: &str) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use huntlog_client::proto;
+use huntlog_client::{Reason, proto};
 use huntlog_json::time::{format_time, ns_of, wall_ns};
 use huntlog_json::{DefinitionSource, input};
 use huntlog_validation::settle::check_definition;
@@ -64,7 +64,7 @@ impl DefinitionFile {
     /// Replaces a node's refusal of the definition with the faults and their lines.
     pub(crate) fn with_lines(&self, failure: Failure) -> Failure {
         match (failure, self.faults()) {
-            (Failure::Refused(why), faults) if why.contains("INVALID") && !faults.is_empty() => {
+            (Failure::NodeRefused(Reason::Invalid, _), faults) if !faults.is_empty() => {
                 let faults = faults.join("\n");
                 Failure::Refused(format!("the definition is not valid (INVALID):\n{faults}"))
             }

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use huntlog_client::{
-    AppendError, CallError, Cause, ConfigError, Disposition, ErasureError, TimelineError,
-    proto::ErrorReason,
+    AppendError, CallError, Cause, ConfigError, Disposition, ErasureError, Reason, Refusal,
+    TimelineError, proto::ErrorReason,
 };
 use huntlog_json::ParseError;
 use huntlog_json::path::absolute;
+use huntlog_proto::disposition::{self, NOT_APPLIED_WORDS};
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
@@ -25,14 +26,22 @@ Exit codes:
   4  the cluster is unavailable, or it is unknown whether a write was applied
   5  doctor: there are findings";
 
+pub(crate) const EXIT_UNKNOWN: u8 = 4;
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// Wrong arguments or input; nothing was sent.
     #[error("{0}")]
     Usage(String),
-    /// The cluster refused, or a check found a fault.
+    /// A check found a fault, or the command cannot be carried out.
     #[error("{0}")]
     Refused(String),
+    /// A node refused a request for this reason.
+    #[error("{1}")]
+    NodeRefused(Reason, String),
+    /// The rules of the hunt rejected an event.
+    #[error("{0}")]
+    Rejected(String),
     /// A hunt's revision was not the one expected.
     #[error("{0}")]
     Conflict(String),
@@ -52,8 +61,8 @@ impl Failure {
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
             Self::Usage(_) => 2,
-            Self::Refused(_) | Self::Conflict(_) => 3,
-            Self::Unavailable(_) => 4,
+            Self::Refused(_) | Self::NodeRefused(..) | Self::Rejected(_) | Self::Conflict(_) => 3,
+            Self::Unavailable(_) => EXIT_UNKNOWN,
             Self::Findings(_) => 5,
             // The reader of the output, such as `head`, has seen enough and closed the
             // pipe.
@@ -88,15 +97,26 @@ impl Failure {
     }
 
     /// Puts the operation that failed in front of the message.
-    pub(crate) fn during(mut self, context: &str) -> Self {
+    pub(crate) fn during(self, context: &str) -> Self {
+        self.reworded(|why| format!("{context}: {why}"))
+    }
+
+    /// Says that an earlier step of the command is `done`, although this one has failed.
+    pub(crate) fn after(self, done: &str) -> Self {
+        self.reworded(|why| format!("{done}, but: {}", why.replace(NOT_APPLIED_WORDS, "")))
+    }
+
+    pub(crate) fn reworded(mut self, reword: impl FnOnce(&str) -> String) -> Self {
         let (Self::Usage(why)
         | Self::Refused(why)
+        | Self::NodeRefused(_, why)
+        | Self::Rejected(why)
         | Self::Conflict(why)
         | Self::Unavailable(why)
         | Self::Findings(why)
         | Self::Other(why)
         | Self::Io { context: why, .. }) = &mut self;
-        *why = format!("{context}: {why}");
+        *why = reword(why);
         self
     }
 }
@@ -106,11 +126,22 @@ pub(crate) fn usage<T>(words: &str) -> Result<T, Failure> {
     Err(Failure::Usage(words.to_owned()))
 }
 
+/// Returns whether nobody knows if the refused request was applied. Only the refusal of a write has
+/// a disposition in its metadata. The outcome is known if a change is done in some partitions, or if
+/// another node than the wanted one has become the leader.
+fn is_unknown_write(refusal: &Refusal) -> bool {
+    let value = |key| refusal.metadata.get(key).map_or("", String::as_str);
+    value(disposition::KEY) == "UNKNOWN"
+        && value("partitions_done").is_empty()
+        && refusal.reason != ErrorReason::OtherLeads
+}
+
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
         let words = error.to_string();
         match error {
-            CallError::Refused(_) => Self::Refused(words),
+            CallError::Refused(refusal) if is_unknown_write(&refusal) => Self::Unavailable(words),
+            CallError::Refused(refusal) => Self::NodeRefused(refusal.reason.clone(), words),
             CallError::Unavailable { .. } => Self::Unavailable(words),
             CallError::Protocol { .. } | CallError::AlreadyOpen(_) | CallError::Closed => {
                 Self::Other(words)
@@ -129,6 +160,7 @@ impl From<AppendError> for Failure {
             (_, Cause::Refused(refusal)) if refusal.reason == ErrorReason::RevisionMismatch => {
                 Self::Conflict(words)
             }
+            (_, Cause::Refused(refusal)) => Self::NodeRefused(refusal.reason.clone(), words),
             (_, Cause::Invalid(_)) => Self::Usage(words),
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),

@@ -24,6 +24,7 @@ mod past;
 mod plan;
 mod platform;
 mod progress;
+mod repeated;
 mod scoreboard;
 mod security;
 mod stderr;

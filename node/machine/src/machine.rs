@@ -56,7 +56,7 @@ pub enum ApplyError {
     )]
     AboveLevel { log_id: LogId, need: u32, have: u32 },
     #[error(
-        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}", .log_id.index
+        "this node's state differs from the leader's at or before log index {index} (digest {ours} here, {theirs} there); entry {log_id} was not applied. Keep every data directory: if a node was started on an older copy, this one may hold events that the others lack. Otherwise compare the other nodes' digests at this index: if most have {theirs}, this node's state is wrong, and a new node can take its place; if most have {ours}, that leader was wrong, the log is not: start every node with raft.ignore_digests_through = {}, and with this partition as raft.ignore_digests_partition", .log_id.index
     )]
     DigestMismatch {
         /// The entry that carried the leader's digest.

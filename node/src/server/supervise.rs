@@ -59,10 +59,8 @@ pub(super) fn report_quarantine(context: &NodeContext, id: PartitionId, error: &
     health.set_partitions(partitions.all().len());
     context.metrics().quarantine(id);
     let all: Vec<_> = partitions.quarantined().keys().map(|id| id.0).collect();
-    let mut message =
-        format!("this node has stopped partitions {all:?}, and deletes no more segments: {error}");
-    if error.contains("ignore_digests_through") {
-        message += &format!(" (to ignore digests, also set raft.ignore_digests_partition = {id})");
-    }
+    let message = format!(
+        "this node has stopped partitions {all:?}, and deletes no more segments; partition {id}: {error}"
+    );
     health.warn(Condition::PartitionQuarantined, message);
 }

@@ -19,7 +19,8 @@ pub(crate) enum EventCommand {
     Append {
         /// The event. Without it, events are read from --file, one per line.
         event: Option<String>,
-        /// The file to read events from; - is standard input.
+        /// The file to read events from; - is standard input. After Ctrl-C, SIGTERM or a timeout,
+        /// the command waits for the events in flight, and names the line at which to resume.
         #[arg(long, conflicts_with = "event", default_value = "-")]
         file: PathBuf,
         /// The session to append under; by default a new one.
@@ -191,7 +192,7 @@ pub(crate) enum HuntCommand {
     /// End the hunt, with its results. This cannot be undone.
     Finish {
         hunt: String,
-        /// Do not ask first. Without a terminal, the command never asks.
+        /// Has no effect: the command never asks.
         #[arg(long)]
         yes: bool,
     },
@@ -200,7 +201,7 @@ pub(crate) enum HuntCommand {
         hunt: String,
         #[arg(long, default_value = "")]
         reason: String,
-        /// Do not ask first. Without a terminal, the command never asks.
+        /// Has no effect: the command never asks.
         #[arg(long)]
         yes: bool,
     },

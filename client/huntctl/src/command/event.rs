@@ -166,7 +166,10 @@ async fn tail(
     };
     // A cluster that refuses or is gone may have been restored, which reuses offsets. Only a
     // position with the cluster's id is checked for that.
-    if matches!(ended, Err(Failure::Refused(_) | Failure::Unavailable(_))) {
+    if matches!(
+        ended,
+        Err(Failure::NodeRefused(..) | Failure::Unavailable(_))
+    ) {
         selection.cluster_id = Some(cluster_id).filter(|id| !id.is_empty());
     }
     if has_position {

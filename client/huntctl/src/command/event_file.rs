@@ -1,15 +1,18 @@
 //! Appending any number of events, each as a batch of its own.
 //!
-//! An event's deadline runs from its submission. So only a window of events is submitted at a time.
+//! An event's deadline runs from its submission. So only a window of events is submitted at a time,
+//! and the next window waits for all their outcomes. So a timeout stops all later windows.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
 
 use huntlog_client::limits::{EVENT_BYTES, IN_FLIGHT_BATCHES_PER_SESSION};
-use huntlog_client::{Client, proto};
+use huntlog_client::{Client, Disposition, proto};
 use prost::Message as _;
 
 use crate::append::{check_none_rejected, open, print_outcomes};
 use crate::failure::Failure;
+use crate::interrupt::flag_of_first_signal;
 use crate::output::{self, Format};
 
 /// Prints the outcome of each event, and names every event that has none by its entry in `lines`.
@@ -22,48 +25,66 @@ pub(super) async fn append(
 ) -> Result<(), Failure> {
     let producer = open(client, session, &events[0].hunt).await?;
     let count = client.layout().await?.total();
+    let is_interrupted = flag_of_first_signal()?;
     let (total, mut events) = (events.len(), events.into_iter());
-    let (mut window, mut window_bytes, mut sent) = (VecDeque::new(), 0, 0);
+    // No event from `resume` on is applied, or ever will be.
+    let (mut sent, mut resume, mut first_failed) = (0, 0, total);
     let (mut stop, mut refusal, mut rejected) = (None, None, Ok::<_, Failure>(0));
     let mut explained = BTreeSet::new();
-    loop {
-        // Fill the window.
+    while stop.is_none() && sent < total {
+        let (mut window, mut window_bytes) = (Vec::new(), 0);
         while stop.is_none()
             && window.len() < IN_FLIGHT_BATCHES_PER_SESSION
             && window_bytes < EVENT_BYTES
             && let Some(event) = events.next()
         {
-            let bytes = event.encoded_len();
+            if is_interrupted.load(Relaxed) {
+                stop = Some(Failure::Other("interrupted".to_owned()));
+                break;
+            }
+            window_bytes += event.encoded_len();
             match producer.append_batch(vec![event]).await {
                 Ok(ticket) => {
-                    window.push_back((sent, bytes, ticket));
-                    (sent, window_bytes) = (sent + 1, window_bytes + bytes);
+                    window.push((sent, ticket));
+                    sent += 1;
                 }
                 Err(error) if sent == 0 => return Err(error.into()),
                 Err(error) => stop = Some(Failure::Refused(error.to_string())),
             }
         }
 
-        // Wait for its oldest event. Neither a refusal nor a closed output stops the others.
-        let Some((index, bytes, ticket)) = window.pop_front() else {
-            break;
-        };
-        window_bytes -= bytes;
-        match ticket.await.map_err(Failure::from) {
-            Ok(appended) => {
-                rejected = rejected.and_then(|sum| {
-                    Ok(sum + print_outcomes(format, &appended, count, &mut explained)?)
-                });
-            }
-            Err(failure) => {
-                output::print_message(&format!("{}: {failure}", locate(lines, index)));
-                let summary = "the events named above have no outcome".to_owned();
-                match failure {
-                    Failure::Unavailable(_) => stop = Some(Failure::Unavailable(summary)),
-                    _ => refusal = Some(Failure::Refused(summary)),
+        // Neither a refusal nor a closed output stops the other events.
+        for (index, ticket) in window {
+            let error = match ticket.await {
+                Ok(appended) => {
+                    resume = index + 1;
+                    rejected = rejected.and_then(|sum| {
+                        Ok(sum + print_outcomes(format, &appended, count, &mut explained)?)
+                    });
+                    continue;
                 }
+                Err(error) => error,
+            };
+            first_failed = first_failed.min(index);
+            if error.disposition() == Disposition::Unknown {
+                resume = index + 1;
+            }
+            output::print_message(&format!("{}: {error}", locate(lines, index)));
+            let summary = "the events named above have no outcome".to_owned();
+            match Failure::from(error) {
+                Failure::Unavailable(_) => stop = Some(Failure::Unavailable(summary)),
+                _ => refusal = Some(Failure::Refused(summary)),
             }
         }
+    }
+    if stop.is_some() && resume < total {
+        let first = if first_failed < resume {
+            "first see to the earlier lines named above, then "
+        } else {
+            ""
+        };
+        let line = locate(lines, resume);
+        output::print_message(&format!("to resume, {first}append from {line} on"));
     }
     match stop.or(refusal) {
         Some(failure) if sent < total => {

@@ -13,7 +13,6 @@ use super::pool::{missing_pool_warning, shard_warning};
 use super::scoreboard::{self, note_moment};
 use super::{erasure, guesses};
 use crate::append::append_one;
-use crate::confirm::ask_at_terminal;
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::destination::Destination;
 use crate::failure::Failure;
@@ -101,14 +100,8 @@ pub(crate) async fn run(
         HuntCommand::Delete { hunt, yes } => {
             return erasure::run(client, format, &hunt, None, yes).await;
         }
-        HuntCommand::Finish { hunt, yes } => {
-            let question = format!("Finish {hunt:?}? It cannot be reopened.");
-            ask_at_terminal(yes, format, &question).await?;
-            event::hunt_finished(&hunt)
-        }
-        HuntCommand::Cancel { hunt, reason, yes } => {
-            let question = format!("Cancel {hunt:?}, without results? This cannot be undone.");
-            ask_at_terminal(yes, format, &question).await?;
+        HuntCommand::Finish { hunt, .. } => event::hunt_finished(&hunt),
+        HuntCommand::Cancel { hunt, reason, .. } => {
             let cancelled = event::hunt_cancelled(&hunt, &reason);
             append_one(client, format, session, vec![cancelled], Vec::new()).await?;
             output::warn(shard_warning(client, &hunt).await.as_slice());

@@ -13,6 +13,7 @@ use super::placement::{LOOK_INTERVAL, follow_moves, has_running_move};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
+use crate::repeated::changed_nothing;
 
 /// Refusals that `--force` overrides.
 const FORCEABLE: [ErrorReason; 2] = [ErrorReason::QuorumAtRisk, ErrorReason::NodeSilent];
@@ -24,6 +25,9 @@ pub(crate) async fn run(
     command: MemberCommand,
     wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
+    let done = |id, already, words: [&str; 2]| {
+        print_done(format, id, changed_nothing(client, already), words)
+    };
     match command {
         MemberCommand::List => list(client, format).await,
         MemberCommand::Add { node, force } => {
@@ -33,46 +37,43 @@ pub(crate) async fn run(
                 true => "is a member; replicas move to it by themselves",
                 false => "is a learner",
             };
-            done(
-                format,
-                id,
-                response.already_done,
-                [is, "was a member already"],
-            )
+            done(id, response.already_done, [is, "was a member already"])
         }
         MemberCommand::Promote { id, force } => {
             let response = promote(client, id, force).await?;
             if is_placed(client).await {
                 let is = "is a member; placement chooses the voters, so nothing changed";
-                return done(format, id, true, [is, is]);
+                return done(id, true, [is, is]);
             }
             let (is, was) = ("is a voter", "was a voter already");
-            done(format, id, response.already_done, [is, was])
+            done(id, response.already_done, [is, was])
         }
         MemberCommand::Remove {
             id, cancel: true, ..
         } => {
-            let response = client.cancel_removal(id).await.map_err(failure)?;
+            let response = client.cancel_removal(id).await?;
             let (is, was) = ("stays; its removal is cancelled", "was not leaving");
-            done(format, id, response.already_done, [is, was])
+            done(id, response.already_done, [is, was])
         }
         MemberCommand::Remove { id, force, .. } => {
             let already = remove(client, id, force, wait_timeout).await?;
             let (is, was) = ("is removed", "had been removed already");
-            done(format, id, already, [is, was])
+            done(id, already, [is, was])
         }
         MemberCommand::Replace { old, node, force } => {
             let new = node.id;
             let added = add(client, node, Some(old), force).await?;
-            promote(client, new, false).await?;
+            let after_adding = |failure: Failure| failure.after(&format!("node {new} is added"));
+            promote(client, new, false).await.map_err(after_adding)?;
             // With placement the addition begins the removal, which may be over by now.
-            let already = remove(client, old, false, wait_timeout).await? && added.already_done;
+            let removed = remove(client, old, false, wait_timeout).await;
+            let already = removed.map_err(after_adding)? && added.already_done;
             if is_placed(client).await {
                 follow_moves(client, wait_timeout, |it| !has_running_move(it)).await?;
             }
             let is = format!("has taken the place of node {old}");
             let was = format!("had taken the place of node {old} already");
-            done(format, new, already, [&is, &was])
+            done(new, already, [&is, &was])
         }
     }
 }
@@ -85,7 +86,7 @@ async fn is_placed(client: &Client) -> bool {
 
 /// Prints the result of a change. `words` has two texts: one for a change made now, and one
 /// for a change that had already been made.
-fn done(format: Format, id: u64, already: bool, words: [&str; 2]) -> Result<(), Failure> {
+fn print_done(format: Format, id: u64, already: bool, words: [&str; 2]) -> Result<(), Failure> {
     match format {
         Format::Json => output::json(&json!({"node_id": id, "already_done": already})),
         Format::Table => output::line(&format!("node {id} {}", words[usize::from(already)])),
@@ -177,7 +178,9 @@ async fn remove(
             "node {id} stays: its removal was cancelled with `huntctl member remove {id} --cancel`"
         )));
     }
-    call().await.map(|_| false)
+    let confirmed = call().await;
+    confirmed.map_err(|failure| failure.after(&format!("node {id} has left")))?;
+    Ok(false)
 }
 
 /// Makes a change. With `force`, a change that is refused as risky is made anyway, after
@@ -191,20 +194,9 @@ where
             if force && FORCEABLE.iter().any(|reason| refusal.reason == *reason) =>
         {
             output::print_message(&format!("--force overrides this check: {refusal}"));
-            change(true).await.map_err(failure)
+            Ok(change(true).await?)
         }
-        response => response.map_err(failure),
-    }
-}
-
-/// Converts an error. A change that may still take effect counts as unavailable, not as
-/// refused.
-fn failure(error: CallError) -> Failure {
-    match &error {
-        CallError::Refused(refusal) if refusal.reason == ErrorReason::ChangeUnfinished => {
-            Failure::Unavailable(error.to_string())
-        }
-        _ => error.into(),
+        response => Ok(response?),
     }
 }
 

@@ -16,6 +16,7 @@ use super::pool::{pool_json, pool_of};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
+use crate::repeated::changed_nothing;
 
 /// The interval between two looks at the moves.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -66,9 +67,10 @@ pub(crate) async fn run(
             replicas,
             heal_after,
         } => {
-            let response = client
+            let mut response = client
                 .set_placement(replicas.unwrap_or(0), heal_after)
                 .await?;
+            response.already_done = changed_nothing(client, response.already_done);
             output::warn(&response.warnings);
             let settings = describe_settings(response.replicas, response.heal_after);
             match format {

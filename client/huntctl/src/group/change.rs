@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use huntlog_client::proto::control_group_request::Action;
 use huntlog_client::proto::{self, ErrorReason};
-use huntlog_client::{CallError, Client};
+use huntlog_client::{CallError, Client, Disposition};
 use serde_json::{Value, json};
 
 use super::args::{
@@ -16,6 +16,7 @@ use super::show;
 use crate::failure::Failure;
 use crate::flags::parse_filter;
 use crate::output::{self, Format};
+use crate::repeated::changed_nothing;
 
 /// The words for a change: what its number counts, which is partitions if that ends in "in", and
 /// why nothing may have changed.
@@ -80,7 +81,7 @@ impl Change<'_> {
             )]);
         }
         let unchanged = "the group exists, and keeps its position; `group reset` moves that";
-        print_changes(self.format, Report("created in", unchanged), &changes)
+        print_changes(self, Report("created in", unchanged), &changes)
     }
 
     pub(super) async fn update(
@@ -96,7 +97,7 @@ impl Change<'_> {
         };
         let changes = self.client.update_group(request).await?.partitions;
         print_changes(
-            self.format,
+            self,
             Report("updated in", "the group has these settings"),
             &changes,
         )
@@ -109,7 +110,7 @@ impl Change<'_> {
         };
         let changes = self.client.delete_group(request).await?.partitions;
         print_changes(
-            self.format,
+            self,
             Report("deleted in", "there is no such group"),
             &changes,
         )
@@ -186,7 +187,7 @@ impl Change<'_> {
                 Err(error) => output::print_message(&format!("{group}: {error}")),
             }
         }
-        if resumed.is_empty() && result.is_ok() {
+        if result.is_ok() && changed_nothing(self.client, resumed.is_empty()) {
             output::print_message("nothing changed: no group is paused");
         }
         result.and(match self.format {
@@ -276,20 +277,15 @@ impl Change<'_> {
             .control_group(request)
             .await
             .inspect_err(|error| {
-                let is_untouched = match error {
-                    CallError::Refused(it) => it
-                        .metadata
-                        .get("partitions_done")
-                        .is_none_or(String::is_empty),
-                    _ => false,
-                };
+                let is_untouched = matches!(error, CallError::Refused(refusal)
+                    if refusal.disposition == Disposition::NotApplied);
                 if id != 0 && !is_dry_run && !is_untouched {
                     output::print_message(&format!(
                         "this may be partly applied; to finish it safely, repeat the command with --request-id {id}"
                     ));
                 }
             });
-        print_changes(self.format, report, &changed?.partitions)
+        print_changes(self, report, &changed?.partitions)
     }
 }
 
@@ -344,13 +340,13 @@ async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
 }
 
 fn print_changes(
-    format: Format,
+    Change { client, format }: Change<'_>,
     Report(what, unchanged): Report,
     changes: &[proto::PartitionChange],
 ) -> Result<(), Failure> {
     let total: u64 = changes.iter().map(|change| change.changed).sum();
     let estimated = changes.iter().any(|change| change.estimated);
-    if total == 0 && !unchanged.is_empty() {
+    if changed_nothing(client, total == 0) && !unchanged.is_empty() {
         output::print_message(&format!("nothing changed: {unchanged}"));
     }
     if format == Format::Json {

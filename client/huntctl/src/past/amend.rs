@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_client::{CallError, Client, event};
+use huntlog_client::{CallError, Client, Reason, event};
 use huntlog_ids::composed;
 use serde_json::json;
 use tonic::Code;
@@ -16,10 +16,15 @@ use crate::append::{check_none_rejected, count_rejected, open};
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::repeated::was_repeated;
 use crate::{confirm, lookup, progress};
 
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
+
+/// The words by which every release says that no event can change the definition. Caveats travel as
+/// text, so a test pins them.
+const DEFINITION_STAYS: &str = "definition is unchanged";
 
 const OLD_NODE_CAVEAT: &str = "the contacted node has a release before 0.13.0, which may not undo an amendment \
     or look past a revoked credit; check the preview, or finish the upgrade first";
@@ -71,8 +76,8 @@ pub(crate) async fn amend(
         if state == Draft || client.what_if(amendment.request.clone()).await.is_err() {
             match amendment.replace(&file).await {
                 // Below feature level 8, answers, points and attempts can still be amended.
-                Err(Failure::Refused(why)) if why.contains("FEATURE_LEVEL") => output::warn(&[why]),
-                Err(Failure::Refused(why)) if why.contains("rejected") && state == Open => {}
+                Err(Failure::NodeRefused(Reason::FeatureLevel, why)) => output::warn(&[why]),
+                Err(Failure::Rejected(_)) if state == Open => {}
                 result => return result,
             }
         }
@@ -106,6 +111,7 @@ pub(super) async fn judge_again(
     };
     let mut appended = 0;
     amendment.append_all(&mut appended).await?;
+    was_repeated(client);
     Ok(appended)
 }
 
@@ -129,11 +135,19 @@ impl Amendment<'_> {
     async fn correct(&self) -> Result<(), Failure> {
         let mut appended = 0;
         let response = self.append_all(&mut appended).await;
-        if response.is_err() && appended > 0 {
-            output::print_message("the amendment is unfinished; repeat the command to complete it");
+        let response = response.map_err(|failure| match appended {
+            0 => failure,
+            _ => {
+                output::print_message(
+                    "the amendment is unfinished; repeat the command to complete it",
+                );
+                failure.after("some of its events are appended")
+            }
+        })?;
+        let (hunt, mut events) = (&self.request.hunt, output::counted(appended, "event"));
+        if was_repeated(self.client) {
+            events = format!("at least {events}");
         }
-        let response = response?;
-        let (hunt, events) = (&self.request.hunt, output::counted(appended, "event"));
         match self.format {
             Format::Json => {
                 output::json(&json!({"appended": appended, "what_if": to_json(&response)}))
@@ -245,8 +259,11 @@ impl Amendment<'_> {
             let is_futile = response.event_count == 0
                 && *appended == 0
                 && (!alters_play || response.rank_count > 0);
-            let is_dropped = |it: &String| it.contains("definition is unchanged");
-            if self.may_be_impossible && is_futile && response.caveats.iter().any(is_dropped) {
+            let is_dropped = response
+                .caveats
+                .iter()
+                .any(|caveat| caveat.contains(DEFINITION_STAYS));
+            if self.may_be_impossible && is_futile && is_dropped {
                 let caveats = response.caveats.join("\n");
                 return Err(Failure::Refused(format!(
                     "this change cannot be made by appending events: {caveats}"
@@ -362,4 +379,16 @@ fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
         why.clone_into(reason);
     }
     event
+}
+
+#[cfg(test)]
+mod tests {
+    use huntlog_machine::past::Caveat;
+
+    /// Released versions of huntctl search for these words too.
+    #[test]
+    fn the_caveat_of_a_definition_that_stays_keeps_its_words() {
+        let caveat = Caveat::DefinitionStays.to_string();
+        assert!(caveat.contains(super::DEFINITION_STAYS), "{caveat}");
+    }
 }

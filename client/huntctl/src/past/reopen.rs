@@ -23,8 +23,8 @@ pub(crate) async fn reopen(
     let reason = reopened.reason.clone();
     let events = vec![event::of_kind(hunt, "", Kind::HuntReopened(reopened))];
     match append_one(client, format, session, events, Vec::new()).await {
-        Err(Failure::Refused(why)) if why.contains("rejected") => {
-            return Err(Failure::Refused(format!(
+        Err(Failure::Rejected(why)) => {
+            return Err(Failure::Rejected(format!(
                 "{why}: only a hunt that its `ends_at` has finished can be reopened, and the new end must be in the future"
             )));
         }

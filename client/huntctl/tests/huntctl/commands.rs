@@ -8,13 +8,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::ptr::null_mut;
 
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::AsyncWriteExt;
-use tokio::process::Command;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt};
+use tokio::process::{Child, Command};
 
 use crate::peer::Peers;
-use crate::peer::state::refuse;
+use crate::peer::state::{Fault, failure, refuse};
 
 use crate::assert_says;
 
@@ -600,7 +601,75 @@ async fn only_a_window_of_a_file_is_submitted_and_uncertain_events_are_named() {
             &output,
             &format!("line {next} and all after it were not sent"),
         );
+        assert_says(&output, "first see to the earlier lines named above");
     }
+}
+
+/// Starts to append a file while the node holds its responses, and sends `signal` once.
+async fn interrupted_file(peers: &Peers, space: &Workspace, signal: Signal) -> (Child, Pid) {
+    let file = event_file(peers, space, 1).await;
+    peers.state().hold = true;
+    let mut command = command(peers, &["event", "append", "--file", &file]);
+    command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("it starts");
+    peers.until(|state| state.log.len() > 1).await;
+    let pid = Pid::from_raw(child.id().expect("it runs").cast_signed()).expect("not 0");
+    kill_process(pid, signal).expect("it runs");
+    let mut said = Vec::new();
+    while !said.ends_with(b"\n") {
+        let stderr = child.stderr.as_mut().expect("piped");
+        said.push(stderr.read_u8().await.expect("a message"));
+    }
+    assert!(String::from_utf8_lossy(&said).contains("waiting for the events in flight"));
+    (child, pid)
+}
+
+#[tokio::test]
+async fn an_interrupted_file_names_the_line_at_which_to_resume() {
+    for signal in [Signal::INT, Signal::TERM] {
+        let (peers, space) = (Peers::start(1), Workspace::new());
+        let (child, _) = interrupted_file(&peers, &space, signal).await;
+        peers.state().hold = false;
+        let output = child.wait_with_output().await.expect("it ends");
+        let applied = peers.state().log.len() - 1;
+        assert!(applied <= 32);
+        assert_eq!(stdout(&output).lines().count(), applied);
+        assert_says(&output, &format!("append from line {} on", applied + 1));
+        assert_eq!(code(&output), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_second_signal_ends_a_file_at_once() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let (child, pid) = interrupted_file(&peers, &space, Signal::INT).await;
+    kill_process(pid, Signal::INT).expect("it runs");
+    let output = child.wait_with_output().await.expect("it ends");
+    assert_says(
+        &output,
+        "without a printed outcome may or may not be applied",
+    );
+    assert_eq!(code(&output), 4);
+}
+
+#[tokio::test]
+async fn no_line_overtakes_one_that_times_out() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    // The quota lets a few lines through. The others wait for it beyond their timeout.
+    let mut quota = failure(tonic::Code::ResourceExhausted, "QUOTA", true);
+    quota.retry_after = Some(std::time::Duration::from_millis(300));
+    let refusal = Some(Fault::Refuse {
+        failure: quota,
+        applied: false,
+    });
+    let faults = [None, None, None].into_iter();
+    peers.state().faults = faults.chain(std::iter::repeat_n(refusal, 9_999)).collect();
+    let arguments = ["event", "append", "--file", &file, "--timeout", "2s"];
+    let output = huntctl(&peers, &arguments).await;
+    assert_eq!((code(&output), peers.state().log.len()), (4, 1 + 3));
+    assert_says(&output, "line 33 and all after it were not sent");
+    assert_says(&output, "to resume, append from line 4 on");
 }
 
 #[tokio::test]
@@ -689,34 +758,18 @@ fn terminal() -> [File; 2] {
 }
 
 #[tokio::test]
-async fn finish_and_cancel_ask_only_at_a_terminal() {
+async fn finish_and_cancel_never_ask() {
     for verb in ["finish", "cancel"] {
-        for (typed, flags, is_redirected, sent) in [
-            (Some("\n"), &[][..], false, 0),
-            (Some("y\n"), &[], false, 1),
-            (Some("n\n"), &["--yes"], false, 1),
-            (Some("n\n"), &["-o", "json"], false, 1),
-            (Some("n\n"), &[], true, 1),
-            (None, &[], false, 1),
-        ] {
+        for flags in [&[][..], &["--yes"]] {
             let peers = Peers::start(1);
             let mut command = command(&peers, &["hunt", verb, "h"]);
-            command.args(flags).stdout(Stdio::null());
             let [mut user, program] = terminal();
-            command.stderr(program.try_clone().expect("a descriptor"));
-            if !is_redirected {
-                command.stdout(program.try_clone().expect("a descriptor"));
-            }
-            if let Some(typed) = typed {
-                user.write_all(typed.as_bytes()).expect("writable");
-                command.stdin(program);
-            }
+            user.write_all(b"n\n").expect("writable");
+            let end = || program.try_clone().expect("a descriptor");
+            command.args(flags).stdin(end()).stdout(end()).stderr(end());
             command.status().await.expect("it runs");
-            assert_eq!(
-                peers.state().received.values().sum::<u64>(),
-                sent,
-                "{verb} {typed:?} {flags:?}"
-            );
+            let sent = peers.state().received.values().sum::<u64>();
+            assert_eq!(sent, 1, "{verb} {flags:?}");
         }
     }
 }

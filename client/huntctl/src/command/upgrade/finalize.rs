@@ -6,10 +6,11 @@ use tonic::Code;
 
 use crate::failure::Failure;
 use crate::output::{self, Format};
+use crate::repeated::changed_nothing;
 
 /// Activates the highest feature level that any member supports.
 pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Failure> {
-    let response = client.finalize_upgrade().await.map_err(|error| match error {
+    let mut response = client.finalize_upgrade().await.map_err(|error| match error {
         CallError::Refused(refusal) if refusal.code == Code::Unimplemented => {
             Failure::Refused(
                 "the leader's release does not support feature levels; nothing was changed; upgrade every node, the leader too, and repeat the command".to_owned(),
@@ -17,6 +18,7 @@ pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Fail
         }
         error => error.into(),
     })?;
+    response.already_done = changed_nothing(client, response.already_done);
     let behind = &response.behind_node_ids;
     match format {
         Format::Json => output::json(&json!({

@@ -80,8 +80,11 @@ impl Counts {
 
     pub(super) fn below(&self, minimum: Minimum) -> Vec<String> {
         let mut reasons = Vec::new();
+        // An operator's changes are no evidence that the workload has run.
+        let changes = ["change", "saw"].into_iter();
+        let changes: u64 = changes.filter_map(|f| Some(self.ops.get(f)?.ok)).sum();
         for (what, is, needed) in [
-            ("ok operations", self.total().ok, minimum.ok_ops),
+            ("ok operations", self.total().ok - changes, minimum.ok_ops),
             ("landed faults", self.faults_landed(), minimum.faults),
         ] {
             if is < needed {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::invariant::{Invariant, Violation};
 use crate::history::{
-    Append, Claim, Event, History, Kind, Op, Open, Process, Read, StaleRead, UNFINISHED, Who,
+    Append, Change, Claim, Event, History, Kind, Op, Open, Process, Read, StaleRead, UNFINISHED,
+    Who,
 };
 
 /// An operation: an invocation paired with its completion, if any. `op` holds the answer if the
@@ -142,6 +143,8 @@ pub(super) struct Index<'a> {
     pub(super) keys: BTreeMap<&'a str, Key<'a>>,
     pub(super) treasures: BTreeMap<&'a str, Treasure<'a>>,
     pub(super) opens: BTreeMap<&'a str, Vec<Operation<'a, Open>>>,
+    pub(super) changes: BTreeMap<&'a str, Vec<Operation<'a, Change>>>,
+    pub(super) sightings: Vec<Operation<'a, Change>>,
     /// The reasons why the run could not finish its final reads.
     pub(super) unfinished: Vec<&'a str>,
 }
@@ -210,6 +213,11 @@ impl<'a> Index<'a> {
                 let treasure = self.treasures.entry(&op.key).or_default();
                 treasure.whos.push(operation.of(op));
             }
+            Op::Change(op) => {
+                let changes = self.changes.entry(&op.key).or_default();
+                changes.push(operation.of(op));
+            }
+            Op::Saw(op) => self.sightings.push(operation.of(op)),
             Op::Fault(_) => {}
         }
     }

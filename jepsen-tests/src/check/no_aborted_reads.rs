@@ -16,6 +16,23 @@ pub(super) fn check(index: &Index<'_>, violations: &mut Vec<Violation>) {
         }
         refused_and_acknowledged(name, key, violations);
     }
+    refused_changes(index, violations);
+}
+
+/// Checks that each effect that was seen has an earlier change that may have been applied.
+fn refused_changes(index: &Index<'_>, violations: &mut Vec<Violation>) {
+    for sighting in &index.sightings {
+        let (key, Some(seen)) = (&sighting.op.key, sighting.ok()) else {
+            continue;
+        };
+        let changes = index.changes.get(key.as_str()).into_iter().flatten();
+        let earlier: Vec<_> = changes.filter(|change| change.invoked < seen).collect();
+        if earlier.iter().all(|change| change.failed().is_some()) {
+            let what = format!("`{key}` is in effect, but no change was said to bring it about");
+            let events = earlier.iter().flat_map(|change| change.events());
+            violations.push(violation(Invariant::I10, events.chain([seen]), what));
+        }
+    }
 }
 
 /// Checks that a batch reported as not applied is not acknowledged when it is sent
@@ -64,7 +81,7 @@ fn sent(
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::assert_violates;
+    use super::super::script::{assert_violates, judged};
     use super::Invariant::I10;
 
     #[test]
@@ -90,6 +107,24 @@ mod tests {
              0 > resend h p0 1 17
              0 ok resend h p0 1 17 @0",
         );
+    }
+
+    #[test]
+    fn the_effect_of_a_failed_change_is_a_violation() {
+        let script = |second: &str| {
+            format!(
+                "0 > change paused
+                 0 fail change paused
+                 2 > change paused
+                 2 {second} change paused
+                 1 > saw paused
+                 1 ok saw paused"
+            )
+        };
+        assert_violates(I10, &script("fail"));
+        for second in ["ok", "info"] {
+            assert_eq!(judged(&script(second)).violations, []);
+        }
     }
 
     #[test]

@@ -13,11 +13,12 @@
 //! 0 > open p0                     0 ok open p0 5 0 fresh
 //! 3 > claim t ann limit=2         3 ok claim t ann limit=2 won
 //! 3 > who t                       3 ok who t = ann bob
+//! 4 > change paused               5 ok saw paused
 //! ```
 
 use super::{Invariant, Judgement, Minimum, Verdict, judge};
 use crate::history::{
-    Append, Claim, Event, History, Kind, Op, Open, Poll, Process, Read, StaleRead, Who,
+    Append, Change, Claim, Event, History, Kind, Op, Open, Poll, Process, Read, StaleRead, Who,
 };
 
 const NO_MINIMUM: Minimum = Minimum {
@@ -151,6 +152,12 @@ fn op(f: &str, words: &[&str], answer: Option<&str>) -> Op {
         "who" => Op::Who(Who {
             key: words[0].to_owned(),
             winners: answer.map(|names| names.split_whitespace().map(str::to_owned).collect()),
+        }),
+        "change" => Op::Change(Change {
+            key: words[0].to_owned(),
+        }),
+        "saw" => Op::Saw(Change {
+            key: words[0].to_owned(),
         }),
         other => panic!("unknown {other}"),
     }

@@ -165,6 +165,7 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::MinorityEndsLease => of_kind(WorldKind::Plain, Some(Fault::RefusingPort)),
         KnownBug::UncallableLeaderStays => of_kind(WorldKind::Plain, Some(Fault::Firewall)),
         KnownBug::ElectionsNeverBackOff => of_kind(WorldKind::Plain, Some(Fault::DiskSlowAll)),
+        KnownBug::CallForgetsUnknown => of_kind(WorldKind::Plain, Some(Fault::ClusterOutage)),
         KnownBug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
         KnownBug::StampWithoutClocks
         | KnownBug::WatermarkOverrulesSegments

@@ -10,7 +10,7 @@ mod operator;
 mod worker;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use huntlog_client::{Client, event, proto};
@@ -99,6 +99,8 @@ pub(crate) struct Scenario {
     hunts: Vec<String>,
     hunts_created: AtomicUsize,
     policy: proto::GroupPolicy,
+    /// The number of changes of the policy so far.
+    tunings: AtomicU32,
     journal: Mutex<Vec<Noted>>,
     is_created: watch::Sender<bool>,
     is_healed: AtomicBool,
@@ -145,6 +147,7 @@ impl Scenario {
             hunts,
             hunts_created: AtomicUsize::new(0),
             policy,
+            tunings: AtomicU32::new(0),
             journal: Mutex::default(),
             is_created: watch::Sender::new(false),
             is_healed: AtomicBool::new(false),

@@ -1,5 +1,6 @@
 //! The operator: creates the group, interferes under faults, and finishes the run.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use huntlog_client::proto::control_group_request::Action;
@@ -10,8 +11,11 @@ use tokio::time::sleep;
 
 use super::journal::{FinalState, Note};
 use super::{GROUP, PLAYERS, Scenario};
+use crate::changes::{is_not_applied, record_change, record_sighting};
 
 const PAUSE: Duration = Duration::from_millis(300);
+/// The lowest `max_in_flight` that [`Scenario::tune`] sets. It is too high to hold a worker back.
+const TUNED_MIN: u32 = 2_048;
 
 impl Scenario {
     /// Operates the group until the run is finished. Whatever fails is tried again.
@@ -59,6 +63,37 @@ impl Scenario {
                     String::new()
                 };
                 control(&client, Action::Hold(proto::GroupKey { hunt, player })).await;
+            }
+        }
+    }
+
+    /// Changes the group's policy again and again until the faults are over. After an error it
+    /// waits to see the policy, so that the history shows whether the error was true (I10).
+    pub(crate) async fn tune(&self, client: Client) {
+        let key = |max_in_flight| format!("the group's max_in_flight is {max_in_flight}");
+        let mut is_in_doubt = false;
+        while !self.is_healed() || is_in_doubt {
+            sleep(PAUSE / 2).await;
+            if is_in_doubt {
+                let Some(policy) = policy_of(&client).await else {
+                    continue;
+                };
+                if policy.max_in_flight >= TUNED_MIN {
+                    record_sighting(&self.recorder, &key(policy.max_in_flight));
+                }
+                is_in_doubt = false;
+            } else if *self.is_created.borrow() {
+                let max_in_flight = TUNED_MIN + self.tunings.fetch_add(1, Relaxed) % TUNED_MIN;
+                let update = client.update_group(proto::UpdateGroupRequest {
+                    group: GROUP.to_owned(),
+                    policy: Some(proto::GroupPolicy {
+                        max_in_flight,
+                        ..self.policy.clone()
+                    }),
+                    partitions: Vec::new(),
+                });
+                let updated = record_change(&self.recorder, &key(max_in_flight), update).await;
+                is_in_doubt = updated.is_err_and(|error| is_not_applied(&error));
             }
         }
     }
@@ -147,6 +182,14 @@ impl Scenario {
         }
         Some(final_state)
     }
+}
+
+async fn policy_of(client: &Client) -> Option<proto::GroupPolicy> {
+    let request = proto::GetGroupRequest {
+        group: GROUP.to_owned(),
+        ..Default::default()
+    };
+    client.get_group(request).await.ok()?.policy
 }
 
 async fn control(client: &Client, action: Action) {

@@ -182,6 +182,8 @@ fn client_op(f: &str, json: Value) -> Result<Op, LineError> {
         "poll" => Op::Poll(value(json)?),
         "open" => Op::Open(value(json)?),
         "claim" => Op::Claim(value(json)?),
+        "change" => Op::Change(value(json)?),
+        "saw" => Op::Saw(value(json)?),
         "who" => {
             // serde does not distinguish a null from a missing field, but here they differ.
             // If the field is null, nobody has won. If it is missing, there is no answer.
@@ -279,6 +281,7 @@ fn value_of(op: &Op) -> Value {
         Op::Poll(op) => serde_json::to_value(op),
         Op::Open(op) => serde_json::to_value(op),
         Op::Claim(op) => serde_json::to_value(op),
+        Op::Change(op) | Op::Saw(op) => serde_json::to_value(op),
         Op::Who(op) => Ok(who_value(op)),
         Op::Fault(op) => serde_json::to_value(op),
     };

@@ -16,7 +16,8 @@ pub use edn::EdnForm;
 pub use format::{HistoryError, LineError};
 pub(crate) use op::UNFINISHED;
 pub use op::{
-    Append, Claim, Fault, KEYED_PREFIX, Op, Open, Phase, Poll, Read, StaleRead, Who, producer_name,
+    Append, Change, Claim, Fault, KEYED_PREFIX, Op, Open, Phase, Poll, Read, StaleRead, Who,
+    producer_name,
 };
 pub use recorder::{Client, OpenOp, Recorder};
 

@@ -20,6 +20,10 @@ pub enum Op {
     Claim(Claim),
     /// A linearizable read of a treasure's winners.
     Who(Who),
+    /// A write that is no append, such as a change of the members or of a group.
+    Change(Change),
+    /// A read that has shown the effect of a change.
+    Saw(Change),
     Fault(Fault),
 }
 
@@ -164,6 +168,13 @@ pub struct Who {
     pub winners: Option<Vec<String>>,
 }
 
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Change {
+    /// The effect. Only changes with this key can bring it about.
+    pub key: String,
+}
+
 /// The beginning or end of a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -201,6 +212,8 @@ impl Op {
             Self::Open(_) => "open",
             Self::Claim(_) => "claim",
             Self::Who(_) => "who",
+            Self::Change(_) => "change",
+            Self::Saw(_) => "saw",
             Self::Fault(fault) => &fault.name,
         }
     }
@@ -220,7 +233,7 @@ impl Op {
                 .or(missing(op.fresh.is_some(), "fresh")),
             Self::Claim(op) => missing(op.won.is_some(), "won"),
             Self::Who(op) => missing(op.winners.is_some(), "winner"),
-            Self::Fault(_) => None,
+            Self::Change(_) | Self::Saw(_) | Self::Fault(_) => None,
         }
     }
 
@@ -238,7 +251,7 @@ impl Op {
             Self::Open(op) => (op.epoch, op.last, op.fresh) = (None, None, None),
             Self::Claim(op) => (op.won, op.winner) = (None, None),
             Self::Who(op) => op.winners = None,
-            Self::Fault(_) => {}
+            Self::Change(_) | Self::Saw(_) | Self::Fault(_) => {}
         }
         op
     }

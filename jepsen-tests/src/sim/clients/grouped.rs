@@ -30,7 +30,13 @@ impl Program for Grouped {
             let seed = self.random.lock().next();
             let connect = || shared.connect_routing(TIMEOUT, ip, None, &mut self.random.lock());
             match self.role {
-                GroupRole::Operator => self.scenario.operate(connect(), seed).await,
+                GroupRole::Operator => {
+                    // A short timeout lets a call end before the fault does.
+                    let timeout = Duration::from_millis(500 + seed % 1_500);
+                    let hasty = shared.connect_routing(timeout, ip, None, &mut self.random.lock());
+                    let operating = self.scenario.operate(connect(), seed);
+                    futures::future::join(operating, self.scenario.tune(hasty)).await;
+                }
                 GroupRole::Feeder => {
                     self.scenario
                         .feed(connect(), seed, Duration::from_millis(150))

@@ -14,6 +14,7 @@ use tokio::sync::Notify;
 
 use super::claimer::player;
 use super::{Phase, Program, Shared};
+use crate::changes::{is_not_applied, record_change, record_sighting};
 use crate::history::Phase as FaultPhase;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
@@ -82,6 +83,37 @@ impl State {
 }
 
 impl Order {
+    /// Names the order's effect, if it lasts and nothing but such an order brings it about.
+    fn effect(&self) -> Option<String> {
+        match self {
+            Self::Add { node } => Some(format!("node {node} is added")),
+            Self::Remove { node } => Some(format!("node {node} is removed")),
+            Self::Place { .. } => Some("placement is on".to_owned()),
+            // With placement the cluster promotes by itself, and a new cluster raises its own level.
+            Self::Promote { .. } | Self::Finalize => None,
+            Self::TransferLeader | Self::Snapshot { .. } | Self::Drain { .. } => None,
+        }
+    }
+
+    /// Returns whether the cluster shows the order's [effect](Self::effect).
+    async fn is_in_effect(&self, client: &Client) -> bool {
+        match self {
+            Self::Add { node } => client
+                .members()
+                .await
+                .is_ok_and(|list| list.members.iter().any(|member| member.node_id == *node)),
+            Self::Remove { node } => {
+                let list = client.members().await;
+                list.is_ok_and(|list| list.retired_node_ids.contains(node))
+            }
+            Self::Place { .. } => {
+                let status = client.status().await;
+                status.is_ok_and(|status| status.placement_replicas > 0)
+            }
+            _ => false,
+        }
+    }
+
     fn changes_members(&self) -> bool {
         matches!(
             self,
@@ -179,7 +211,39 @@ impl Operator {
 
     async fn carry_out(&self, client: &Client, shared: &Shared, ip: IpAddr, order: Order) {
         let partition = shared.partition;
-        let done = match &order {
+        let sending = self.send(client, shared, ip, &order);
+        let done = match order.effect() {
+            Some(effect) => record_change(&shared.recorder, &effect, sending).await,
+            None => sending.await,
+        };
+        if done.as_ref().is_err_and(is_not_applied) && order.is_in_effect(client).await {
+            record_sighting(&shared.recorder, &order.effect().expect("it has one"));
+        }
+        match done {
+            Ok(()) => {
+                tracing::info!(?order, partition, "done");
+                self.note_done(shared, &order);
+            }
+            Err(error) => {
+                tracing::info!(?order, %error, "not done");
+                // A removal outlasts its call, so only a success tells which members there will be.
+                if shared.kind.is_placed() && order.changes_members() {
+                    raise_level_for(client, &error).await;
+                    tokio::time::sleep(AGAIN).await;
+                    self.order(order);
+                }
+            }
+        }
+    }
+
+    async fn send(
+        &self,
+        client: &Client,
+        shared: &Shared,
+        ip: IpAddr,
+        order: &Order,
+    ) -> Result<(), CallError> {
+        match order {
             Order::TransferLeader => client.transfer_leader(0).await.map(drop),
             Order::Snapshot { node } => {
                 let one = shared.connect(ip, Some(*node), &mut self.state.lock().random);
@@ -211,21 +275,6 @@ impl Operator {
                 let done = self.finalize(client, shared).await;
                 self.state.lock().to_finalize -= 1;
                 done
-            }
-        };
-        match done {
-            Ok(()) => {
-                tracing::info!(?order, partition, "done");
-                self.note_done(shared, &order);
-            }
-            Err(error) => {
-                tracing::info!(?order, %error, "not done");
-                // A removal outlasts its call, so only a success tells which members there will be.
-                if shared.kind.is_placed() && order.changes_members() {
-                    raise_level_for(client, &error).await;
-                    tokio::time::sleep(AGAIN).await;
-                    self.order(order);
-                }
             }
         }
     }

@@ -82,7 +82,10 @@ async fn the_client_port_keeps_its_documented_timeouts() {
         let mut stream = send(address, GET).await;
         assert!(receive(&mut stream, b"200 OK").await);
         sleep(Duration::from_secs(110)).await;
-        stream.write_all(GET).await.expect("written");
+        // A request that has begun outlasts the idle time.
+        stream.write_all(&GET[..30]).await.expect("written");
+        sleep(Duration::from_secs(13)).await;
+        stream.write_all(&GET[30..]).await.expect("written");
         assert!(receive(&mut stream, b"200 OK").await, "closed too early");
     };
     tokio::join!(

@@ -128,12 +128,13 @@ pub(crate) struct Connection {
 }
 
 /// A timeout that expires when this node writes nothing to a connection. Every write restarts
-/// it.
+/// it, and so do the first bytes that arrive after a write, since they begin a request.
 #[derive(Debug)]
 struct IdleTimeout {
     max: Duration,
     /// Whether this is the time for the first request.
     is_first: bool,
+    has_read_since_write: bool,
     over: Pin<Box<Sleep>>,
 }
 
@@ -214,6 +215,7 @@ impl Connection {
         self.silence = Some(IdleTimeout {
             max,
             is_first: true,
+            has_read_since_write: true,
             over,
         });
         self
@@ -245,6 +247,7 @@ impl Connection {
             && matches!(written, Poll::Ready(Ok(1..)))
         {
             silence.restart();
+            silence.has_read_since_write = false;
             self.place.usage.touch();
         }
     }
@@ -308,6 +311,12 @@ impl AsyncRead for Connection {
             }
         }
         let this = &mut *self;
+        if let Some(silence) = &mut this.silence
+            && received > 0
+            && !std::mem::replace(&mut silence.has_read_since_write, true)
+        {
+            silence.restart();
+        }
         while let Some(silence) = &mut this.silence
             && silence.over.as_mut().poll(context).is_ready()
         {

@@ -21,8 +21,9 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 use tower::ServiceExt as _;
 
 use crate::support::{
-    HUNT, address_of, append, ask, ask_text, channel_to, client_of, clue, edit_file, hunt_of,
-    open_hunt, prepare, run, spec_of, start_cluster, start_nodes, start_waiting, until,
+    HUNT, address_of, append, ask, ask_text, channel_to, client_of, clue, direct_client, edit_file,
+    endpoints_of, hunt_of, open_hunt, prepare, run, spec_of, start_cluster, start_nodes,
+    start_waiting, until,
 };
 
 /// The methods that change nothing.
@@ -269,6 +270,17 @@ async fn resume_others(cluster: &Cluster) {
     let client = client_of(cluster);
     let write = async || client.record_backup(false).await.ok();
     until(cluster, "a quorum", write).await;
+    for endpoint in endpoints_of(cluster, &[1, 2, 3]) {
+        let client = direct_client(&endpoint);
+        let hears_all = async || {
+            let nodes = client.placement().await.unwrap_or_default().nodes;
+            nodes
+                .iter()
+                .all(|node| node.silent_for.is_none())
+                .then_some(())
+        };
+        until(cluster, "contact with all nodes", hears_all).await;
+    }
 }
 
 /// Makes a write through node 1. Its first response is lost, and then the other nodes freeze.

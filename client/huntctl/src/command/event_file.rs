@@ -77,23 +77,23 @@ pub(super) async fn append(
             }
         }
     }
-    if stop.is_some() && resume < total {
+    let Some(mut failure) = stop else {
+        return refusal.map_or_else(|| check_none_rejected(rejected?, total), Err);
+    };
+    if sent < total {
+        let first = locate(lines, sent);
+        failure = failure.during(&format!("{first} and all after it were not sent"));
+    }
+    if resume < total {
         let first = if first_failed < resume {
             "first see to the earlier lines named above, then "
         } else {
             ""
         };
         let line = locate(lines, resume);
-        output::print_message(&format!("to resume, {first}append from {line} on"));
+        failure = failure.reworded(|why| format!("{why}\nto resume, {first}append from {line} on"));
     }
-    match stop.or(refusal) {
-        Some(failure) if sent < total => {
-            let first = locate(lines, sent);
-            Err(failure.during(&format!("{first} and all after it were not sent")))
-        }
-        Some(failure) => Err(failure),
-        None => check_none_rejected(rejected?, total),
-    }
+    Err(failure)
 }
 
 /// Names an event by its line, and by its number in that line if it shares the line.

@@ -11,24 +11,26 @@
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
 //! they cost no solve: the player could not know of them.
 
+mod replay;
+
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use super::difference::Differences;
 use super::fold::Folded;
-use super::outcomes::{Outcomes, Verdict};
+use super::outcomes::Outcomes;
 use super::redefinition::Redefinition;
 use super::refusal::admits_all;
 use super::settings::{Question, Setting, Settings};
 use super::survey::Survey;
 use super::world::{World, changes_definition, credit, has_solved};
-use super::{Archive, Change, Past, PastError, Point, Visitor, damaged};
+use super::{Archive, Past, PastError, Point, damaged};
 use crate::hunt::Position;
 use crate::{
-    DecodeError, DefinitionFault, Event, EventKind, EventType, Hunt, HuntDefinition, HuntState,
-    LEVEL_AMENDMENTS, LEVEL_RANKS, Limits, RejectReason, Ruling, Timestamp,
+    DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState,
+    LEVEL_AMENDMENTS, LEVEL_RANKS, Limits, Ruling, Timestamp,
 };
+use replay::Replayed;
 
 /// The share of the progress that stands for comparing the players, after the replay.
 const PLAYERS_PPM: u64 = 100_000;
@@ -47,21 +49,14 @@ pub struct Comparison {
     definition_changes: usize,
     erasures: usize,
 
-    /// The hunt under its own definition, and under the changed one.
-    worlds: [World; 2],
+    worlds: Worlds,
     /// The hunt as it was recorded, until the replay reaches the last redefinition.
     recorded: Option<Folded>,
     pub(super) redefinition: Option<Redefinition>,
     pub(super) outcomes: Outcomes,
     /// The number of solves that the changed definition alone would have rejected.
     pub(super) solves_kept: u64,
-    /// The replay has judged the entries below this index, and `judged_in_entry` changes of this one.
-    next_index: u64,
-    judged_in_entry: u64,
-    /// The changes of that entry that the current walk has read.
-    read_in_entry: u64,
-    /// The log index and the position of the last change.
-    last: Option<(u64, Position)>,
+    replayed: Replayed,
     /// The changes since the size of the state was measured.
     unmeasured: u64,
 
@@ -75,6 +70,14 @@ pub struct Comparison {
     stale: Option<BTreeSet<Arc<str>>>,
     /// The players whom [`Self::keep_later_solves`] has to credit in every new copy of the worlds.
     with_later_solves: BTreeSet<Arc<str>>,
+}
+
+#[derive(Debug)]
+struct Worlds {
+    /// The hunt under its own definition.
+    own: World,
+    /// The hunt under the changed definition.
+    target: World,
 }
 
 impl<A: Archive> Past<A> {
@@ -114,13 +117,12 @@ impl<A: Archive> Past<A> {
         let judges_limit = definition.max_players != real.rules.definition.max_players
             && (real.state > HuntState::Open && !admits_all(real, definition)
                 || question.level < LEVEL_AMENDMENTS);
-        let worlds = [
-            (real.definition(), survey.settings.clone()),
-            (
-                definition.clone(),
-                survey.settings_after(real, definition, &changed),
-            ),
-        ];
+        let world = |definition, fixed| World::new(definition, fixed, real, judges_limit);
+        let fixed_after = survey.settings_after(real, definition, &changed);
+        let worlds = Worlds {
+            own: world(real.definition(), survey.settings.clone()),
+            target: world(definition.clone(), fixed_after),
+        };
         Ok(Comparison {
             question: question.clone(),
             limits: self.limits.clone(),
@@ -128,16 +130,12 @@ impl<A: Archive> Past<A> {
             needs_replay,
             definition_changes: survey.definition_changes,
             erasures: self.hunt.erased.offsets.len(),
-            worlds: worlds
-                .map(|(definition, fixed)| World::new(definition, fixed, real, judges_limit)),
+            worlds,
             recorded: survey.redefined_offset.map(|_| Folded::default()),
             redefinition: None,
             outcomes: Outcomes::default(),
             solves_kept: 0,
-            next_index: 0,
-            judged_in_entry: 0,
-            read_in_entry: 0,
-            last: None,
+            replayed: Replayed::default(),
             unmeasured: 0,
             point,
             real: real.clone(),
@@ -186,9 +184,9 @@ impl<A: Archive> Past<A> {
             return Ok(!comparison.question.needs_replay(real, point.time_ms));
         }
 
-        comparison.read_in_entry = 0;
+        comparison.replayed.read_in_entry = 0;
         let _ = self.walk(
-            (comparison.next_index, point.last_index()),
+            (comparison.replayed.next_index, point.last_index()),
             true,
             comparison,
         )?;
@@ -198,10 +196,8 @@ impl<A: Archive> Past<A> {
 
     fn compare_players(&mut self, comparison: &mut Comparison) -> Result<(), PastError<A::Error>> {
         let end = comparison.end();
-        let [Some(own), Some(target)] = comparison
-            .worlds
-            .each_mut()
-            .map(|world| world.at_end(end, &self.limits))
+        let Worlds { own, target } = &mut comparison.worlds;
+        let [Some(own), Some(target)] = [own, target].map(|world| world.at_end(end, &self.limits))
         else {
             let what = "list of changes";
             return Err(damaged(self.created_index())(DecodeError::Contradiction {
@@ -311,25 +307,6 @@ impl Comparison {
         }
     }
 
-    /// Finds the hunt on both sides of the last redefinition, without a replay of its own.
-    fn follow_record(&mut self, change: &Change<'_>, at: Position) -> Result<(), DecodeError> {
-        let (Some(recorded), None) = (&mut self.recorded, change.rejected) else {
-            return Ok(());
-        };
-        let is_reached = self.survey.redefined_offset == Some(change.offset);
-        let before = is_reached.then(|| recorded.hunt().clone());
-        recorded.repeat(change, at, &self.limits)?;
-        if let Some(before) = before {
-            self.redefinition = Some(Redefinition::new(
-                before,
-                recorded.hunt().clone(),
-                at.time_ms,
-            ));
-            self.recorded = None;
-        }
-        Ok(())
-    }
-
     /// Credits both worlds with a player's real solves that neither has, so that no amendment revokes
     /// them. An earlier amendment of something that rulings cannot change has credited such a solve, or
     /// has let the player make it.
@@ -353,107 +330,5 @@ impl Comparison {
                 let _ = world.rule(id, &credit, solve.at.occurred_at, end, &self.limits);
             }
         }
-    }
-}
-
-impl<A: Archive> Visitor<A> for Comparison {
-    fn visit(
-        &mut self,
-        past: &Past<A>,
-        change: &Change<'_>,
-    ) -> Result<ControlFlow<()>, DecodeError> {
-        if self.point.is_before(change.offset) {
-            return Ok(ControlFlow::Break(()));
-        }
-        self.read_in_entry += 1;
-        if self.read_in_entry <= self.judged_in_entry {
-            return Ok(ControlFlow::Continue(()));
-        }
-        self.judged_in_entry += 1;
-        self.follow_record(change, past.position(change))?;
-        if let Some(stale) = &mut self.stale
-            && !stale.contains(change.event.player)
-        {
-            stale.insert(change.event.player.into());
-        }
-
-        // Rejected events share the offset of the next accepted one, so they are also numbered.
-        let mut at = past.position(change);
-        at.tracks_changes = true;
-        if change.rejected.is_some() {
-            let earlier = self.last.filter(|(_, last)| last.offset == at.offset);
-            at.rejected_position = earlier.map_or(0, |(_, last)| last.rejected_position) + 1;
-        }
-        let is_replaced = Some(change.offset) <= self.survey.replaced_offset;
-        let last = self.last.replace((change.log_index, at));
-        if !is_replaced && last.is_none_or(|(index, _)| index != change.log_index) {
-            let [own, other] = &mut self.worlds;
-            let recorded = Vec::from_iter(own.folded.hunt.as_ref().and_then(Hunt::due));
-            own.run_clock(at, Some(&recorded), &past.limits);
-            other.run_clock(at, Some(&recorded), &past.limits);
-        }
-        if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
-            return Ok(ControlFlow::Continue(()));
-        }
-        let kind = change.event.kind.event_type();
-        let is_final = |reason: &RejectReason| match reason {
-            _ if is_replaced => true,
-            RejectReason::HuntOver if self.survey.is_before_reopening(change) => true,
-            RejectReason::HuntFull => !self.worlds[0].judges_limit,
-            _ => !matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed),
-        };
-        if let Some(reason) = change.rejected.filter(is_final) {
-            self.outcomes.add(
-                change,
-                &self.question.listed,
-                Verdict::Rejected(reason),
-                Verdict::Rejected(reason),
-            );
-            return Ok(ControlFlow::Continue(()));
-        }
-        if is_replaced && kind.is_play() {
-            return Ok(ControlFlow::Continue(()));
-        }
-
-        let [own, other] = &mut self.worlds;
-        let (event, limits) = (&change.event, &past.limits);
-        let gave_solve = !self.survey.moves.contains(&change.offset);
-        let mut before = own.judge(change, gave_solve, at, limits)?;
-        let mut after = other.judge(change, gave_solve, at, limits)?;
-        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
-            let solve = (self.real.players.get(event.player))
-                .and_then(|player| player.position(self.real.rules.clue(clue)?));
-            solve.is_some_and(|solve| solve.order() == at.order())
-        });
-        let is_kept = other.keep_solve(event, &mut after, at, limits, |clue| {
-            before == Some(Verdict::Solved) && !self.tightened.contains(clue)
-        });
-        self.solves_kept += u64::from(is_kept && !was_kept);
-        self.unmeasured += 1;
-        if let (true, Some(hunt)) = (
-            self.unmeasured >= other.folded.changes_per_checkpoint(),
-            &other.folded.hunt,
-        ) {
-            (other.folded.size_bytes, self.unmeasured) = (hunt.size_bytes(), 0);
-        }
-        if let (Some(before), Some(after)) = (before, after) {
-            self.outcomes
-                .add(change, &self.question.listed, before, after);
-        }
-        Ok(ControlFlow::Continue(()))
-    }
-
-    fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
-        (self.next_index, self.read_in_entry, self.judged_in_entry) = (log_index + 1, 0, 0);
-        let ppm = past.progress_ppm(log_index, self.point);
-        past.archive
-            .note_progress(ppm * (1_000_000 - PLAYERS_PPM) / 1_000_000);
-    }
-
-    fn state_bytes(&self) -> u64 {
-        self.worlds[0]
-            .folded
-            .size_bytes
-            .max(self.worlds[1].folded.size_bytes)
     }
 }

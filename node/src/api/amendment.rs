@@ -44,6 +44,25 @@ const CATCH_UPS_MAX: usize = 8;
 /// A comparison that blocking threads work on in turn. Freeing one can take long.
 type Shared = Arc<Mutex<DropAside<Comparison>>>;
 
+/// The end of the batches that one replay can give.
+#[derive(PartialEq)]
+enum Ending {
+    Complete,
+    /// Only a new replay can tell what is left to do.
+    Outdated,
+}
+
+/// The result of one turn at appending.
+enum Appended {
+    /// No event is left.
+    All,
+    /// Events are left, and the next turn follows after a pause.
+    GoOn {
+        pause: Duration,
+    },
+    Outdated,
+}
+
 pub(super) struct Amendment {
     pub(super) context: Arc<NodeContext>,
     pub(super) partition: Arc<Partition>,
@@ -112,7 +131,7 @@ impl Amendment {
         let mut complete = false;
         for _ in 0..REPLAYS_MAX {
             let Some(comparison) = confirmed else { break };
-            complete = self.append_all(comparison, &what_if).await?;
+            complete = self.append_all(comparison, &what_if).await? == Ending::Complete;
             if complete {
                 break;
             }
@@ -183,105 +202,107 @@ impl Amendment {
         }
     }
 
-    /// Appends the batches, and returns whether the amendment is complete.
-    async fn append_all(
-        self: &Arc<Self>,
-        comparison: Shared,
-        what_if: &v1::WhatIfResponse,
-    ) -> Result<bool, ApiError> {
+    /// Opens the caller's session, and returns its next batch, which is still empty.
+    async fn first_batch(&self) -> Result<v1::Batch, ApiError> {
+        // Every opening takes a log entry, so this nonce is new each time.
+        let next_index = self.partition.replica().tail().mark().next_index;
         let opening = v1::OpenSessionRequest {
             partition: self.partition.id().0,
             session: self.request.session.clone(),
-            // Every opening takes a log entry, so this is new each time.
-            nonce: self
-                .partition
-                .replica()
-                .tail()
-                .mark()
-                .next_index
-                .to_be_bytes()
-                .to_vec()
-                .into(),
+            nonce: next_index.to_be_bytes().to_vec().into(),
             epoch: 0,
         };
         let session =
             open_session_here(&self.context, &self.partition, &self.step(), &opening).await?;
-        let mut batch = v1::Batch {
+        Ok(v1::Batch {
             session: opening.session,
             epoch: session.epoch,
             sequence: session.last_sequence + 1,
             ..Default::default()
-        };
-        let size = self.batch_size(what_if);
+        })
+    }
 
+    async fn append_all(
+        self: &Arc<Self>,
+        comparison: Shared,
+        what_if: &v1::WhatIfResponse,
+    ) -> Result<Ending, ApiError> {
+        let (mut batch, size) = (self.first_batch().await?, self.batch_size(what_if));
         let end = batch.sequence + 2 * what_if.event_count / size as u64 + EXTRA_BATCHES;
         while batch.sequence < end {
             if !self.catch_up(&comparison, CATCH_UPS_MAX).await? {
-                return Ok(false);
+                return Ok(Ending::Outdated);
             }
-            // Without the hold, the batch still applies if nobody plays meanwhile.
-            let held_since = Instant::now();
-            let mut held = self.partition.lead().hold_appends().await;
-            let mut computing = pin!(self.next_batch(&comparison, batch.clone(), size));
-            let next = match timeout(limits::AMENDMENT_HOLD_MAX, &mut computing).await {
-                Ok(next) => next,
-                Err(_) => {
-                    held = None;
-                    tracing::warn!(
-                        hunt = self.what_if.hunt,
-                        "a batch of an amendment takes too long to hold appends for it"
-                    );
-                    computing.await
-                }
-            };
-            if let Err(ApiError::Quota { retry_after, .. }) = next {
-                drop(held);
-                sleep(retry_after).await;
-                continue;
+            match self.append_one_batch(&comparison, &mut batch, size).await? {
+                Appended::All => return Ok(Ending::Complete),
+                Appended::Outdated => return Ok(Ending::Outdated),
+                Appended::GoOn { pause } => sleep(pause).await,
             }
-            let Some((amendment, command)) = next? else {
-                return Ok(false);
-            };
-            self.has_proposed.store(true, Relaxed);
-            let response = match held {
-                Some(held) => held.submit_first(command)?,
-                None => self.partition.submit(command)?,
-            };
-            let held_for = held_since.elapsed();
-            self.partition
-                .metrics()
-                .amendment
-                .hold_seconds
-                .observe(held_for);
-
-            batch.sequence += 1;
-            match committed(response, &self.step()).await?.result {
-                CommandResult::Batch(BatchResult::Applied(outcomes)) => {
-                    // A new end is rejected if it has passed meanwhile.
-                    let is_accepted = |outcome: &EventOutcome<'_>| {
-                        matches!(outcome, EventOutcome::Accepted { .. })
-                    };
-                    let accepted = outcomes.iter().filter(is_accepted).count() as u64;
-                    self.report(|report| {
-                        (report.progress_ppm, report.appended) =
-                            (1_000_000, report.appended + accepted)
-                    });
-                    if accepted == amendment.event_count {
-                        return Ok(true);
-                    }
-                    comparison.lock().note_appended(&amendment.events);
-                }
-                // The clock's events pass the hold.
-                CommandResult::Batch(BatchResult::Refused(Refusal::RevisionMismatch {
-                    ..
-                })) => {}
-                CommandResult::Batch(BatchResult::Refused(refusal)) => return Err(refusal.into()),
-                _ => return Ok(false),
-            }
-            // The appends that have waited get as much time as they have lost.
-            sleep(held_for).await;
         }
-        Ok(false)
+        Ok(Ending::Outdated)
+    }
+
+    /// Holds the partition's appends, computes the next events, and proposes them first.
+    async fn append_one_batch(
+        self: &Arc<Self>,
+        comparison: &Shared,
+        batch: &mut v1::Batch,
+        size: usize,
+    ) -> Result<Appended, ApiError> {
+        // Without the hold, the batch still applies if nobody plays meanwhile.
+        let held_since = Instant::now();
+        let mut held = self.partition.lead().hold_appends().await;
+        let mut computing = pin!(self.next_batch(comparison, batch.clone(), size));
+        let next = match timeout(limits::AMENDMENT_HOLD_MAX, &mut computing).await {
+            Ok(next) => next,
+            Err(_) => {
+                held = None;
+                tracing::warn!(
+                    hunt = self.what_if.hunt,
+                    "a batch of an amendment takes too long to hold appends for it"
+                );
+                computing.await
+            }
+        };
+        if let Err(ApiError::Quota { retry_after, .. }) = next {
+            return Ok(Appended::GoOn { pause: retry_after });
+        }
+        let Some((amendment, command)) = next? else {
+            return Ok(Appended::Outdated);
+        };
+        self.has_proposed.store(true, Relaxed);
+        let response = match held {
+            Some(held) => held.submit_first(command)?,
+            None => self.partition.submit(command)?,
+        };
+        // The appends that have waited get as much time as they have lost.
+        let pause = held_since.elapsed();
+        let metrics = &self.partition.metrics().amendment;
+        metrics.hold_seconds.observe(pause);
+
+        batch.sequence += 1;
+        match committed(response, &self.step()).await?.result {
+            CommandResult::Batch(BatchResult::Applied(outcomes)) => {
+                // A new end is rejected if it has passed meanwhile.
+                let is_accepted =
+                    |outcome: &EventOutcome<'_>| matches!(outcome, EventOutcome::Accepted { .. });
+                let accepted = outcomes.iter().filter(is_accepted).count() as u64;
+                self.report(|report| {
+                    (report.progress_ppm, report.appended) = (1_000_000, report.appended + accepted)
+                });
+                if accepted == amendment.event_count {
+                    return Ok(Appended::All);
+                }
+                comparison.lock().note_appended(&amendment.events);
+                Ok(Appended::GoOn { pause })
+            }
+            // The clock's events pass the hold.
+            CommandResult::Batch(BatchResult::Refused(Refusal::RevisionMismatch { .. })) => {
+                Ok(Appended::GoOn { pause })
+            }
+            CommandResult::Batch(BatchResult::Refused(refusal)) => Err(refusal.into()),
+            _ => Ok(Appended::Outdated),
+        }
     }
 
     /// Takes `comparison` to the present, up to `times` times. Returns `false` if it is outdated.

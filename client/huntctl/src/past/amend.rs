@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_client::{CallError, Client, Reason, event};
+use huntlog_client::{CallError, Client, Producer, Reason, event};
 use huntlog_ids::composed;
 use serde_json::json;
 use tonic::Code;
@@ -240,35 +240,7 @@ impl Amendment<'_> {
                 );
             }
             let (response, confirmation) = self.preview().await?;
-            if !response.refusals.is_empty() {
-                let keys = response.refusals.join("\n");
-                return Err(Failure::Refused(format!(
-                    "the amendment is refused, since these keys cannot change:\n{keys}"
-                )));
-            }
-            if let (Some(id), 0, []) = (&self.new_clue, *appended, &response.changed_keys[..]) {
-                return Err(Failure::Refused(format!(
-                    "the hunt has no clue `{id}`, and this cluster can add clues only to a draft; nothing was changed"
-                )));
-            }
-            // A change that alters play and no place has been paid for by an earlier amendment.
-            let alters_play = response.matrix.iter().any(|it| {
-                let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
-                is_play && it.before != it.after
-            });
-            let is_futile = response.event_count == 0
-                && *appended == 0
-                && (!alters_play || response.rank_count > 0);
-            let is_dropped = response
-                .caveats
-                .iter()
-                .any(|caveat| caveat.contains(DEFINITION_STAYS));
-            if self.may_be_impossible && is_futile && is_dropped {
-                let caveats = response.caveats.join("\n");
-                return Err(Failure::Refused(format!(
-                    "this change cannot be made by appending events: {caveats}"
-                )));
-            }
+            self.refuse_if_impossible(&response, *appended)?;
             let proposed = Some((
                 response.events.clone(),
                 response.caveats.clone(),
@@ -307,32 +279,72 @@ impl Amendment<'_> {
                 Some(producer) => producer,
                 None => producer.insert(open(client, self.session, hunt).await?),
             };
-            let events = response
-                .events
-                .iter()
-                .map(|event| with_reason(event.clone(), &self.reason))
-                .collect();
-            let expected = vec![event::expect_state_revision(hunt, response.state_revision)];
-            match producer
-                .append_batch_expecting(events, expected)
-                .await?
-                .await
-                .map_err(Failure::from)
-            {
-                Ok(outcomes) => {
-                    // The clock may have passed a new end meanwhile.
-                    check_none_rejected(count_rejected(&outcomes), response.events.len())?;
-                    (*appended, conflicts) = (*appended + response.events.len() as u64, 0);
-                }
-                Err(Failure::Conflict(_)) => {
-                    conflicts += 1;
-                    continue;
-                }
-                Err(failure) => return Err(failure),
+            if !self.append_by_client(producer, &response).await? {
+                conflicts += 1;
+                continue;
             }
+            (*appended, conflicts) = (*appended + response.events.len() as u64, 0);
             if response.event_count == response.events.len() as u64 {
                 return Ok(response);
             }
+        }
+    }
+
+    /// Fails if no events can make the change. `appended` counts those that this command has appended.
+    fn refuse_if_impossible(
+        &self,
+        response: &proto::WhatIfResponse,
+        appended: u64,
+    ) -> Result<(), Failure> {
+        if !response.refusals.is_empty() {
+            let keys = response.refusals.join("\n");
+            return Err(Failure::Refused(format!(
+                "the amendment is refused, since these keys cannot change:\n{keys}"
+            )));
+        }
+        if let (Some(id), 0, []) = (&self.new_clue, appended, &response.changed_keys[..]) {
+            return Err(Failure::Refused(format!(
+                "the hunt has no clue `{id}`, and this cluster can add clues only to a draft; nothing was changed"
+            )));
+        }
+        // A change that alters play and no place has been paid for by an earlier amendment.
+        let alters_play = response.matrix.iter().any(|it| {
+            let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
+            is_play && it.before != it.after
+        });
+        let is_futile =
+            response.event_count == 0 && appended == 0 && (!alters_play || response.rank_count > 0);
+        let is_dropped = response
+            .caveats
+            .iter()
+            .any(|caveat| caveat.contains(DEFINITION_STAYS));
+        if self.may_be_impossible && is_futile && is_dropped {
+            let caveats = response.caveats.join("\n");
+            return Err(Failure::Refused(format!(
+                "this change cannot be made by appending events: {caveats}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Appends the events of a what-if. Returns `false` if the hunt has moved on since.
+    async fn append_by_client(
+        &self,
+        producer: &Producer,
+        response: &proto::WhatIfResponse,
+    ) -> Result<bool, Failure> {
+        let events = response.events.iter().cloned();
+        let events = events.map(|event| with_reason(event, &self.reason));
+        let expected = event::expect_state_revision(&self.request.hunt, response.state_revision);
+        let ticket = producer.append_batch_expecting(events.collect(), vec![expected]);
+        match ticket.await?.await.map_err(Failure::from) {
+            Ok(outcomes) => {
+                // The clock may have passed a new end meanwhile.
+                check_none_rejected(count_rejected(&outcomes), response.events.len())?;
+                Ok(true)
+            }
+            Err(Failure::Conflict(_)) => Ok(false),
+            Err(failure) => Err(failure),
         }
     }
 

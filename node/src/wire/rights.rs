@@ -135,7 +135,32 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
         | Kind::DefinitionAmended(v1::DefinitionAmended { reason, .. })
         | Kind::HuntReopened(v1::HuntReopened { reason, .. }) => Some(reason),
-        _ => None,
+        Kind::HuntCreated(_)
+        | Kind::HuntOpened(_)
+        | Kind::HuntStarted(_)
+        | Kind::HuntPaused(_)
+        | Kind::HuntResumed(_)
+        | Kind::HuntFinished(_)
+        | Kind::HuntCancelled(_)
+        | Kind::Announced(_)
+        | Kind::AnswersChanged(_)
+        | Kind::ClueChanged(_)
+        | Kind::AttemptsGranted(_)
+        | Kind::PlayerVisibilityChanged(_)
+        | Kind::ScoreboardFrozen(_)
+        | Kind::ScoreboardThawed(_)
+        | Kind::ClueReleased(_)
+        | Kind::PlayerRenamed(_)
+        | Kind::PlayerErased(_)
+        | Kind::HuntDeleted(_)
+        | Kind::PlayerReassessed(_)
+        | Kind::DefinitionReplaced(_)
+        | Kind::PlayerRegistered(_)
+        | Kind::PlayerWithdrawn(_)
+        | Kind::ClueAttempted(_)
+        | Kind::TreasureClaimed(_)
+        | Kind::HintTaken(_)
+        | Kind::Custom(_) => None,
     }
 }
 
@@ -401,7 +426,39 @@ impl<'a> Visibility<'a> {
                 (changed.add_hashes, changed.remove_hashes) = Default::default();
                 committed.redacted = true;
             }
-            _ => {}
+            Kind::HuntOpened(_)
+            | Kind::HuntStarted(_)
+            | Kind::HuntPaused(_)
+            | Kind::HuntResumed(_)
+            | Kind::HuntFinished(_)
+            | Kind::HuntCancelled(_)
+            | Kind::PlayerDisqualified(_)
+            | Kind::Announced(_)
+            | Kind::AnswersChanged(_)
+            | Kind::ClueChanged(_)
+            | Kind::ClueCredited(_)
+            | Kind::ClueRevoked(_)
+            | Kind::PointsAdjusted(_)
+            | Kind::AttemptsGranted(_)
+            | Kind::PlayerVisibilityChanged(_)
+            | Kind::ScoreboardFrozen(_)
+            | Kind::ScoreboardThawed(_)
+            | Kind::ClueReleased(_)
+            | Kind::PlayerReinstated(_)
+            | Kind::ProgressCorrected(_)
+            | Kind::TreasureCorrected(_)
+            | Kind::HuntRescheduled(_)
+            | Kind::PlayerRenamed(_)
+            | Kind::HuntReopened(_)
+            | Kind::PlayerErased(_)
+            | Kind::HuntDeleted(_)
+            | Kind::PlayerReassessed(_)
+            | Kind::PlayerRegistered(_)
+            | Kind::PlayerWithdrawn(_)
+            | Kind::ClueAttempted(_)
+            | Kind::TreasureClaimed(_)
+            | Kind::HintTaken(_)
+            | Kind::Custom(_) => {}
         }
         if self.public {
             private_reason_of(kind).map(std::mem::take);

@@ -56,7 +56,16 @@ impl<'v> Scope<'v> {
             KindRef::Custom { .. } if planted!(PayloadNotBlanked) => return None,
             KindRef::Custom { payload, .. } => *payload = &[],
             KindRef::Ruling(ruling) if ruling.has_text() => ruling.is_erased = true,
-            _ => return None,
+            KindRef::Ruling(_)
+            | KindRef::HuntCreated(_)
+            | KindRef::HuntOpened
+            | KindRef::HuntStarted
+            | KindRef::HuntPaused
+            | KindRef::HuntResumed
+            | KindRef::HuntFinished
+            | KindRef::PlayerWithdrawn
+            | KindRef::TreasureClaimed { .. }
+            | KindRef::HintTaken { .. } => return None,
         }
         Some(EventRef {
             kind,

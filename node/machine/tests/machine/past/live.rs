@@ -34,16 +34,26 @@ fn advance(game: &Game, comparison: &mut Comparison) -> Option<u64> {
     is_current.unwrap().then_some(past.changes_read())
 }
 
-/// Amends as a leader does, and calls `between` before each batch. Returns `None` if that is refused.
-fn amend_live(
+pub(super) enum Ended {
+    Complete(Box<Comparison>),
+    Refused,
+    Stopped,
+}
+
+/// Amends as a leader does, and calls `between` before each batch.
+pub(super) fn amend_live(
     game: &mut Game,
     definition: &HuntDefinition,
     size: usize,
+    batches_max: usize,
     mut between: impl FnMut(&mut Game),
-) -> Option<Comparison> {
+) -> Ended {
     let mut comparison = begin(game, definition);
     advance(game, &mut comparison).unwrap();
-    for _ in 0..1_000 {
+    for batches in 0..1_000 {
+        if batches == batches_max {
+            return Ended::Stopped;
+        }
         let started_ms = game.hunt().started_ms();
         between(game);
         if advance(game, &mut comparison).is_none() {
@@ -52,7 +62,7 @@ fn amend_live(
         }
         let next = comparison.next_events(size);
         if !next.refusals.is_empty() {
-            return None;
+            return Ended::Refused;
         }
         let outcomes = game.append(0, next.events.clone());
         assert!(
@@ -61,7 +71,7 @@ fn amend_live(
                 .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
         );
         if next.event_count == next.events.len() as u64 {
-            return Some(comparison);
+            return Ended::Complete(Box::new(comparison));
         }
         comparison.note_appended(&next.events);
         assert!(
@@ -86,11 +96,11 @@ proptest! {
         let mut game = Game::new(LATEST_LEVEL, changed.clone());
         apply(&mut changed, &changes, LATEST_LEVEL);
         let mut judged = play(&mut game, &before);
-        let comparison = amend_live(&mut game, &changed, size, |game| {
+        let ended = amend_live(&mut game, &changed, size, usize::MAX, |game| {
             judged.extend(play(game, &Vec::from_iter(during.pop())));
             append(game, 0, Vec::new());
         });
-        prop_assume!(comparison.is_some_and(|last| !keeps_solves(&last.what_if())) && changed.max_players == 0);
+        prop_assume!(matches!(ended, Ended::Complete(last) if !keeps_solves(&last.what_if())) && changed.max_players == 0);
         append(&mut game, 0, Vec::new());
         let mut twin = Game::new(LATEST_LEVEL, changed.clone());
         play(&mut twin, &judged);
@@ -105,7 +115,7 @@ proptest! {
         for (play, changed, size, mut during) in rounds {
             game.append(20_000, play);
             let between = |game: &mut Game| drop(game.append(0, Vec::from_iter(during.pop())));
-            if amend_live(&mut game, &changed, size.unwrap_or(0) + 1, between).is_none() {
+            if let Ended::Refused = amend_live(&mut game, &changed, size.unwrap_or(0) + 1, usize::MAX, between) {
                 break;
             }
             consumer.follow(&game);

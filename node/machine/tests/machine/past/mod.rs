@@ -1,5 +1,6 @@
 //! The rulings and the past of hunts, on random plays of one hunt.
 
+mod batches;
 mod consumer;
 pub(crate) mod effects;
 pub(crate) mod erasure;

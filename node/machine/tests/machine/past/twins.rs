@@ -217,7 +217,7 @@ pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
 }
 
 /// Counts the credits by hand that a revocation of the same solve follows.
-fn revoked_credits(entries: &Entries) -> usize {
+pub(super) fn revoked_credits(entries: &Entries) -> usize {
     let (mut credited, mut count) = (BTreeSet::new(), 0);
     for event in entries.iter().flat_map(|(_, events)| events) {
         if let EventKind::Ruling(ruling) = &event.kind {

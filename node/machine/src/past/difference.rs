@@ -13,7 +13,6 @@ use crate::{Hunt, Progress};
 /// All that an amendment can correct of one player.
 #[derive(PartialEq)]
 struct Results<'a> {
-    is_ranked: bool,
     points: i128,
     /// The place of each solve in the log, if that is known.
     solves: BTreeMap<&'a str, Option<LogOrder>>,
@@ -26,7 +25,6 @@ impl<'a> Results<'a> {
         let player = hunt.players.get(id)?;
         let solves = player.solves(&hunt.rules);
         Some(Self {
-            is_ranked: player.is_ranked(),
             points: player.points,
             solves: solves
                 .map(|(clue, solve)| (clue, solve.map(Solve::order)))
@@ -65,7 +63,19 @@ pub(super) struct Difference {
     pub(super) clues: BTreeSet<String>,
 }
 
+/// A wanted solve: its place in the log, its player, and its index in [`Difference::solves`].
+type SolveKey = (LogOrder, Arc<str>, usize);
+
 impl Difference {
+    /// Returns the key of each wanted solve, and whether the real solve is earlier.
+    fn solve_keys(&self) -> impl Iterator<Item = (SolveKey, bool)> {
+        let solves = self.solves.iter().enumerate();
+        solves.map(|(index, (_, solve, known))| {
+            let key = (solve.order(), Arc::clone(&self.wanted.id), index);
+            (key, known.is_some_and(|known| known < solve.order()))
+        })
+    }
+
     fn between(
         real: &Results<'_>,
         wanted: &Results<'_>,
@@ -115,45 +125,71 @@ impl Difference {
 
 #[derive(Debug, Default)]
 pub(super) struct Differences {
-    /// The players whose results the change alters. Everybody else stays as in the real hunt, so
-    /// that a what-if never takes back an unrelated amendment.
+    /// The players who differ from the target, or have done so during this comparison.
     pub(super) affected: BTreeSet<Arc<str>>,
     /// Those of them who still need corrections.
     pub(super) pending: BTreeMap<Arc<str>, Difference>,
+    /// The solves of `pending` in order, so that a batch need not look at those of later batches.
+    solves: BTreeSet<SolveKey>,
+    /// Those of them that move to a later attempt.
+    postponed: BTreeSet<SolveKey>,
 }
 
 impl Differences {
-    /// Compares a player in the real hunt, under its own definition, and under the changed one.
-    ///
-    /// Corrections follow the event that changes the whole definition, and can take several batches.
-    /// So if the hunt `is_redefined`, every deviation counts, and an interrupted amendment can be
-    /// completed.
-    pub(super) fn update<'a>(
-        &mut self,
-        id: &Arc<str>,
-        hunts: [&'a Hunt; 3],
-        is_redefined: bool,
-        changed: &Settings,
-        time_ms: u64,
-    ) {
-        let [real, own, wanted] = hunts.map(|hunt| Results::of(hunt, id, time_ms));
-        // An interrupted amendment may have left solves that neither definition explains.
-        let changed_solves = |results: &Option<Results<'a>>| {
-            results.as_ref().map(|results| results.solves_at(changed))
-        };
-        if own != wanted
-            || real != wanted && (is_redefined || changed_solves(&real) != changed_solves(&wanted))
-        {
+    /// Compares a player in the `real` hunt with the `target`.
+    pub(super) fn update(&mut self, id: &Arc<str>, [real, target]: [&Hunt; 2], time_ms: u64) {
+        if let Some(old) = self.pending.remove(id) {
+            for (key, _) in old.solve_keys() {
+                self.solves.remove(&key);
+                self.postponed.remove(&key);
+            }
+        }
+        let [present, wanted] = [real, target].map(|hunt| Results::of(hunt, id, time_ms));
+        let is_ranked = |hunt: &Hunt| hunt.players.get(id).map(|player| player.is_ranked());
+        if present != wanted || is_ranked(real) != is_ranked(target) {
             self.affected.insert(Arc::clone(id));
         }
-        match (real, wanted) {
-            (Some(real), Some(wanted)) if real != wanted && self.affected.contains(id) => {
-                let difference = Difference::between(&real, &wanted, [hunts[0], hunts[2]], id);
-                self.pending.insert(Arc::clone(id), difference)
+        if let (Some(present), Some(wanted)) = (present, wanted)
+            && present != wanted
+        {
+            let difference = Difference::between(&present, &wanted, [real, target], id);
+            for (key, is_postponed) in difference.solve_keys() {
+                self.postponed.extend(is_postponed.then(|| key.clone()));
+                self.solves.insert(key);
             }
-            _ => self.pending.remove(id),
-        };
+            self.pending.insert(Arc::clone(id), difference);
+        }
     }
+
+    /// Returns the pending solves, earliest first, each with its player and its clue.
+    pub(super) fn solves(&self) -> impl Iterator<Item = (&Player, &str, &Solve)> {
+        self.solves.iter().map(|key| self.solve(key))
+    }
+
+    /// Returns those of [`Self::solves`] that move to a later attempt, latest first.
+    pub(super) fn postponed(&self) -> impl Iterator<Item = (&Player, &str, &Solve)> {
+        self.postponed.iter().rev().map(|key| self.solve(key))
+    }
+
+    fn solve(&self, (_, id, index): &SolveKey) -> (&Player, &str, &Solve) {
+        let difference = &self.pending[id];
+        let (clue, solve, _) = &difference.solves[*index];
+        (&difference.wanted, clue, solve)
+    }
+}
+
+/// Returns whether the change alters a player's results, given the `real` hunt, the hunt under its `own`
+/// definition, and the `target`. It also counts solves that an interrupted amendment may have left.
+pub(super) fn is_altered<'a>(
+    id: &str,
+    hunts: [&'a Hunt; 3],
+    changed: &Settings,
+    time_ms: u64,
+) -> bool {
+    let [real, own, target] = hunts.map(|hunt| Results::of(hunt, id, time_ms));
+    let changed_solves =
+        |results: &Option<Results<'a>>| results.as_ref().map(|results| results.solves_at(changed));
+    own != target || changed_solves(&real) != changed_solves(&target)
 }
 
 /// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.

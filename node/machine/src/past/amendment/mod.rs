@@ -2,7 +2,7 @@
 //!
 //! The rulings lead from the real state to a target, so computing them again after a part of them
 //! was applied gives the rest. Those that change single settings come last: until they are applied,
-//! the same what-if still finds its players. A change of the whole definition comes between the
+//! the hunt has its old definition, and an amendment without a change undoes the others. A change of the whole definition comes between the
 //! rulings that take and those that give, since each needs the clue or treasure that it names.
 //!
 //! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
@@ -218,47 +218,60 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Gives the affected players their treasures. Both hunts have the same ones. The places are
-    /// filled from the front.
+    /// Gives players their treasures, and their places among the winners. Both hunts have the same
+    /// treasures.
     fn give_treasures(&mut self) {
-        if self.folded.hunt().winners == self.target.winners
-            && !self
-                .differences()
-                .any(|difference| difference.has_other_claims)
-        {
+        let (comparison, target) = (self.comparison, self.target);
+        let mut claimants = BTreeMap::<usize, Vec<&Player>>::new();
+        for difference in self.differences().filter(|it| it.has_other_claims) {
+            for &index in &difference.wanted.treasures {
+                claimants.entry(index).or_default().push(&difference.wanted);
+            }
+        }
+        for (index, winners) in target.winners.iter().enumerate() {
+            let claimants = claimants.remove(&index).unwrap_or_default();
+            if claimants.is_empty() && self.folded.hunt().winners[index] == *winners {
+                continue;
+            }
+            let placed: Vec<(u32, &Player)> = (0..)
+                .zip(winners)
+                .filter(|(_, id)| comparison.real.players.contains_key(*id))
+                .map(|(place, id)| (place, &*target.players[id]))
+                .collect();
+            // Filling the places from the front always gives the right order. But a winner who goes
+            // back would be passed by one rival at a time, so such winners move first.
+            let goes_back = |(_, wanted): &&(u32, &Player)| {
+                let known = self.folded.hunt().players[&wanted.id].claim(index);
+                known.is_some() && known < wanted.claim(index)
+            };
+            let postponed: Vec<_> = placed.iter().rev().filter(goes_back).copied().collect();
+            let placeless = claimants.into_iter().filter(|it| !it.holds_places());
+            let all = postponed.into_iter().chain(placed);
+            self.each(
+                all.chain(placeless.map(|wanted| (0, wanted))),
+                |trial, (place, wanted)| trial.give_treasure(wanted, index, place),
+            );
+        }
+    }
+
+    fn give_treasure(&mut self, wanted: &Player, index: usize, place: u32) {
+        let hunt = self.folded.hunt();
+        let (player, claim) = (&hunt.players[&wanted.id], wanted.claim(index));
+        let is_in_place = match wanted.holds_places() {
+            true => hunt.winners[index].get(place as usize) == Some(&wanted.id),
+            false => player.treasures.contains(&index),
+        };
+        if is_in_place && player.claim(index) == claim || !self.comparison.may_correct(&wanted.id) {
             return;
         }
-        let target = self.target;
-        let treasures = &target.rules.definition.treasures;
-        let mut wins = BTreeMap::<usize, BTreeMap<_, _>>::new();
-        for wanted in self.wanted_players() {
-            for &index in &wanted.treasures {
-                wins.entry(index).or_default().insert(&wanted.id, wanted);
-            }
-        }
-        for (index, mut winners) in wins {
-            let placed = (0..).zip(&target.winners[index]);
-            let placed =
-                Vec::from_iter(placed.filter_map(|it| Some((it.0, winners.remove(it.1)?))));
-            let placeless = winners.into_values().map(|wanted| (0, wanted));
-            for (place, wanted) in placed.into_iter().chain(placeless) {
-                let hunt = self.folded.hunt();
-                let (player, claim) = (&hunt.players[&wanted.id], wanted.claim(index));
-                let is_in_place = match wanted.holds_places() {
-                    true => hunt.winners[index].get(place as usize) == Some(&wanted.id),
-                    false => player.treasures.contains(&index),
-                };
-                if !is_in_place || player.claim(index) != claim {
-                    let claim = claim.unwrap_or(self.at.order());
-                    let given = RulingKind::TreasureCorrected(Some(Claim {
-                        place,
-                        offset: claim.offset,
-                        rejected_position: claim.rejected_position(),
-                    }));
-                    self.rule(&wanted.id, &treasures[index].id, None, given);
-                }
-            }
-        }
+        let claim = claim.unwrap_or(self.at.order());
+        let given = RulingKind::TreasureCorrected(Some(Claim {
+            place,
+            offset: claim.offset,
+            rejected_position: claim.rejected_position(),
+        }));
+        let treasure = &self.target.rules.definition.treasures[index].id;
+        self.rule(&wanted.id, treasure, None, given);
     }
 
     fn correct_progress(&mut self, Difference { wanted, clues, .. }: &Difference) {

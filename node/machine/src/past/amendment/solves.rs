@@ -64,19 +64,11 @@ impl Trial<'_> {
 
     /// Moves solves to later attempts, the latest first, so that no rank counts a win that will move.
     pub(super) fn postpone_solves(&mut self) {
-        let mut solves = Vec::new();
-        for difference in self.differences() {
-            for (clue, solve, known) in &difference.solves {
-                if known.is_some_and(|known| known < solve.order()) {
-                    solves.push((&difference.wanted, clue, solve));
-                }
-            }
-        }
-        if !solves.is_empty() {
+        let mut solves = self.comparison.differences.postponed().peekable();
+        if solves.peek().is_some() {
             self.announce_all_wins();
         }
-        solves.sort_by_key(|(_, _, solve)| solve.order());
-        for (wanted, clue, solve) in solves.into_iter().rev() {
+        for (wanted, clue, solve) in solves {
             if self.is_full() {
                 return;
             }
@@ -96,29 +88,29 @@ impl Trial<'_> {
     /// Credits the solves that players lack or have too late, and reports all wins that are due.
     pub(super) fn give_solves(&mut self) {
         self.wins.due.append(&mut self.wins.unmoved);
-        let (present, pending) = (
-            self.folded.hunt().clone(),
-            &self.comparison.differences.pending,
-        );
-        let mut solves: Vec<(&Player, &str, &Solve)> = Vec::new();
-        for difference in pending.values() {
-            for (clue, solve, _) in &difference.solves {
-                solves.push((&difference.wanted, clue, solve));
-            }
-        }
+        let (present, differences) = (self.folded.hunt().clone(), &self.comparison.differences);
+        let mut last_solves: Vec<(&Player, &str, &Solve)> = Vec::new();
         for id in &self.wins.due {
-            let player = &present.players[id];
-            if pending
-                .get(id)
-                .is_none_or(|difference| difference.solves.is_empty())
+            let (player, pending) = (&present.players[id], differences.pending.get(id));
+            if pending.is_none_or(|difference| difference.solves.is_empty())
                 && let Some((clue, Some(solve))) = player.solves(&present.rules).last()
             {
-                solves.push((player, clue, solve));
+                last_solves.push((player, clue, solve));
             }
         }
-        solves.sort_by_key(|(_, _, solve)| solve.order());
+        last_solves.sort_by_key(|(_, _, solve)| solve.order());
 
-        for (wanted, clue, solve) in solves {
+        // Merge both lists in the order of the log.
+        let mut last_solves = last_solves.into_iter().peekable();
+        let mut pending = differences.solves().peekable();
+        while let Some((wanted, clue, solve)) = last_solves
+            .next_if(|last| {
+                pending
+                    .peek()
+                    .is_none_or(|next| last.2.order() < next.2.order())
+            })
+            .or_else(|| pending.next())
+        {
             if self.is_full() {
                 return;
             }

@@ -7,6 +7,9 @@
 //! nobody pays for a hint that was refused. Play before a replacement of the definition never counts,
 //! and neither does play that was rejected between an end and a reopening.
 //!
+//! The second fold is the target. Every player who differs from it is corrected, whatever the cause:
+//! the change itself, an amendment that has stopped halfway, or play between two batches (I36).
+//!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
 //! they cost no solve: the player could not know of them.
@@ -16,7 +19,7 @@ mod replay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::difference::Differences;
+use super::difference::{Differences, is_altered};
 use super::fold::Folded;
 use super::outcomes::Outcomes;
 use super::redefinition::Redefinition;
@@ -25,6 +28,7 @@ use super::settings::{Question, Setting, Settings};
 use super::survey::Survey;
 use super::world::{World, changes_definition, credit, has_solved};
 use super::{Archive, Past, PastError, Point, damaged};
+use crate::erasure::ErasedPlayers;
 use crate::hunt::Position;
 use crate::{
     DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState,
@@ -48,6 +52,12 @@ pub struct Comparison {
     /// The numbers of changes of the definition, and of erasures, that the replay supposes.
     definition_changes: usize,
     erasures: usize,
+    /// The players who gain a solve by the change. Their erasure can take the answer away.
+    with_new_solves: BTreeSet<Arc<str>>,
+    /// Whether the hunt may rightly differ from every replay. Below feature level 11, an amendment
+    /// corrects players without changing the definition. Only the players whom the change alters are
+    /// then corrected, so that no amendment takes back an unrelated one.
+    trusts_record: bool,
 
     worlds: Worlds,
     /// The hunt as it was recorded, until the replay reaches the last redefinition.
@@ -130,6 +140,8 @@ impl<A: Archive> Past<A> {
             needs_replay,
             definition_changes: survey.definition_changes,
             erasures: self.hunt.erased.offsets.len(),
+            with_new_solves: BTreeSet::new(),
+            trusts_record: question.level < LEVEL_AMENDMENTS || planted!(PlayBetweenBatchesKept),
             worlds,
             recorded: survey.redefined_offset.map(|_| Folded::default()),
             redefinition: None,
@@ -169,7 +181,7 @@ impl<A: Archive> Past<A> {
             self.survey(&mut comparison.survey, reached.next_index, point)?;
         }
         if comparison.survey.definition_changes != comparison.definition_changes
-            || self.hunt.erased.offsets.len() != comparison.erasures
+            || !comparison.follow_erasures(&self.hunt.erased)
             || real.started_ms() != comparison.real.started_ms()
         {
             return Ok(false);
@@ -218,16 +230,13 @@ impl<A: Archive> Past<A> {
         (comparison.own, comparison.target) = (Folded::unmeasured(own), Folded::unmeasured(target));
 
         while let Some(id) = comparison.stale.as_mut().and_then(BTreeSet::pop_first) {
-            comparison.keep_later_solves(&id);
-            let hunts = [
-                &comparison.real,
-                comparison.own.hunt(),
-                comparison.target.hunt(),
-            ];
-            let (is_redefined, changed) = (comparison.survey.is_redefined, &comparison.changed);
-            comparison
-                .differences
-                .update(&id, hunts, is_redefined, changed, end.time_ms);
+            if comparison.trusts_record {
+                comparison.keep_later_solves(&id);
+            }
+            if comparison.may_correct(&id) {
+                let hunts = [&comparison.real, comparison.target.hunt()];
+                comparison.differences.update(&id, hunts, end.time_ms);
+            }
             left -= 1;
             self.archive
                 .note_progress(1_000_000 - PLAYERS_PPM * left / total);
@@ -292,6 +301,57 @@ impl Comparison {
     pub fn note_appended(&mut self, events: &[Event]) {
         let is_change = |event: &&Event| matches!(&event.kind, EventKind::Ruling(ruling) if changes_definition(&ruling.kind));
         self.definition_changes += events.iter().filter(is_change).count();
+    }
+
+    /// Makes the next advance compare every player, and not only those with new events.
+    pub fn compare_all_again(&mut self) {
+        self.stale = None;
+    }
+
+    /// Returns the players whose results or places among the winners differ from the target. After
+    /// a complete amendment there are none.
+    #[must_use]
+    pub fn differing_players(&self) -> Vec<Arc<str>> {
+        if self.trusts_record {
+            return Vec::new();
+        }
+        let lists = self.real.winners.iter().zip(&self.target.hunt().winners);
+        let places = lists.flat_map(|(real, wanted)| real.iter().zip(wanted));
+        let misplaced = places.filter(|(real, wanted)| real != wanted);
+        let mut players: BTreeSet<_> = self.differences.pending.keys().collect();
+        players.extend(misplaced.map(|(_, wanted)| wanted));
+        players.into_iter().cloned().collect()
+    }
+
+    /// Returns the number of real solves that the target lacks.
+    #[must_use]
+    pub fn lost_solve_count(&self) -> u64 {
+        let pending = self.differences.pending.values();
+        pending
+            .map(|difference| difference.lost_solves.len() as u64)
+            .sum()
+    }
+
+    pub(super) fn may_correct(&self, id: &str) -> bool {
+        let hunts = [&self.real, self.own.hunt(), self.target.hunt()];
+        !self.trusts_record
+            || self.survey.is_redefined
+            || self.differences.affected.contains(id)
+            || is_altered(id, hunts, &self.changed, self.point.time_ms)
+    }
+
+    /// Forgets the answers of newly erased players. Returns `false` if the target rests on one.
+    fn follow_erasures(&mut self, erased: &ErasedPlayers) -> bool {
+        if erased.offsets.len() == self.erasures {
+            return true;
+        }
+        self.erasures = erased.offsets.len();
+        for outcome in &mut self.outcomes.listed {
+            if erased.contains(&outcome.player) {
+                outcome.answer.clear();
+            }
+        }
+        !self.with_new_solves.iter().any(|id| erased.contains(id))
     }
 
     /// Returns the position of an event after the latest point.

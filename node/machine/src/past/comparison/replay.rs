@@ -7,7 +7,7 @@ use crate::hunt::Position;
 use crate::past::outcomes::Verdict;
 use crate::past::redefinition::Redefinition;
 use crate::past::{Archive, Change, Past, Visitor};
-use crate::{DecodeError, EventType, Hunt, RejectReason};
+use crate::{DecodeError, EventType, Hunt, KindRef, RejectReason};
 
 /// How far a replay has come.
 #[derive(Debug, Default)]
@@ -56,7 +56,13 @@ impl<A: Archive> Visitor<A> for Comparison {
             return Ok(ControlFlow::Continue(()));
         }
         self.replayed.judged_in_entry += 1;
-        self.follow_record(change, past.position(change))?;
+        let recorded = past.position(change);
+        self.follow_record(change, recorded)?;
+        if let (false, KindRef::Ruling(ruling)) = (recorded.is_amendable, change.event.kind) {
+            self.trusts_record |= ruling.decode()?.of_amendment;
+        }
+        // A replay gives places in the log to the solves from before feature level 6, which have none.
+        self.trusts_record |= !recorded.tracks_changes;
         if let Some(stale) = &mut self.stale
             && !stale.contains(change.event.player)
         {
@@ -64,7 +70,7 @@ impl<A: Archive> Visitor<A> for Comparison {
         }
 
         // Rejected events share the offset of the next accepted one, so they are also numbered.
-        let mut at = past.position(change);
+        let mut at = recorded;
         at.tracks_changes = true;
         if change.rejected.is_some() {
             let earlier = self
@@ -118,6 +124,10 @@ impl<A: Archive> Visitor<A> for Comparison {
             before == Some(Verdict::Solved) && !self.tightened.contains(clue)
         });
         self.solves_kept += u64::from(is_kept && !was_kept);
+        let is_new_solve = after == Some(Verdict::Solved) && before != after;
+        if is_new_solve && !past.hunt.erased.contains(event.player) {
+            self.with_new_solves.insert(event.player.into());
+        }
         self.unmeasured += 1;
         if let (true, Some(hunt)) = (
             self.unmeasured >= target.folded.changes_per_checkpoint(),

@@ -205,7 +205,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
         if revoked_credits(&play(&mut twin, &judged)) != revoked_credits(&judged) {
             return;
         }
-        assert_eq!(state(&game), state(&twin));
+        assert_eq!(state(&game), state(&twin), "I36: it differs from its twin");
         assert!(is_nothing(&what_if(&game.replica, HUNT, &wanted, &[])));
     }
 }

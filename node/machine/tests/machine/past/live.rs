@@ -1,7 +1,9 @@
 //! Amendments in several batches, with play between them, from one replay.
 
 use huntlog_machine::past::{Comparison, PastError, Question};
-use huntlog_machine::{EventOutcome, HuntDefinition, LATEST_LEVEL, Limits, RulingKind};
+use huntlog_machine::{
+    EventOutcome, HuntDefinition, LATEST_LEVEL, Limits, RulingKind, answer_hash,
+};
 use proptest::prelude::*;
 
 use super::Shelf;
@@ -70,10 +72,16 @@ pub(super) fn amend_live(
                 .iter()
                 .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
         );
+        comparison.note_appended(&next.events);
         if next.event_count == next.events.len() as u64 {
+            // The leader would correct a difference that it finds now, but there must be none.
+            comparison.compare_all_again();
+            if comparison.needs_replay() && advance(game, &mut comparison).is_some() {
+                assert_eq!(comparison.differing_players(), []);
+                assert_eq!(comparison.next_events(size).events, []);
+            }
             return Ended::Complete(Box::new(comparison));
         }
-        comparison.note_appended(&next.events);
         assert!(
             advance(game, &mut comparison).is_some() || started_ms != game.hunt().started_ms(),
             "its own batch has caused a replay"
@@ -169,25 +177,51 @@ fn an_abandoned_comparison_goes_on_within_its_entry() {
 }
 
 #[test]
-fn another_organisers_change_or_an_erasure_outdates_a_comparison() {
+fn another_organisers_change_outdates_a_comparison() {
+    let mut game = guessed(1);
+    let mut comparison = begin(&game, &game.hunt().definition());
+    advance(&game, &mut comparison).unwrap();
     let (points, max_attempts) = (Some(1), None);
-    for event in [
-        ruling(
-            "",
-            "b",
-            RulingKind::ClueChanged {
-                points,
-                max_attempts,
-            },
-        ),
-        ruling("p", "", RulingKind::PlayerErased),
-    ] {
+    let changed = RulingKind::ClueChanged {
+        points,
+        max_attempts,
+    };
+    game.append(0, vec![ruling("", "b", changed)]);
+    assert_eq!(advance(&game, &mut comparison), None);
+}
+
+#[test]
+fn an_erasure_outdates_a_comparison_only_if_the_player_gains_a_solve() {
+    for (answer, is_outdated) in [("x", true), ("unsent", false)] {
         let mut game = guessed(1);
-        let mut comparison = begin(&game, &game.hunt().definition());
+        let mut changed = game.hunt().definition();
+        changed.clues[1].answer_hashes = vec![answer_hash(b"salt", answer)];
+        // This takes the solve of `p` away, and so lists an answer.
+        game.append(0, vec![attempt(HUNT, "p", "b", "b")]);
+        let mut comparison = begin(&game, &changed);
         advance(&game, &mut comparison).unwrap();
-        game.append(0, vec![event]);
-        assert_eq!(advance(&game, &mut comparison), None);
+        assert_ne!(comparison.what_if().outcomes[0].answer, "");
+        game.append(0, vec![ruling("p", "", RulingKind::PlayerErased)]);
+        assert_eq!(advance(&game, &mut comparison).is_none(), is_outdated);
+        assert_eq!(comparison.what_if().outcomes[0].answer, "");
     }
+}
+
+#[test]
+fn a_comparison_names_the_players_who_differ_and_counts_their_lost_solves() {
+    let mut game = guessed(0);
+    game.append(
+        0,
+        vec![attempt(HUNT, "q", "a", "a"), attempt(HUNT, "q", "b", "b")],
+    );
+    game.append(0, vec![attempt(HUNT, "p", "a", "x")]);
+    let mut changed = game.hunt().definition();
+    changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "x")];
+    let mut comparison = begin(&game, &changed);
+    advance(&game, &mut comparison).unwrap();
+    assert_eq!(comparison.differing_players(), ["p".into(), "q".into()]);
+    // The solve of `p` only moves.
+    assert_eq!(comparison.lost_solve_count(), 2);
 }
 
 #[test]

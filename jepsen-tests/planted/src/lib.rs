@@ -281,6 +281,9 @@ bugs! {
     RetentionTrustsClock "retention-trusts-clock" => "I50",
     /// The client reports the last refusal of a write, although an earlier attempt has an unknown outcome.
     CallForgetsUnknown "call-forgets-unknown" => "I10",
+    /// An amendment corrects only the players whom its change alters, and so keeps a claim of a place
+    /// that an earlier batch has freed.
+    PlayBetweenBatchesKept "play-between-batches-kept" => "I36",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

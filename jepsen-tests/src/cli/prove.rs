@@ -36,7 +36,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads, filters, lost disks or unary appends for these.
+        // No simulated world has enough moves, threads, filters, lost disks, unary appends or
+        // batches of amendments for these.
         // The part `bugs` proves them with tests.
         let is_simulated = |bug: &KnownBug| {
             !matches!(
@@ -46,6 +47,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                     | KnownBug::WakeUpMissed
                     | KnownBug::FormerPeersIgnored
                     | KnownBug::RefusalHidesUnknown
+                    | KnownBug::PlayBetweenBatchesKept
             )
         };
         bugs.extend(KnownBug::all().filter(is_simulated));

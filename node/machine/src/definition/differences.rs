@@ -9,7 +9,8 @@ use super::{Clue, HuntDefinition, Treasure};
 impl HuntDefinition {
     /// Returns the paths of the keys that `new` changes, such as `clues[crane].points`.
     #[rustfmt::skip]
-    pub(crate) fn differences(&self, new: &Self) -> Vec<String> {
+    #[must_use]
+    pub fn differences(&self, new: &Self) -> Vec<String> {
         let Self {
             title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at,
             time_per_solve_ms, allow_negative_points,

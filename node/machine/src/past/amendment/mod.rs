@@ -126,10 +126,12 @@ impl<'a> Trial<'a> {
         // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
         let has_treasures =
             self.is_redefined || real.definition().treasures == question.definition.treasures;
-        self.each(self.differences(), |trial, difference| {
-            trial.take_away(difference, has_treasures)
-        });
+        self.each(self.differences(), Self::revoke_solves);
         self.postpone_solves();
+        // Treasures are taken last and given first, so that a place is seldom free between two batches.
+        if has_treasures {
+            self.each(self.differences(), Self::take_treasures);
+        }
         if self.is_redefined && !self.redefine() && !self.is_full() {
             let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
             (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
@@ -208,13 +210,16 @@ impl<'a> Trial<'a> {
         self.has_definition()
     }
 
-    fn take_away(&mut self, difference: &Difference, has_treasures: bool) {
-        let id = &difference.wanted.id;
-        for treasure in difference.lost_treasures.iter().filter(|_| has_treasures) {
-            self.rule(id, treasure, None, RulingKind::TreasureCorrected(None));
-        }
+    fn revoke_solves(&mut self, difference: &Difference) {
         for clue in &difference.lost_solves {
-            self.rule(id, clue, None, RulingKind::ClueRevoked);
+            self.rule(&difference.wanted.id, clue, None, RulingKind::ClueRevoked);
+        }
+    }
+
+    fn take_treasures(&mut self, difference: &Difference) {
+        for treasure in &difference.lost_treasures {
+            let taken = RulingKind::TreasureCorrected(None);
+            self.rule(&difference.wanted.id, treasure, None, taken);
         }
     }
 

@@ -7,13 +7,14 @@
 //! nobody pays for a hint that was refused. Play before a replacement of the definition never counts,
 //! and neither does play that was rejected between an end and a reopening.
 //!
-//! The second fold is the target. Every player who differs from it is corrected, whatever the cause:
+//! The second fold is the target. Every player who differs from it is corrected. The cause can be
 //! the change itself, an amendment that has stopped halfway, or play between two batches (I36).
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
 //! they cost no solve: the player could not know of them.
 
+mod record;
 mod replay;
 
 use std::collections::BTreeSet;
@@ -34,6 +35,7 @@ use crate::{
     DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState,
     LEVEL_AMENDMENTS, LEVEL_RANKS, Limits, Ruling, Timestamp,
 };
+use record::Evidence;
 use replay::Replayed;
 
 /// The share of the progress that stands for comparing the players, after the replay.
@@ -54,9 +56,10 @@ pub struct Comparison {
     erasures: usize,
     /// The players who gain a solve by the change. Their erasure can take the answer away.
     with_new_solves: BTreeSet<Arc<str>>,
-    /// Whether the hunt may rightly differ from every replay. Below feature level 11, an amendment
-    /// corrects players without changing the definition. Only the players whom the change alters are
-    /// then corrected, so that no amendment takes back an unrelated one.
+    /// `None` once the first replay has ended.
+    evidence: Option<Evidence>,
+    /// Whether the hunt [may rightly differ](record) from a replay. Only the players whom the change
+    /// alters are then corrected.
     trusts_record: bool,
 
     worlds: Worlds,
@@ -141,6 +144,7 @@ impl<A: Archive> Past<A> {
             definition_changes: survey.definition_changes,
             erasures: self.hunt.erased.offsets.len(),
             with_new_solves: BTreeSet::new(),
+            evidence: Some(Evidence::default()),
             trusts_record: question.level < LEVEL_AMENDMENTS || planted!(PlayBetweenBatchesKept),
             worlds,
             recorded: survey.redefined_offset.map(|_| Folded::default()),
@@ -207,6 +211,8 @@ impl<A: Archive> Past<A> {
     }
 
     fn compare_players(&mut self, comparison: &mut Comparison) -> Result<(), PastError<A::Error>> {
+        let evidence = comparison.evidence.take();
+        comparison.trusts_record |= evidence.is_some_and(|evidence| evidence.is_found());
         let end = comparison.end();
         let Worlds { own, target } = &mut comparison.worlds;
         let [Some(own), Some(target)] = [own, target].map(|world| world.at_end(end, &self.limits))

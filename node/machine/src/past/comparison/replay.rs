@@ -6,6 +6,7 @@ use super::{Comparison, PLAYERS_PPM, Worlds};
 use crate::hunt::Position;
 use crate::past::outcomes::Verdict;
 use crate::past::redefinition::Redefinition;
+use crate::past::world::has_solved;
 use crate::past::{Archive, Change, Past, Visitor};
 use crate::{DecodeError, EventType, Hunt, KindRef, RejectReason};
 
@@ -58,11 +59,9 @@ impl<A: Archive> Visitor<A> for Comparison {
         self.replayed.judged_in_entry += 1;
         let recorded = past.position(change);
         self.follow_record(change, recorded)?;
-        if let (false, KindRef::Ruling(ruling)) = (recorded.is_amendable, change.event.kind) {
-            self.trusts_record |= ruling.decode()?.of_amendment;
+        if let (Some(evidence), None) = (&mut self.evidence, change.rejected) {
+            evidence.see(&change.event, recorded)?;
         }
-        // A replay gives places in the log to the solves from before feature level 6, which have none.
-        self.trusts_record |= !recorded.tracks_changes;
         if let Some(stale) = &mut self.stale
             && !stale.contains(change.event.player)
         {
@@ -115,15 +114,26 @@ impl<A: Archive> Visitor<A> for Comparison {
         let gave_solve = !self.survey.moves.contains(&change.offset);
         let mut before = own.judge(change, gave_solve, at, limits)?;
         let mut after = target.judge(change, gave_solve, at, limits)?;
-        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
+        let is_real_solve = |clue: &str| {
             let solve = (self.real.players.get(event.player))
                 .and_then(|player| player.position(self.real.rules.clue(clue)?));
             solve.is_some_and(|solve| solve.order() == at.order())
-        });
+        };
+        let was_kept = own.keep_solve(event, &mut before, at, limits, is_real_solve);
         let is_kept = target.keep_solve(event, &mut after, at, limits, |clue| {
             before == Some(Verdict::Solved) && !self.tightened.contains(clue)
         });
         self.solves_kept += u64::from(is_kept && !was_kept);
+        if let (Some(evidence), KindRef::ClueAttempted { clue, .. }) =
+            (&mut self.evidence, event.kind)
+            && change.rejected.is_none()
+            && is_real_solve(clue)
+            && [&own, &target]
+                .iter()
+                .all(|world| has_solved(world.folded.hunt(), event.player, clue) == Some(false))
+        {
+            evidence.see_missing_solve(event.player, clue);
+        }
         let is_new_solve = after == Some(Verdict::Solved) && before != after;
         if is_new_solve && !past.hunt.erased.contains(event.player) {
             self.with_new_solves.insert(event.player.into());

@@ -198,7 +198,8 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
         if keeps_solves {
             return;
         }
-        if !matches!(ended, Ended::Complete(_)) {
+        // A change that needs no replay, such as of a title, repairs nothing.
+        if !matches!(ended, Ended::Complete(comparison) if comparison.needs_replay()) {
             continue;
         }
         let mut twin = Game::new(LATEST_LEVEL, wanted.clone());

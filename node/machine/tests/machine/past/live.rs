@@ -2,7 +2,7 @@
 
 use huntlog_machine::past::{Comparison, PastError, Question};
 use huntlog_machine::{
-    EventOutcome, HuntDefinition, LATEST_LEVEL, Limits, RulingKind, answer_hash,
+    Event, EventOutcome, EventType, HuntDefinition, LATEST_LEVEL, Limits, RulingKind, answer_hash,
 };
 use proptest::prelude::*;
 
@@ -12,7 +12,7 @@ use super::effects::{any_rounds, started};
 use super::plays::{Game, HUNT, any_play, definition, ruling, seconds};
 use super::twins::{any_change, append, apply, entries_with, play, state};
 use super::what_if::{amend, is_nothing, keeps_solves, what_if};
-use crate::support::{attempt, clue, create};
+use crate::support::{attempt, claim, clue, create};
 
 fn question(definition: &HuntDefinition) -> Question {
     Question {
@@ -275,4 +275,28 @@ fn titles_a_later_end_and_more_players_need_no_history() {
     assert_eq!(past.changes_read(), 0);
     game.append(0, what_if.amendment.events);
     assert_eq!(game.hunt().definition(), changed);
+}
+
+#[test]
+fn a_treasure_is_given_right_after_it_is_taken() {
+    let mut first = definition();
+    first.treasures[0].limit = 1;
+    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    for (player, answer) in [("p", "x"), ("q", "x"), ("s", "a")] {
+        let events = vec![
+            attempt(HUNT, player, "a", answer),
+            claim(HUNT, player, "gold"),
+        ];
+        game.append(5_000, events);
+    }
+    first.clues[0].answer_hashes.pop();
+    let events = what_if(&game.replica, HUNT, &first, &[]).amendment.events;
+    let is_of_treasure = |event: &Event| event.kind.event_type() == EventType::TreasureCorrected;
+    assert!(
+        events
+            .windows(2)
+            .any(|pair| pair.iter().all(is_of_treasure)),
+        "{events:?}"
+    );
 }

@@ -1,14 +1,16 @@
 //! Taking back an amendment, or a credit.
 
 use huntlog_machine::past::Setting;
-use huntlog_machine::{Event, HuntDefinition, LATEST_LEVEL, RulingKind, answer_hash};
+use huntlog_machine::{
+    Event, EventKind, HuntDefinition, LATEST_LEVEL, Ruling, RulingKind, answer_hash,
+};
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::plays::{CLUES, Game, HUNT, PLAYERS, definition, ruling, seconds};
 use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
 use super::what_if::{amend, answer, is_nothing, points_of, what_if};
-use crate::support::attempt;
+use crate::support::{attempt, event};
 
 fn replaced(clue: &str, old: &str, new: &str) -> Event {
     let [remove, add] = [old, new].map(|text| vec![answer_hash(b"salt", text)]);
@@ -178,4 +180,47 @@ fn a_revocation_after_the_amendment_stays() {
         amend(&mut game, &changed, &[]);
         assert_eq!(points_of(&game, "p"), 0, "{attempt_offset:?}");
     }
+}
+
+#[test]
+fn an_unrelated_amendment_keeps_the_solves_before_a_definition_by_hand() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    let mut changed = definition();
+    changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "new")];
+    let by_hand = Ruling {
+        of_amendment: true,
+        ..Ruling::new(
+            "",
+            RulingKind::DefinitionAmended {
+                definition: Box::new(changed.clone()),
+                started_ms: None,
+            },
+        )
+    };
+    let events = [
+        attempt(HUNT, "p", "a", "a"),
+        event(HUNT, "", EventKind::Ruling(Box::new(by_hand))),
+        attempt(HUNT, "p", "b", "b"),
+    ];
+    game.append(5_000, events.into());
+    changed.clues[2].points += 1;
+    amend(&mut game, &changed, &[]);
+    assert_eq!(points_of(&game, "p"), 20);
+}
+
+#[test]
+fn an_unrelated_amendment_keeps_what_a_kept_and_revoked_solve_has_unlocked() {
+    let mut first = definition();
+    first.clues[1].max_attempts = 1;
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    let attempts = [("a", "x"), ("b", "no"), ("a", "a"), ("b", "b")];
+    let attempts = attempts.map(|(clue, answer)| attempt(HUNT, "p", clue, answer));
+    game.append(5_000, attempts.into());
+    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
+    amend(&mut game, &first, &[]);
+    let revoked = ruling("p", "b", RulingKind::ClueRevoked);
+    game.append(0, vec![attempt(HUNT, "p", "e", "e"), revoked]);
+    first.clues[2].points += 1;
+    amend(&mut game, &first, &[]);
+    assert_eq!(points_of(&game, "p"), 20);
 }

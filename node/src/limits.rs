@@ -821,6 +821,10 @@ pub(crate) const KEPT_WHAT_IF_LIFETIME: Duration = Duration::from_mins(10);
 pub(crate) const AMENDMENT_BATCH_EVENTS: usize = 1_024;
 /// The longest time for which appends are held while an amendment's next batch is computed.
 pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(1);
+/// The batches in a row that may outlast the hold and then conflict, before an amendment fails.
+pub(crate) const AMENDMENT_EXPIRED_HOLDS_MAX: u32 = 3;
+/// The most players whom an error names because they differ from an amendment's what-if.
+pub(crate) const AMENDMENT_PLAYERS_NAMED_MAX: usize = 10;
 /// The number of changes after which a history sends its frames so far, and frees its turn.
 pub(crate) const HISTORY_CHANGES_PER_TURN: u64 = 100_000;
 /// Maximum number of histories of scoreboards under way. Each holds a folded hunt.

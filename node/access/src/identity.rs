@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use huntlog_ids::{ID_BYTES_MAX, composed};
 use serde::Deserialize;
 
-use crate::methods::{Permission, Role, Rule, Scopes};
+use crate::methods::{AMEND, Permission, Role, Rule, Scopes};
 
 /// The name of callers that use neither TLS nor a token, where a node admits them. They have
 /// every right, unless the access file has an identity of this name.
@@ -205,6 +205,20 @@ impl Identity {
             answers: true,
             ..Self::default()
         }
+    }
+
+    /// Decides whether the identity may call the method `path`, which has this `rule`, at all.
+    pub fn decide_call(&self, path: &str, rule: Rule) -> Result<Allowed, Forbidden> {
+        let allowed = self.decide(rule, Subject::Method)?;
+        // An amendment is a what-if, and an append of corrections.
+        if path == AMEND {
+            self.decide(
+                Rule(Permission::ReadAnswers, Scopes::Hunts),
+                Subject::Method,
+            )?;
+            self.decide(rule, Subject::OrganiserEvent)?;
+        }
+        Ok(allowed)
     }
 
     /// Decides on one part of a request to a method with this `rule`. Nodes enforce the decision,

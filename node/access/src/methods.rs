@@ -7,6 +7,9 @@ use Permission::{
 };
 use Scopes::{Both, Hunts, Neither, OnlyUnlimited, Sessions};
 
+/// The one method that needs more than its rule: see [`crate::Identity::decide_call`].
+pub(crate) const AMEND: &str = "huntlog.v1.AmendmentService/Amend";
+
 /// Every gRPC method that a node serves, sorted. A method that is missing here is refused.
 #[rustfmt::skip]
 pub const METHODS: &[(&str, Rule)] = &[
@@ -51,7 +54,7 @@ pub const METHODS: &[(&str, Rule)] = &[
     ("huntlog.v1.AdminService/TakeSnapshot", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/TransferLeader", Rule(Operate, Neither)),
     ("huntlog.v1.AdminService/WatchCluster", Rule(Connect, Neither)),
-    ("huntlog.v1.AmendmentService/Amend", Rule(Produce, Both)),
+    (AMEND, Rule(Produce, Both)),
     ("huntlog.v1.DebugService/DescribeHost", Rule(Operate, Neither)),
     ("huntlog.v1.DebugService/GetDiagnostics", Rule(Operate, Neither)),
     ("huntlog.v1.DebugService/ListAuditLines", Rule(Operate, OnlyUnlimited)),

@@ -3,6 +3,7 @@
 //! The leader replays the hunt once, in the background. For each batch it then catches up with the new
 //! events, holds the partition's appends, catches up with the last few, and proposes the batch first.
 //! The hold only avoids conflicts. Safety rests on the state revision that each batch expects (I36).
+//! After the last batch, the leader compares the whole hunt with the replay's target.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::append::{batch_to_propose, committed};
+use super::append::{command_of, committed};
 use super::event_service::open_session_here;
 use super::past::{Question, await_records, compare, now, question_of};
 use crate::errors::{ApiError, Operation, Resource, after_unknown_attempt};
@@ -56,10 +57,21 @@ enum Ending {
 enum Appended {
     /// No event is left.
     All,
-    /// Events are left, and the next turn follows after a pause.
-    GoOn {
-        pause: Duration,
+    /// Events are left. Other appends have waited so long.
+    Part {
+        held_for: Duration,
     },
+    /// Another event has come first.
+    Conflict {
+        has_hold_expired: bool,
+    },
+    Outdated,
+}
+
+enum Next {
+    Batch(past::Amendment, EncodedCommand),
+    /// Play has done what was left.
+    Nothing,
     Outdated,
 }
 
@@ -81,6 +93,16 @@ impl Amendment {
             ended = self.preview_and_append() => ended,
             gone = self.context.until_gone(&self.partition) => Err(gone),
         };
+        if self.has_proposed.load(Relaxed) && !matches!(ended, Ok(Ending::Complete)) {
+            tracing::warn!(
+                hunt = self.what_if.hunt,
+                cause = ended
+                    .as_ref()
+                    .err()
+                    .map_or("the hunt has changed".to_owned(), ToString::to_string),
+                "an amendment is abandoned, and may be half applied; unless its caller completes it, run `huntctl hunt amend` for this hunt"
+            );
+        }
         if let Err(error) = ended {
             let _ = self.reports.send(Err(self.status_of(error)));
         }
@@ -111,7 +133,7 @@ impl Amendment {
         }
     }
 
-    async fn preview_and_append(self: &Arc<Self>) -> Result<(), ApiError> {
+    async fn preview_and_append(self: &Arc<Self>) -> Result<Ending, ApiError> {
         let first = async {
             let turn = self
                 .partition
@@ -125,21 +147,26 @@ impl Amendment {
         };
         let (_turn, (mut confirmed, mut what_if)) = tokio::select! {
             biased;
-            () = self.reports.closed() => return Ok(()),
+            () = self.reports.closed() => return Ok(Ending::Outdated),
             previewed = first => previewed?,
         };
-        let mut complete = false;
+        let mut ending = Ending::Outdated;
         for _ in 0..REPLAYS_MAX {
             let Some(comparison) = confirmed else { break };
-            complete = self.append_all(comparison, &what_if).await? == Ending::Complete;
-            if complete {
+            ending = self.append_all(comparison, &what_if).await?;
+            if ending == Ending::Complete {
                 break;
             }
-            (confirmed, what_if) = self.preview().await?;
+            let (next, latest) = self.preview().await?;
+            if is_nothing_left(&latest) {
+                ending = Ending::Complete;
+                break;
+            }
+            (confirmed, what_if) = (next, latest);
         }
-        complete |= what_if.event_count == 0 && what_if.refusals.is_empty();
+        let complete = ending == Ending::Complete || is_nothing_left(&what_if);
         self.report(|report| (report.what_if, report.complete) = (Some(what_if), complete));
-        Ok(())
+        Ok(ending)
     }
 
     fn needs_replay(&self) -> bool {
@@ -171,15 +198,18 @@ impl Amendment {
             let is_confirmed =
                 *given == needed || !given.is_empty() && what_if.changed_keys.is_empty();
             this.report(|report| report.confirmation = needed);
-            if what_if.event_count > 0 && is_confirmed {
-                return Ok((
-                    Some(Arc::new(Mutex::new(DropAside::new(comparison)))),
-                    what_if,
-                ));
+            let Some(comparison) = comparison else {
+                return Ok((None, what_if));
+            };
+            if is_nothing_left(&what_if) {
+                check_none_differ(&comparison)?;
             }
-            this.partition
-                .folds()
-                .keep_what_if(&this.what_if.hunt, comparison, &runtime);
+            if what_if.event_count > 0 && is_confirmed {
+                let shared = Arc::new(Mutex::new(DropAside::new(comparison)));
+                return Ok((Some(shared), what_if));
+            }
+            let folds = this.partition.folds();
+            folds.keep_what_if(&this.what_if.hunt, comparison, &runtime);
             Ok((None, what_if))
         }));
         loop {
@@ -200,6 +230,19 @@ impl Amendment {
         } else {
             limits::AMENDMENT_BATCH_EVENTS
         }
+    }
+
+    /// Counts a definition that hashes answers in another way as in flight, until the result is dropped.
+    fn announce_definition(&self, comparison: &Shared) -> Option<Arc<()>> {
+        let wanted = comparison.lock().question().definition.clone();
+        let view = self.partition.replica().machine().view().clone();
+        let hunt = find_hunt(&view, &self.what_if.hunt)?;
+        let is_rehashed = wanted.clues.iter().any(|clue| {
+            let hashing = (clue.answer_rule(wanted.answer_rule), &clue.answer_salt[..]);
+            hunt.answer_hashing(&clue.id)
+                .is_some_and(|old| old != hashing)
+        });
+        is_rehashed.then(|| self.partition.definitions_in_flight.lock().clone())
     }
 
     /// Opens the caller's session, and returns its next batch, which is still empty.
@@ -227,19 +270,57 @@ impl Amendment {
         comparison: Shared,
         what_if: &v1::WhatIfResponse,
     ) -> Result<Ending, ApiError> {
+        // A batch overtakes the queue. The session's opening does not, so it follows all plain answers.
+        let _definition = self.announce_definition(&comparison);
         let (mut batch, size) = (self.first_batch().await?, self.batch_size(what_if));
-        let end = batch.sequence + 2 * what_if.event_count / size as u64 + EXTRA_BATCHES;
-        while batch.sequence < end {
+        let batches_max = 2 * what_if.event_count / size as u64 + EXTRA_BATCHES;
+        let mut expired_holds = 0;
+        for _ in 0..batches_max {
             if !self.catch_up(&comparison, CATCH_UPS_MAX).await? {
                 return Ok(Ending::Outdated);
             }
             match self.append_one_batch(&comparison, &mut batch, size).await? {
-                Appended::All => return Ok(Ending::Complete),
+                Appended::All => {
+                    if let Some(ending) = self.check_result(&comparison).await? {
+                        return Ok(ending);
+                    }
+                }
+                Appended::Part { held_for } => {
+                    expired_holds = 0;
+                    // The appends that have waited get as much time as they have lost.
+                    sleep(held_for).await;
+                }
+                Appended::Conflict { has_hold_expired } => {
+                    expired_holds += u32::from(has_hold_expired);
+                    if expired_holds == limits::AMENDMENT_EXPIRED_HOLDS_MAX {
+                        return Err(ApiError::AmendmentTooSlow);
+                    }
+                }
                 Appended::Outdated => return Ok(Ending::Outdated),
-                Appended::GoOn { pause } => sleep(pause).await,
             }
         }
         Ok(Ending::Outdated)
+    }
+
+    /// Compares every player with the target, outside the hold. Returns `None` if more events can
+    /// correct a difference.
+    async fn check_result(&self, comparison: &Shared) -> Result<Option<Ending>, ApiError> {
+        if !comparison.lock().needs_replay() {
+            return Ok(Some(Ending::Complete));
+        }
+        comparison.lock().compare_all_again();
+        if !self.catch_up(comparison, 1).await? {
+            return Ok(Some(Ending::Outdated));
+        }
+        let comparison = comparison.clone();
+        let checking = spawn_blocking(move || {
+            let comparison = comparison.lock();
+            if comparison.next_events(1).event_count > 0 {
+                return Ok(None);
+            }
+            check_none_differ(&comparison).map(|()| Some(Ending::Complete))
+        });
+        checking.await.map_err(|_| ApiError::Dropped)?
     }
 
     /// Holds the partition's appends, computes the next events, and proposes them first.
@@ -264,21 +345,20 @@ impl Amendment {
                 computing.await
             }
         };
-        if let Err(ApiError::Quota { retry_after, .. }) = next {
-            return Ok(Appended::GoOn { pause: retry_after });
-        }
-        let Some((amendment, command)) = next? else {
-            return Ok(Appended::Outdated);
+        let (amendment, command) = match next? {
+            Next::Batch(amendment, command) => (amendment, command),
+            Next::Nothing => return Ok(Appended::All),
+            Next::Outdated => return Ok(Appended::Outdated),
         };
+        let has_hold_expired = held.is_none();
         self.has_proposed.store(true, Relaxed);
         let response = match held {
             Some(held) => held.submit_first(command)?,
             None => self.partition.submit(command)?,
         };
-        // The appends that have waited get as much time as they have lost.
-        let pause = held_since.elapsed();
+        let held_for = held_since.elapsed();
         let metrics = &self.partition.metrics().amendment;
-        metrics.hold_seconds.observe(pause);
+        metrics.hold_seconds.observe(held_for);
 
         batch.sequence += 1;
         match committed(response, &self.step()).await?.result {
@@ -290,15 +370,18 @@ impl Amendment {
                 self.report(|report| {
                     (report.progress_ppm, report.appended) = (1_000_000, report.appended + accepted)
                 });
+                if accepted < amendment.events.len() as u64 {
+                    return Ok(Appended::Outdated);
+                }
+                comparison.lock().note_appended(&amendment.events);
                 if accepted == amendment.event_count {
                     return Ok(Appended::All);
                 }
-                comparison.lock().note_appended(&amendment.events);
-                Ok(Appended::GoOn { pause })
+                Ok(Appended::Part { held_for })
             }
             // The clock's events pass the hold.
             CommandResult::Batch(BatchResult::Refused(Refusal::RevisionMismatch { .. })) => {
-                Ok(Appended::GoOn { pause })
+                Ok(Appended::Conflict { has_hold_expired })
             }
             CommandResult::Batch(BatchResult::Refused(refusal)) => Err(refusal.into()),
             _ => Ok(Appended::Outdated),
@@ -344,15 +427,15 @@ impl Amendment {
         Ok(true)
     }
 
-    /// Fills `batch` with the next events. Returns `None` if the caller has to ask for a new what-if.
+    /// Fills `batch` with the next events.
     async fn next_batch(
         self: &Arc<Self>,
         comparison: &Shared,
         batch: v1::Batch,
         size: usize,
-    ) -> Result<Option<(past::Amendment, EncodedCommand)>, ApiError> {
+    ) -> Result<Next, ApiError> {
         if !self.catch_up(comparison, 1).await? {
-            return Ok(None);
+            return Ok(Next::Outdated);
         }
         let (this, comparison) = (self.clone(), comparison.clone());
         let computing =
@@ -365,21 +448,52 @@ impl Amendment {
         &self,
         mut amendment: past::Amendment,
         mut batch: v1::Batch,
-    ) -> Result<Option<(past::Amendment, EncodedCommand)>, ApiError> {
-        batch.events = corrections_to_proto(&amendment.events, &self.request.reason);
+    ) -> Result<Next, ApiError> {
+        if amendment.event_count == 0 && amendment.refusals.is_empty() {
+            return Ok(Next::Nothing);
+        }
+        let view = self.partition.replica().machine().view().clone();
+        let hunt = find_hunt(&view, &self.what_if.hunt);
+        // Nobody could read an erased player's reason, and it would call for another compaction.
+        batch.events = corrections_to_proto(&amendment.events, |player| {
+            let is_erased = hunt.is_some_and(|hunt| hunt.is_erased(player));
+            if is_erased { "" } else { &self.request.reason }
+        });
         amendment.events.truncate(batch.events.len());
         if batch.events.is_empty() {
-            return Ok(None);
+            return Ok(Next::Outdated);
         }
         batch.expected_revisions.push(v1::ExpectedRevision {
             hunt: batch.events[0].hunt.clone(),
             expected: Some(Expected::StateExactly(amendment.state_revision)),
         });
-        let (caller, bytes) = (&self.call.caller, batch.encoded_len());
-        caller.admit_batch(&batch)?;
-        let named = batch_to_propose(&self.context, &self.partition, caller, batch, bytes)?;
-        self.partition.check_level(named.command.level())?;
-        Ok(Some((amendment, named.command)))
+        // The audit log has room for the first events only, and the change itself comes last.
+        let (caller, mut audited) = (&self.call.caller, batch.clone());
+        audited.events.sort_by_key(|event| !event.player.is_empty());
+        caller.admit_batch(&audited)?;
+        // Waiting for the quota would keep the hunt half amended, and other organisers from their turn.
+        let partitions = self.context.partitions();
+        match caller.charge_write(partitions, batch.events.len(), batch.encoded_len()) {
+            Ok(()) | Err(ApiError::Quota { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        let command = command_of(&self.partition, caller, batch)?.command;
+        self.partition.check_level(command.level())?;
+        Ok(Next::Batch(amendment, command))
+    }
+}
+
+fn is_nothing_left(what_if: &v1::WhatIfResponse) -> bool {
+    what_if.event_count == 0 && what_if.refusals.is_empty()
+}
+
+fn check_none_differ(comparison: &Comparison) -> Result<(), ApiError> {
+    let mut first = comparison.differing_players();
+    let count = first.len();
+    first.truncate(limits::AMENDMENT_PLAYERS_NAMED_MAX);
+    match count {
+        0 => Ok(()),
+        _ => Err(ApiError::AmendmentDiffers { count, first }),
     }
 }
 

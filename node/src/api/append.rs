@@ -122,7 +122,7 @@ pub(super) fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
-    mut batch: v1::Batch,
+    batch: v1::Batch,
     bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
     // Charge the quota first, so that a caller over its quota costs the leader little work.
@@ -131,6 +131,15 @@ pub(super) fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
+    command_of(partition, caller, batch)
+}
+
+/// Does the same as [`batch_to_propose`], without charging the quota.
+pub(super) fn command_of(
+    partition: &Partition,
+    caller: &Caller,
+    mut batch: v1::Batch,
+) -> Result<NamedCommand, ApiError> {
     let (identity, is_keyed) = (&caller.identity.name, !batch.idempotency_key.is_empty());
     // A keyed batch has no session, so that field carries a name derived from the caller and the key.
     if is_keyed {

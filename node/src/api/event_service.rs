@@ -14,6 +14,7 @@ use super::append::{
     route_append,
 };
 use super::append_stream::AppendStream;
+use super::definitions::DefinitionOrder;
 use super::forward_read::client;
 use super::reading::{start_read, start_subscribe};
 use crate::admission::PageStream;
@@ -284,8 +285,9 @@ async fn append_here(
     trace: Option<Box<AppendTrace>>,
 ) -> Result<v1::AppendResponse, ApiError> {
     let bytes = batch.encoded_len();
+    let order = DefinitionOrder::of(partition, &batch)?;
     let named = batch_to_propose(context, partition, &call.caller, batch, bytes)?;
-    let receiver = partition.submit_traced(named.command, trace)?;
+    let receiver = order.submitted(partition.submit_traced(named.command, trace)?);
     let committed = committed(receiver, call).await?;
     batch_response(
         context,

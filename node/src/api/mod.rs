@@ -10,6 +10,7 @@ mod amendment_service;
 mod append;
 mod append_stream;
 mod debug_service;
+mod definitions;
 mod event_service;
 mod forward_read;
 mod group_queries;

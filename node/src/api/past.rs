@@ -138,9 +138,11 @@ pub(super) async fn what_if(
     );
     let judge = move |past: &mut Past<LogArchive>| {
         let (comparison, response) = compare(past, &partition, present, &request, &runtime)?;
-        partition
-            .folds()
-            .keep_what_if(&request.hunt, comparison, &runtime);
+        if let Some(comparison) = comparison {
+            partition
+                .folds()
+                .keep_what_if(&request.hunt, comparison, &runtime);
+        }
         Ok(response)
     };
     question
@@ -156,7 +158,7 @@ pub(super) fn compare(
     present: v1::AsOf,
     request: &v1::WhatIfRequest,
     runtime: &Handle,
-) -> Result<(Comparison, v1::WhatIfResponse), ApiError> {
+) -> Result<(Option<Comparison>, v1::WhatIfResponse), ApiError> {
     let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
     let fold = past.fold_to(point)?;
@@ -172,7 +174,18 @@ pub(super) fn compare(
         // A new comparison is never outdated, so there are two rounds at most.
         let mut comparison = match kept.take() {
             Some(comparison) => comparison,
-            None => past.begin_comparison(end, fold.hunt(), &asked)?,
+            None => match past.begin_comparison(end, fold.hunt(), &asked) {
+                Err(PastError::NotKept { .. }) if is_made_already(request, &asked, fold.hunt()) => {
+                    let response = v1::WhatIfResponse {
+                        as_of: Some(as_of_fold(present, past, &fold, point, moment)),
+                        state_revision: fold.hunt().state_revision(),
+                        caveats: vec![UNCHECKED_CAVEAT.to_owned()],
+                        ..Default::default()
+                    };
+                    return Ok((None, response));
+                }
+                begun => begun?,
+            },
         };
         let is_current = past.advance_comparison(&mut comparison, end, fold.hunt());
         if let Err(error @ PastError::Abandoned) = is_current {
@@ -183,10 +196,24 @@ pub(super) fn compare(
         }
         if is_current? {
             let as_of = as_of_fold(present, past, &fold, point, moment);
-            let response = what_if_to_proto(comparison.what_if(), as_of);
-            return Ok((comparison, response));
+            let response = what_if_to_proto(&comparison, as_of);
+            return Ok((Some(comparison), response));
         }
     }
+}
+
+const UNCHECKED_CAVEAT: &str = "the hunt has this definition already; its standings were not checked, since this node no longer has its history";
+
+/// Returns whether a request asks for a change that the hunt has. One that asks for no change wants
+/// the standings checked.
+fn is_made_already(request: &v1::WhatIfRequest, asked: &past::Question, hunt: &Hunt) -> bool {
+    let no_change = v1::what_if_request::Change::Changes(v1::Changes::default());
+    request
+        .change
+        .as_ref()
+        .is_some_and(|change| *change != no_change)
+        && asked.named.is_empty()
+        && hunt.definition().differences(&asked.definition).is_empty()
 }
 
 pub(super) fn question_of(

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Permission, Rule, Scopes, Subject};
+use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Subject};
 use huntlog_machine::groups::Policy;
 use huntlog_proto::v1;
 use huntlog_raft::NodeId;
@@ -86,7 +86,7 @@ impl Caller {
         }
     }
 
-    /// Checks the part of the request that is in `field`, or the method itself.
+    /// Checks the part of the request that is in `field`.
     pub(crate) fn check(
         &self,
         subject: Subject<'_>,
@@ -107,12 +107,12 @@ impl Caller {
         hunts.try_for_each(|(at, hunt)| self.check_hunt(hunt, format_args!("filter.hunts[{at}]")))
     }
 
-    /// Checks that a producer may also ask for what-ifs, and append their events.
-    pub(crate) fn check_amendment(&self) -> Result<(), ApiError> {
-        let what_if = Rule(Permission::ReadAnswers, Scopes::Hunts);
-        let decided = self.identity.decide(what_if, Subject::Method);
-        decided.map_err(|lack| self.forbid(lack, None))?;
-        self.check(Subject::OrganiserEvent, None)
+    /// Checks that the caller may call the method at all.
+    pub(crate) fn check_method(&self) -> Result<(), ApiError> {
+        let decided = self
+            .identity
+            .decide_call(self.method.name(), self.method.rule());
+        decided.map(drop).map_err(|lack| self.forbid(lack, None))
     }
 
     /// Checks that a session to be opened is in scope.
@@ -157,13 +157,17 @@ impl Caller {
         if self.identity.lifecycle
             && let Some(events) = describe_organiser_events(&self.identity.name, batch)
         {
-            self.security.audit.note_append(&AuditLine {
-                event: "append",
-                arguments: Some(events),
-                ..self.audit_line()
-            });
+            self.note_append(events);
         }
         Ok(())
+    }
+
+    pub(crate) fn note_append(&self, arguments: String) {
+        self.security.audit.note_append(&AuditLine {
+            event: "append",
+            arguments: Some(arguments),
+            ..self.audit_line()
+        });
     }
 
     /// Audits that this node has taken a message from `node`, which is no member that it knows.

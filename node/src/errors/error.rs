@@ -123,6 +123,15 @@ pub(crate) enum ApiError {
         /// One past the last event.
         end: u64,
     },
+    #[error("after the amendment, {count} players differ from its what-if, such as {first:?}")]
+    AmendmentDiffers {
+        count: usize,
+        first: Vec<std::sync::Arc<str>>,
+    },
+    #[error(
+        "the amendment's batches take too long for a hunt that is being played; pause the hunt"
+    )]
+    AmendmentTooSlow,
     #[error("there is no hunt `{0}`")]
     HuntUnknown(String),
     #[error("hunt `{hunt}` has no player `{player}`")]
@@ -311,6 +320,8 @@ pub(crate) enum Resource {
     /// Bytes of answers that clients have not received yet.
     Responses,
     GroupWorkers,
+    /// The definition by which plain answers are hashed.
+    Definitions,
     /// Requests about the past that wait for a fold.
     Folds,
     ScoreboardHistories,
@@ -329,6 +340,7 @@ impl Resource {
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
             ),
             Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
+            Self::Definitions => "plain answers cannot be hashed while a definition may be in flight".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
             Self::HttpBytes => format!("this node has {} MiB of large HTTP messages in progress, its limit", limits::HTTP_WAITING_BYTES_MAX >> 20),

@@ -74,6 +74,8 @@ pub struct Partition {
     replica: Arc<Replica>,
     lead: LeaderState,
     proposer: Proposer,
+    /// Each submitted batch that has a definition holds a clone until it is applied.
+    pub(crate) definitions_in_flight: Mutex<Arc<()>>,
     read_index: ReadIndex,
     storage: Storage,
     metrics: PartitionMetrics,

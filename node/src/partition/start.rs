@@ -189,6 +189,7 @@ impl Partition {
             id: parts.id,
             count: parts.count,
             founded: AtomicBool::new(false),
+            definitions_in_flight: Default::default(),
             lead: LeaderState::new(
                 parts.total.clone(),
                 raft.clone(),

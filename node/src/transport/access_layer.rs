@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use futures::future::Either;
 use http::{HeaderMap, Request, Response};
-use huntlog_access::{Identity, LOCAL, Permission, Role, Subject};
+use huntlog_access::{Identity, LOCAL, Permission, Role};
 use huntlog_raft::NodeId;
 use tonic::Status;
 use tonic::body::Body;
@@ -57,7 +57,7 @@ impl AccessLayer {
                 Err(Status::unimplemented("this port has no such method"))
             }
             (RpcPort::Peer, _) => Ok(caller),
-            (RpcPort::Client, Some(_)) => match caller.check(Subject::Method, None) {
+            (RpcPort::Client, Some(_)) => match caller.check_method() {
                 Ok(()) => Ok(caller),
                 Err(error) => Err(refused(error, method)),
             },

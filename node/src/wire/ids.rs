@@ -24,9 +24,10 @@ use huntlog_validation::settle::{
 };
 use v1::event::Kind;
 
+use super::answer_hashing::{EarlierDefinitions, definition_in, has_plain_answers};
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{REASSESSED_CLUES_MAX, clue_of_ruling, hash_answers, ruling_field};
+use super::ruling::{REASSESSED_CLUES_MAX, clue_of_ruling, ruling_field};
 use super::work::acks_from_proto;
 use crate::limits;
 
@@ -162,6 +163,8 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
         settle_id(&mut one.hunt, is_hunt);
     }
     let mut redefined = BTreeSet::new();
+    let has_answers = batch.events.iter().any(has_plain_answers);
+    let mut earlier = EarlierDefinitions::default();
     let events = batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX);
     for (position, event) in events.enumerate() {
         let path = format!("batch.events[{position}]");
@@ -241,10 +244,14 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     }
                 }
                 if let Kind::AnswersChanged(changed) = kind {
-                    hash_answers(changed, hunt, &path, faults);
+                    earlier.hash_answers(changed, (&event.hunt, hunt), &path, faults);
                 }
             }
             _ => {}
+        }
+        let is_in_vain = hunt.is_some() && matches!(event.kind, Some(Kind::HuntCreated(_)));
+        if let Some(definition) = definition_in(event).filter(|_| has_answers && !is_in_vain) {
+            earlier.note(&event.hunt, definition.clone());
         }
     }
 }

@@ -5,6 +5,7 @@
 //! Responses are converted by exhaustive matches, so that a new kind of event, effect or reason
 //! does not compile until it is added to the contract.
 
+mod answer_hashing;
 mod batch;
 mod committed;
 #[cfg(test)]
@@ -31,6 +32,7 @@ mod work;
 
 use huntlog_validation::{definition, faults, time};
 
+pub(crate) use answer_hashing::{definition_in, has_plain_answers};
 pub(crate) use batch::key_window;
 pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
 pub use committed::encode_committed;

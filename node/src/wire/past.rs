@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use huntlog_machine::past::{
-    ChangedOutcome, Fold, Moment, Origin, Place, Point, Setting, Verdict, WhatIf,
+    ChangedOutcome, Comparison, Fold, Moment, Origin, Place, Point, Setting, Verdict, WhatIf,
 };
 use huntlog_machine::{Event, EventKind, Hunt, HuntDefinition, composed};
 use huntlog_proto::v1::{self, what_if_request::Change};
@@ -316,14 +316,14 @@ fn apply_changes(
 }
 
 /// Converts the result of a what-if, and cuts its lists to their limits.
-pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfResponse {
+pub(crate) fn what_if_to_proto(comparison: &Comparison, as_of: v1::AsOf) -> v1::WhatIfResponse {
     let WhatIf {
         matrix,
         outcomes,
         outcome_count,
         ranks,
         amendment,
-    } = what_if;
+    } = comparison.what_if();
     let cell = |((kind, before, after), count): ((huntlog_machine::EventType, _, _), u64)| {
         v1::OutcomeCount {
             r#type: kind.number().into(),
@@ -354,12 +354,13 @@ pub(crate) fn what_if_to_proto(what_if: WhatIf, as_of: v1::AsOf) -> v1::WhatIfRe
         rank_count: ranks.len() as u64,
         outcomes: outcomes.into_iter().map(outcome_to_proto).collect(),
         outcome_count,
-        events: corrections_to_proto(&amendment.events, ""),
+        events: corrections_to_proto(&amendment.events, |_| ""),
         event_count: amendment.event_count,
         state_revision: amendment.state_revision,
         caveats: refusals.iter().cloned().chain(caveats).collect(),
         refusals,
         changed_keys: first_keys(amendment.changed_keys),
+        lost_solve_count: Some(comparison.lost_solve_count()),
     }
 }
 
@@ -371,13 +372,17 @@ fn first_keys(mut keys: Vec<String>) -> Vec<String> {
     keys
 }
 
-/// Converts as many of an amendment's events as fit into a batch.
-pub(crate) fn corrections_to_proto(events: &[Event], reason: &str) -> Vec<v1::Event> {
+/// Converts as many of an amendment's events as fit into a batch. `reason_for` gives the reason to
+/// record for a player.
+pub(crate) fn corrections_to_proto<'r>(
+    events: &[Event],
+    reason_for: impl Fn(&str) -> &'r str,
+) -> Vec<v1::Event> {
     let convert = |event: &Event| {
         let EventKind::Ruling(mut ruling) = event.kind.clone() else {
             unreachable!("an amendment consists of rulings");
         };
-        reason.clone_into(&mut ruling.reason);
+        reason_for(&event.player).clone_into(&mut ruling.reason);
         v1::Event {
             hunt: event.hunt.clone(),
             player: event.player.clone(),

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CLUES_MAX, HINTS_PER_CLUE_MAX};
 use huntlog_machine::{
-    AnswerRule, Claim, Hunt, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS,
+    AnswerRule, Claim, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS,
     LEVEL_ERASURE, LEVEL_RULINGS, Progress, Ruling, RulingKind, Timestamp,
 };
 use huntlog_proto::v1::{self, event::Kind};
@@ -71,34 +71,6 @@ pub(super) fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
         | Kind::ProgressCorrected(v1::ProgressCorrected { clue, .. })
         | Kind::ClueReleased(v1::ClueReleased { clue }) => Some(clue),
         _ => None,
-    }
-}
-
-/// Replaces the plain answers of the event at `path` with their hashes, by the clue's own salt.
-pub(super) fn hash_answers(
-    changed: &mut v1::AnswersChanged,
-    hunt: Option<&Hunt>,
-    path: &str,
-    faults: &mut Faults,
-) {
-    let count = changed.add.len().max(changed.remove.len());
-    if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&count) {
-        return;
-    }
-    let Some((rule, salt)) = hunt.and_then(|hunt| hunt.answer_hashing(&changed.clue)) else {
-        let message = format!(
-            "there is no clue `{}`, whose salt the answers need",
-            changed.clue
-        );
-        return faults.add(format_args!("{path}.answers_changed.clue"), message);
-    };
-    for (field, plain, hashes) in [
-        ("add", &mut changed.add, &mut changed.add_hashes),
-        ("remove", &mut changed.remove, &mut changed.remove_hashes),
-    ] {
-        let path = format_args!("{path}.answers_changed.{field}");
-        let hashed = hashes_of(&std::mem::take(plain), Some(rule), salt, path, faults);
-        hashes.extend(hashed.iter().map(|hash| Bytes::copy_from_slice(hash)));
     }
 }
 

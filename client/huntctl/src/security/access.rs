@@ -124,7 +124,7 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
         .map(|id| judge_id("hunts", &identity.hunts, id, Subject::Hunt(id)));
     let method = call.method.map(|_| {
         identity
-            .decide(rule, Subject::Method)
+            .decide_call(method, rule)
             .map(|allowed| match allowed {
                 Allowed::Role(role) => {
                     format!("has the role `{}`, which grants {method}", role.name())

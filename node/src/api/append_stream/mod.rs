@@ -31,6 +31,7 @@ use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
     route_append,
 };
+use super::definitions::DefinitionOrder;
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation};
@@ -276,13 +277,14 @@ where
         let (served, batch) = (admitted.partition, admitted.batch);
         match route_append(&served, &batch, self.forwarded)? {
             Route::Local => {
+                let order = DefinitionOrder::of(&served, &batch)?;
                 let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;
                 let bytes = match self.is_shared() {
                     // Use the request's size, as the connection's per-partition limit does.
                     true => trace.bytes,
                     false => named.command.bytes().len(),
                 };
-                let receiver = served.submit_traced(named.command, Some(trace))?;
+                let receiver = order.submitted(served.submit_traced(named.command, Some(trace))?);
                 let pending = Pending::Local {
                     session: named.session,
                     receiver,

@@ -1,0 +1,85 @@
+//! The hashing of the plain answers in `answers_changed`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use huntlog_machine::limits::CHANGED_ANSWERS_PER_CLUE_MAX;
+use huntlog_machine::{AnswerRule, Hunt};
+use huntlog_proto::v1::{self, event::Kind};
+
+use super::definition::definition_from_proto;
+use super::faults::Faults;
+use super::ruling::hashes_of;
+
+pub(crate) fn has_plain_answers(event: &v1::Event) -> bool {
+    matches!(&event.kind, Some(Kind::AnswersChanged(changed))
+        if !changed.add.is_empty() || !changed.remove.is_empty())
+}
+
+pub(crate) fn definition_in(event: &v1::Event) -> Option<&v1::HuntDefinition> {
+    match event.kind.as_ref()? {
+        Kind::HuntCreated(v1::HuntCreated { definition })
+        | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
+        | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }) => definition.as_ref(),
+        _ => None,
+    }
+}
+
+/// The rule and the salt of each clue in a batch's definitions so far, by hunt and clue. `None` if
+/// two of these definitions disagree.
+#[derive(Default)]
+pub(super) struct EarlierDefinitions(BTreeMap<(String, String), Option<(AnswerRule, Bytes)>>);
+
+impl EarlierDefinitions {
+    pub(super) fn note(&mut self, hunt: &str, definition: v1::HuntDefinition) {
+        // Its faults are reported when the batch is converted.
+        let faults = &mut Faults::default();
+        let definition = definition_from_proto(hunt, definition, format_args!(""), faults);
+        for clue in definition.clues {
+            let hashing = Some((clue.answer_rule(definition.answer_rule), clue.answer_salt));
+            let known = self.0.entry((hunt.to_owned(), clue.id));
+            known
+                .or_insert(hashing.clone())
+                .take_if(|known| Some(&*known) != hashing.as_ref());
+        }
+    }
+
+    /// Replaces the plain answers of the event at `path` with their hashes. The machine may reject
+    /// any earlier definition, so those and the `applied` one have to hash the clue alike.
+    pub(super) fn hash_answers(
+        &self,
+        changed: &mut v1::AnswersChanged,
+        (hunt, applied): (&str, Option<&Hunt>),
+        path: &str,
+        faults: &mut Faults,
+    ) {
+        let (clue, count) = (&changed.clue, changed.add.len().max(changed.remove.len()));
+        if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&count) {
+            return;
+        }
+        let applied = applied.and_then(|hunt| hunt.answer_hashing(clue));
+        let earlier = self.0.get(&(hunt.to_owned(), clue.clone()));
+        let earlier = earlier.map(|known| known.as_ref().map(|(rule, salt)| (*rule, &salt[..])));
+        let clue_path = format_args!("{path}.answers_changed.clue");
+        let (rule, salt) = match (applied, earlier) {
+            (None, None) => {
+                let message = format!("there is no clue `{clue}`, whose salt the answers need");
+                return faults.add(clue_path, message);
+            }
+            (Some(hashing), None) | (None, Some(Some(hashing))) => hashing,
+            (Some(hashing), Some(earlier)) if earlier == Some(hashing) => hashing,
+            _ => {
+                let message = "an earlier event of the batch changes how its answers are hashed; send this event in a later batch";
+                return faults.add(clue_path, message);
+            }
+        };
+        for (field, plain, hashes) in [
+            ("add", &mut changed.add, &mut changed.add_hashes),
+            ("remove", &mut changed.remove, &mut changed.remove_hashes),
+        ] {
+            let path = format_args!("{path}.answers_changed.{field}");
+            let hashed = hashes_of(&std::mem::take(plain), Some(rule), salt, path, faults);
+            hashes.extend(hashed.iter().map(|hash| Bytes::copy_from_slice(hash)));
+        }
+    }
+}

@@ -11,6 +11,9 @@ use prost::Message as _;
 use crate::failure::Failure;
 use crate::output;
 
+/// The size of the largest definition that a node takes in a what-if.
+const WHAT_IF_BYTES_MAX: usize = 64 << 10;
+
 #[derive(Debug)]
 pub(crate) struct DefinitionFile {
     name: String,
@@ -69,6 +72,19 @@ impl DefinitionFile {
                 Failure::Refused(format!("the definition is not valid (INVALID):\n{faults}"))
             }
             (failure, _) => failure,
+        }
+    }
+
+    /// Replaces a node's refusal of a what-if that is too large with one that names the file.
+    pub(crate) fn with_what_if_limit(&self, failure: Failure) -> Failure {
+        let (name, bytes) = (&self.name, self.definition().encoded_len());
+        match failure {
+            Failure::NodeRefused(Reason::Invalid, _) if bytes > WHAT_IF_BYTES_MAX => {
+                Failure::Refused(format!(
+                    "{name}: the definition has {bytes} bytes, and a what-if takes {WHAT_IF_BYTES_MAX} (INVALID); use options such as --accept instead"
+                ))
+            }
+            other => other,
         }
     }
 

@@ -170,7 +170,13 @@ pub(crate) enum HuntCommand {
     /// Unlock a clue for every player.
     Release { hunt: String, clue: String },
     /// Announce something to all players.
-    Announce { hunt: String, text: String },
+    Announce {
+        hunt: String,
+        text: String,
+        /// The clue that the announcement is about. A site can keep it from teams that lack the clue.
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        clue: Option<String>,
+    },
     /// Open registration.
     Open { hunt: String },
     /// Start play.

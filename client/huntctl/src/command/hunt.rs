@@ -72,7 +72,9 @@ pub(crate) async fn run(
         HuntCommand::Release { hunt, clue } => {
             event::of_kind(&hunt, "", Kind::ClueReleased(proto::ClueReleased { clue }))
         }
-        HuntCommand::Announce { hunt, text } => event::announced(&hunt, "", &text),
+        HuntCommand::Announce { hunt, text, clue } => {
+            event::announced(&hunt, &clue.unwrap_or_default(), &text)
+        }
         HuntCommand::List => return list(client, format).await,
         HuntCommand::Locate { hunt } => return locate(client, format, &hunt).await,
         HuntCommand::Scoreboard {

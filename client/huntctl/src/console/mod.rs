@@ -21,6 +21,8 @@ mod views;
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -29,6 +31,9 @@ pub(crate) use commands::Commands;
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
+
+/// The time after which a connection without a request is closed.
+const SILENCE_MAX: std::time::Duration = std::time::Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ConsoleArguments {
@@ -73,6 +78,18 @@ pub(crate) async fn run(
     output::print_message(
         "open this address in a browser, and keep its token to yourself; Ctrl-C stops the console",
     );
-    let served = axum::serve(listener, server::router(gate, views)).await;
-    served.map_err(Failure::io("serving the console"))
+    serve(listener, server::router(gate, views)).await
+}
+
+/// `axum::serve` has no timeout, so silent connections would use up the file descriptors.
+async fn serve(mut listener: TcpListener, router: axum::Router) -> ! {
+    let mut builder = hyper::server::conn::http1::Builder::new();
+    builder
+        .timer(TokioTimer::new())
+        .header_read_timeout(SILENCE_MAX);
+    loop {
+        let (stream, _) = axum::serve::Listener::accept(&mut listener).await;
+        let service = TowerToHyperService::new(router.clone());
+        tokio::spawn(builder.serve_connection(TokioIo::new(stream), service));
+    }
 }

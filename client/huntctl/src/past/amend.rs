@@ -47,15 +47,13 @@ pub(crate) async fn amend(
         .as_deref()
         .map(DefinitionFile::read)
         .transpose()?;
-    let hunt = match file {
-        Some(_) => lookup::hunt(client, &change.hunt).await?,
-        None => proto::Hunt::default(),
-    };
+    let hunt = lookup::hunt(client, &change.hunt).await?;
     let amendment = Amendment {
         may_be_impossible: file.is_some() || change.starts_at.or(change.ends_at).is_some(),
         request: request_of(client, change, file.as_ref()).await?,
         new_clue: file.as_ref().and_then(|file| new_clue(&hunt, file)),
         is_quiet: false,
+        first_definition: hunt.definition.clone().filter(|_| yes),
         client,
         session,
         format,
@@ -66,10 +64,8 @@ pub(crate) async fn amend(
         return amendment.correct().await;
     };
     let state @ (Draft | Open) = hunt.state() else {
-        return amendment
-            .correct()
-            .await
-            .map_err(|failure| file.with_lines(failure));
+        let corrected = amendment.correct().await;
+        return corrected.map_err(|failure| file.with_what_if_limit(file.with_lines(failure)));
     };
     // A replacement needs neither the history nor the right to answers, and takes larger files.
     submit_definition(&file, async {
@@ -84,6 +80,7 @@ pub(crate) async fn amend(
         amendment.correct().await
     })
     .await
+    .map_err(|failure| file.with_what_if_limit(failure))
 }
 
 /// Appends the corrections that make a hunt agree with its own definition, and returns their number.
@@ -108,6 +105,7 @@ pub(super) async fn judge_again(
         may_be_impossible: false,
         new_clue: None,
         is_quiet: true,
+        first_definition: None,
     };
     let mut appended = 0;
     amendment.append_all(&mut appended).await?;
@@ -128,6 +126,8 @@ struct Amendment<'a> {
     new_clue: Option<String>,
     /// Whether the caveats are left out, since no key changes.
     is_quiet: bool,
+    /// The definition at the command's start, if nobody is asked before each change of it.
+    first_definition: Option<proto::HuntDefinition>,
 }
 
 impl Amendment<'_> {
@@ -135,14 +135,18 @@ impl Amendment<'_> {
     async fn correct(&self) -> Result<(), Failure> {
         let mut appended = 0;
         let response = self.append_all(&mut appended).await;
-        let response = response.map_err(|failure| match appended {
-            0 => failure,
-            _ => {
-                output::print_message(
-                    "the amendment is unfinished; repeat the command to complete it",
-                );
-                failure.after("some of its events are appended")
+        let response = response.map_err(|failure| {
+            if appended == 0 {
+                return failure;
             }
+            let repeat = match failure {
+                Failure::Refused(_) | Failure::Conflict(_) => "",
+                _ => "repeat the command to complete it, or ",
+            };
+            output::print_message(&format!(
+                "the amendment is unfinished; {repeat}run `hunt amend` without changes to make the standings agree with the present definition, which may lack your change"
+            ));
+            failure.after("some of its events are appended")
         })?;
         let (hunt, mut events) = (&self.request.hunt, output::counted(appended, "event"));
         if was_repeated(self.client) {
@@ -241,6 +245,7 @@ impl Amendment<'_> {
             }
             let (response, confirmation) = self.preview().await?;
             self.refuse_if_impossible(&response, *appended)?;
+            self.refuse_if_overtaken(&response).await?;
             let proposed = Some((
                 response.events.clone(),
                 response.caveats.clone(),
@@ -327,6 +332,21 @@ impl Amendment<'_> {
         Ok(())
     }
 
+    /// Fails if `--yes` would take back a change that somebody else has made since the command began.
+    async fn refuse_if_overtaken(&self, response: &proto::WhatIfResponse) -> Result<(), Failure> {
+        let (Some(first), [_, ..]) = (&self.first_definition, &response.changed_keys[..]) else {
+            return Ok(());
+        };
+        let present = lookup::hunt(self.client, &self.request.hunt).await?;
+        let [first, present] = [first.clone(), present.definition.unwrap_or_default()]
+            .map(|definition| part_to_change(definition, &self.request));
+        if first == present {
+            return Ok(());
+        }
+        let why = "somebody else has changed the definition meanwhile, and that change stays; see with `hunt whatif` what a repeat of this command would take back";
+        Err(Failure::Conflict(why.to_owned()))
+    }
+
     /// Appends the events of a what-if. Returns `false` if the hunt has moved on since.
     async fn append_by_client(
         &self,
@@ -368,6 +388,33 @@ impl Amendment<'_> {
             }
             Format::Table => output::line(&format!("{hunt}: the definition is replaced")),
         }
+    }
+}
+
+/// Returns the part of a definition that `request` changes. A file changes all of it.
+fn part_to_change(
+    mut definition: proto::HuntDefinition,
+    request: &proto::WhatIfRequest,
+) -> proto::HuntDefinition {
+    let Some(proto::what_if_request::Change::Changes(changes)) = &request.change else {
+        return definition;
+    };
+    let is_same = |named: &str, id: &str| composed(named) == composed(id);
+    let (clues, treasures) = (&changes.clues, &changes.treasures);
+    definition
+        .clues
+        .retain(|clue| clues.iter().any(|named| is_same(&named.clue, &clue.id)));
+    definition.treasures.retain(|treasure| {
+        treasures
+            .iter()
+            .any(|named| is_same(&named.treasure, &treasure.id))
+    });
+    proto::HuntDefinition {
+        clues: definition.clues,
+        treasures: definition.treasures,
+        starts_at: changes.starts_at.and(definition.starts_at),
+        ends_at: changes.ends_at.and(definition.ends_at),
+        ..Default::default()
     }
 }
 

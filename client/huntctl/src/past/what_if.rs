@@ -32,7 +32,7 @@ pub(crate) async fn what_if(
     request.at = resolve(client, &request.hunt, at).await?;
     let skipped = request.outcomes_skip;
     let response = client.what_if(request).await.map_err(|error| match &file {
-        Some(file) => file.with_lines(error.into()),
+        Some(file) => file.with_what_if_limit(file.with_lines(error.into())),
         None => error.into(),
     })?;
     match format {
@@ -166,6 +166,7 @@ pub(super) fn to_json(response: &proto::WhatIfResponse) -> Value {
         "outcome_count": response.outcome_count,
         "events": Vec::from_iter(response.events.iter().map(huntlog_json::Event::from)),
         "event_count": response.event_count,
+        "lost_solve_count": lost_solve_count(response),
         "state_revision": response.state_revision,
         "caveats": response.caveats,
         "refusals": response.refusals,
@@ -209,17 +210,22 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Counts the revoked solves that are not credited again, as a solve that moves is.
-fn count_lost_solves(events: &[proto::Event]) -> usize {
+/// Returns the number of solves that are taken away, if it is known. A node before 0.14.0 does not
+/// count them, so its events are counted if they are all listed.
+fn lost_solve_count(response: &proto::WhatIfResponse) -> Option<u64> {
+    if response.lost_solve_count.is_some() || response.event_count > response.events.len() as u64 {
+        return response.lost_solve_count;
+    }
+    // A solve that moves is revoked, and credited again.
     let mut lost = BTreeSet::new();
-    for event in events {
+    for event in &response.events {
         match &event.kind {
             Some(Kind::ClueRevoked(revoked)) => lost.insert((&event.player, &revoked.clue)),
             Some(Kind::ClueCredited(credited)) => lost.remove(&(&event.player, &credited.clue)),
             _ => continue,
         };
     }
-    lost.len()
+    Some(lost.len() as u64)
 }
 
 fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
@@ -303,8 +309,10 @@ fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
             "this moves the hunt's end to {}{so}",
             format_time(&end)
         )]);
+    } else if moves_end {
+        output::warn(&["this changes the hunt's end".to_owned()]);
     }
-    if let count @ 1.. = count_lost_solves(&response.events) {
+    if let Some(count @ 1..) = lost_solve_count(response) {
         output::warn(&[format!(
             "this takes {} away",
             output::counted(count, "solve")

@@ -99,6 +99,12 @@ impl Context {
             }
             Some(Kind::ClueAttempted(_)) => format!("{who} gave a wrong answer to {clue}"),
             Some(Kind::TreasureClaimed(_)) => format!("{who} won {treasure}{now}"),
+            Some(Kind::TreasureCorrected(corrected)) if corrected.won => {
+                format!("after a correction, {who} has {treasure}{now}")
+            }
+            Some(Kind::TreasureCorrected(_)) => {
+                format!("after a correction, {who} no longer has {treasure}{now}")
+            }
             Some(Kind::HintTaken(_)) => format!("{who} took a hint for {clue}"),
             Some(Kind::PlayerRegistered(_)) => format!("{who} registered"),
             Some(Kind::PlayerWithdrawn(_)) => format!("{who} withdrew"),
@@ -233,6 +239,15 @@ mod tests {
             line("", event::announced("h", "pier", "a\n# b")),
             "[h] announced (pier): a # b"
         );
+        for (won, words) in [(true, "Ada has cup"), (false, "Ada no longer has cup")] {
+            let corrected = Kind::TreasureCorrected(proto::TreasureCorrected {
+                treasure: "cup".to_owned(),
+                won,
+                ..Default::default()
+            });
+            let line = line("Ada", event::of_kind("h", "p", corrected));
+            assert_eq!(line, format!("[h] after a correction, {words}"));
+        }
         assert_eq!(
             [1, 2, 13, 23, 111].map(ordinal),
             ["1st", "2nd", "13th", "23rd", "111th"]

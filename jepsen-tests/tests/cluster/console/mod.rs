@@ -163,3 +163,17 @@ pub(crate) async fn page(endpoints: &[String], path: &str) -> String {
     command.args(["console", "--port", "0"]);
     Console::spawn(command).await.get(path).await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all console"]
+async fn a_silent_connection_is_closed() {
+    let site = Site::start().await;
+    let console = Console::start(&site.cluster, "root").await;
+    let mut silent = TcpStream::connect(&console.address)
+        .await
+        .expect("connected");
+    let mut nowhere = tokio::io::sink();
+    let closed = tokio::io::copy(&mut silent, &mut nowhere);
+    let closed = tokio::time::timeout(std::time::Duration::from_secs(60), closed).await;
+    closed.expect("in time").expect("without an error");
+}

@@ -127,6 +127,14 @@ async fn after_retention_the_earliest_moment_is_a_snapshot() {
         .done();
     assert_eq!(super::rows_of(&between), "bob=2 ann=1");
     assert_eq!(between["as_of"]["fold"]["origin"], "snapshot");
+
+    // A later end needs no history, and neither does its repeat. A check of the standings does.
+    let later_end = "hunt amend h --ends-at 2126-01-01T00:00Z --yes";
+    assert_eq!(run(&played.cluster, later_end).await.done()["appended"], 1);
+    let repeated = run(&played.cluster, later_end).await;
+    assert_eq!(repeated.done_saying("were not checked")["appended"], 0);
+    let repair = run(&played.cluster, "hunt amend h --yes").await;
+    repair.refused("since the hunt's creation");
 }
 
 /// Makes a hunt with more state than a fold may have, and asks for its past.

@@ -1,5 +1,8 @@
 //! Amendments of several batches during play, with deaths and with two organisers.
 
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use huntlog_client::proto::hunt_service_client::HuntServiceClient;
@@ -10,7 +13,8 @@ use tonic_types::StatusExt as _;
 
 use super::{Played, definition};
 use crate::support::{
-    append, channel_to, direct_client, hunt_request, metric_of, run, scoreboard_request, spec_of,
+    append, channel_to, direct_client, hunt_request, huntctl_on, metric_of, run, run_text,
+    scoreboard_request, spec_of, until,
 };
 
 /// A change of points takes two events for each player, which is more than one batch.
@@ -200,6 +204,134 @@ async fn the_next_leader_completes_an_amendment_through_a_follower() {
         last.appended
     );
     check_standings(&client, 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn yes_never_takes_back_a_change_that_came_after_the_command() {
+    let played = Played::start(1, "").await;
+    let cluster = &played.cluster;
+    let file = "clues = [{ id = 'a', answers = ['yes'], points = 5 }, \
+        { id = 'b', answers = ['yes'], points = 1, requires = ['a'] }]";
+    played.file("h.toml", file);
+    for (own, other, status) in [
+        ("--file h.toml", "--ends-at 2126-01-01T00:00Z", 3),
+        ("--points a=6", "--points a=7", 3),
+        ("--points a=8", "--points b=9", 0),
+    ] {
+        // The command cannot print its preview, and so waits before it confirms.
+        let (mut reader, mut writer) = UnixStream::pair().expect("sockets");
+        writer.set_nonblocking(true).expect("a socket");
+        while writer.write(&[0; 4_096]).is_ok() {}
+        writer.set_nonblocking(false).expect("a socket");
+        let folded = async || metric_of(spec_of(cluster, 1), FOLDED).await;
+        let before = folded().await;
+        let mut command = huntctl_on(cluster, &format!("hunt amend h --yes {own}"));
+        let mut child = command
+            .stdout(OwnedFd::from(writer))
+            .spawn()
+            .expect("started");
+        drop(command);
+        let has_replayed = async || (folded().await > before).then_some(());
+        until(cluster, "a replay", has_replayed).await;
+
+        run(cluster, &format!("hunt amend h --yes {other}"))
+            .await
+            .done();
+        tokio::task::spawn_blocking(move || std::io::copy(&mut reader, &mut std::io::sink()));
+        assert_eq!(
+            child.wait().await.expect("ended").code(),
+            Some(status),
+            "{own}"
+        );
+        let repeated = run(cluster, &format!("hunt whatif h {other}")).await.done();
+        assert_eq!(repeated["event_count"], 0, "{own} has undone {other}");
+    }
+    assert_eq!(played.scoreboard("").await, "bob=17 ann=0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_amendment_is_logged_shown_and_repaired() {
+    let Played { cluster, client } = start(1).await;
+    let request = confirmed(&client).await;
+    let begun = Notify::new();
+    let observe = |report: &proto::AmendResponse| {
+        if report.appended > 0 {
+            begun.notify_one()
+        }
+    };
+    let change_by_hand = async {
+        begun.notified().await;
+        let changed = proto::event::Kind::ClueChanged(proto::ClueChanged {
+            clue: "b".to_owned(),
+            points: Some(2),
+            ..Default::default()
+        });
+        let events = vec![event::of_kind("big", "", changed)];
+        client.append_keyed("key", events).await.expect("appended");
+    };
+    let (last, ()) = tokio::join!(client.amend(request, observe), change_by_hand);
+    assert!(!last.expect("it ends").complete);
+    let is_logged = async || cluster.nodes()[0].log().find("may be half applied");
+    until(&cluster, "a log line", is_logged).await;
+
+    let what_if = run(&cluster, "hunt whatif big").await.done();
+    assert!(what_if["rank_count"].as_u64() > Some(0), "{what_if}");
+    let repair = run(&cluster, "hunt amend big --yes").await;
+    repair.done_saying("as after an unfinished amendment");
+    let request = proto::GetScoreboardRequest {
+        page_size: 10_000,
+        ..scoreboard_request("big")
+    };
+    let rows = client.scoreboard(request).await.expect("read").rows;
+    assert!(rows.iter().all(|row| row.points == 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_solves_are_counted_beyond_the_listed_events() {
+    let Played { cluster, client } = start(1).await;
+    let solve = |number| event::clue_attempted("big", &format!("p{number}"), "b", "yes");
+    append(&client, (0..PLAYERS).map(solve).collect()).await;
+    let (_, said) = run_text(&cluster, "hunt whatif big --reject a=yes --accept a=no").await;
+    assert!(said.contains("takes 4200 solves away"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_corrections_of_an_erased_player_have_no_reason_to_erase() {
+    let Played { cluster, .. } = Played::start(1, "").await;
+    run(&cluster, "player erase h bob --yes").await.done();
+    let amend = "hunt amend h --points a=6 --reason typo --yes";
+    run(&cluster, amend).await.done();
+    let events = run(&cluster, "event read --limit 0 --player bob --hunt h").await;
+    let events = events.documents();
+    let last = events.last().expect("a correction").to_string();
+    assert!(
+        last.contains("points_adjusted") && !last.contains("\"erased\":true"),
+        "{last}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_is_too_large_for_a_what_if_is_named() {
+    let played = Played::start(1, "").await;
+    let clue = |number| {
+        format!(
+            "[[clues]]\nid = 'c{number}'\nanswers = ['a']\ntitle = '{:900}'\n",
+            't'
+        )
+    };
+    played.file("large.toml", &(0..80).map(clue).collect::<String>());
+    for command in ["whatif h", "amend h --yes"] {
+        let answer = run(
+            &played.cluster,
+            &format!("hunt {command} --file large.toml"),
+        )
+        .await;
+        assert!(
+            answer
+                .refused("a what-if takes 65536")
+                .contains("large.toml")
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

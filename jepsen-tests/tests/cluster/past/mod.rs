@@ -1,5 +1,6 @@
 //! Moments, histories, what-ifs and corrections on real nodes.
 
+mod answers;
 mod bad_input;
 mod changes;
 mod commands;

@@ -16,10 +16,10 @@ use prost_types::FileDescriptorSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use super::callers::{Callers, Headers, TIMEOUT, call_method, running_hunt};
+use super::callers::{Callers, Headers, TIMEOUT, access_tables, call_method, running_hunt};
 use super::connections::wait_for_end;
 use super::routes::{ROUTES, assert_every_route_has_a_row, call_route};
-use crate::support::{assert_refusal, from_end, until};
+use crate::support::{ask_text, assert_refusal, from_end, until};
 use PeerPort::{Members, Nodes, Nothing};
 
 /// The callers to whom the peer port serves a method.
@@ -33,11 +33,20 @@ pub(super) enum PeerPort {
 }
 
 const EVERYONE: &[&str] = &[
-    "roleless", "producer", "reader", "public", "operator", "admin", "worker", "judge", "backup",
+    "roleless",
+    "producer",
+    "reader",
+    "public",
+    "operator",
+    "admin",
+    "worker",
+    "judge",
+    "backup",
+    "organiser",
 ];
-const PRODUCERS: &[&str] = &["producer", "worker"];
-const READERS: &[&str] = &["reader", "worker", "judge"];
-const WATCHERS: &[&str] = &["reader", "worker", "judge", "public"];
+const PRODUCERS: &[&str] = &["producer", "worker", "organiser"];
+const READERS: &[&str] = &["reader", "worker", "judge", "organiser"];
+const WATCHERS: &[&str] = &["reader", "worker", "judge", "public", "organiser"];
 
 /// Each method, with its callers on the client port and on the peer port.
 #[rustfmt::skip]
@@ -57,8 +66,8 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.HuntService/GetPlayer", READERS, Members),
     ("huntlog.v1.HuntService/ListPlayers", READERS, Members),
     ("huntlog.v1.HuntService/GetScoreboardHistory", WATCHERS, Members),
-    ("huntlog.v1.HuntService/WhatIf", &["judge"], Members),
-    ("huntlog.v1.AmendmentService/Amend", PRODUCERS, Members),
+    ("huntlog.v1.HuntService/WhatIf", &["judge", "organiser"], Members),
+    ("huntlog.v1.AmendmentService/Amend", &["organiser"], Members),
     ("huntlog.v1.HuntService/LocateHunt", EVERYONE, Members),
     ("huntlog.v1.GroupService/CreateGroup", &["operator"], Members),
     ("huntlog.v1.GroupService/UpdateGroup", &["operator"], Members),
@@ -68,7 +77,7 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.GroupService/ListGroups", &["operator"], Members),
     ("huntlog.v1.GroupService/ListKeys", &["operator"], Members),
     ("huntlog.v1.GroupService/ListParked", &["operator"], Members),
-    ("huntlog.v1.GroupService/Work", &["worker"], Members),
+    ("huntlog.v1.GroupService/Work", &["worker", "organiser"], Members),
     ("huntlog.v1.AdminService/WatchCluster", EVERYONE, Members),
     ("huntlog.v1.AdminService/GetStatus", EVERYONE, Members),
     ("huntlog.v1.AdminService/ListMembers", EVERYONE, Members),
@@ -121,6 +130,10 @@ const IDENTITIES: &[(&str, &str)] = &[
     ("backup", "roles = ['backup']"),
     ("worker", "roles = ['producer', 'reader']"),
     ("judge", "roles = ['reader']\nanswers = true"),
+    (
+        "organiser",
+        "roles = ['producer', 'reader']\nanswers = true\nlifecycle = true",
+    ),
     (
         "former",
         "roles = ['admin']\nexpires = 2020-01-01T00:00:00Z",
@@ -457,6 +470,30 @@ async fn every_caller_gets_the_access_that_the_matrix_specifies() {
         }
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+/// The test above shows that nodes decide as the table says.
+#[tokio::test]
+#[ignore = "scripts/test --all security"]
+async fn access_check_decides_as_the_matrix_specifies() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("access.toml");
+    std::fs::write(&file, access_tables(IDENTITIES)).expect("written");
+    let public = TABLE.iter().filter(|row| row.0.starts_with("huntlog.v1."));
+    for (method, roles, _) in public {
+        for name in EVERYONE {
+            let line = format!(
+                "access check {} --as {name} --method {method}",
+                file.display()
+            );
+            let (status, text) = ask_text(&["127.0.0.1:1".to_owned()], &line).await;
+            assert_eq!(
+                status,
+                if roles.contains(name) { 0 } else { 3 },
+                "{line}: {text}"
+            );
+        }
+    }
 }
 
 /// The matrix covers forged headers. Here the header is genuine, but the body names another node.

@@ -1,6 +1,7 @@
 //! Tests of access to real nodes, by authorised and unauthorised callers.
 
 mod admin_port;
+mod amendments;
 mod audit;
 pub(crate) mod callers;
 mod connections;

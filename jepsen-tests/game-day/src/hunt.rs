@@ -82,10 +82,10 @@ pub(crate) fn position(player: usize) -> Event {
 
 /// Creates and starts the hunt, with `players` registered.
 pub(crate) async fn create(client: &Client, players: usize) -> Result<Producer> {
-    create_with(client, players, CLUES).await
+    create_with(client, players, definition(CLUES)).await
 }
 
-pub(crate) async fn create_with(client: &Client, players: usize, clues: u32) -> Result<Producer> {
+pub(crate) fn definition(clues: u32) -> HuntDefinition {
     let clues = (0..clues).map(|clue| Clue {
         id: format!("c{clue}"),
         title: format!("Clue {clue}"),
@@ -93,12 +93,19 @@ pub(crate) async fn create_with(client: &Client, players: usize, clues: u32) -> 
         answers: vec!["sphinx".to_owned()],
         ..Default::default()
     });
-    let definition = HuntDefinition {
+    HuntDefinition {
         title: "Game day".to_owned(),
         clues: clues.collect(),
         ends_at: Some((UNIX_EPOCH + Duration::from_secs(END_SECONDS)).into()),
         ..Default::default()
-    };
+    }
+}
+
+pub(crate) async fn create_with(
+    client: &Client,
+    players: usize,
+    definition: HuntDefinition,
+) -> Result<Producer> {
     let start = [
         event::hunt_created(HUNT, definition),
         event::hunt_opened(HUNT),

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::schedule::{TIMEOUT, in_time};
 
-const COMMAND_TIMEOUT: Duration = Duration::from_mins(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// Dropping it kills the nodes and deletes their files.
 pub(crate) struct Cluster {

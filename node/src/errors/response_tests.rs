@@ -153,7 +153,7 @@ fn details_of(
 ) {
     let info = status.get_details_error_info().expect("it has a reason");
     assert_eq!(info.domain, "huntlog");
-    assert!(v1::ErrorReason::named(&info.reason).is_some(), "{info:?}");
+    assert!(ErrorReason::named(&info.reason).is_some(), "{info:?}");
     let retry = status.get_details_retry_info();
     let fields = status.get_details_bad_request();
     let fields = fields.map(|it| it.field_violations).unwrap_or_default();

@@ -325,7 +325,7 @@ class AsyncClient:
         timeout: float | None = None,
         **policy: Any,
     ) -> groups.CreateGroupResponse:
-        """Creates a group, unless it exists with this policy. After `OutcomeUnknown`, call it again.
+        """Creates a group, unless it exists with this policy. Repeat it after `OutcomeUnknown`.
 
         `policy` has fields of `GroupPolicy`, such as `ordering="player"` or `lease=30`.
         """

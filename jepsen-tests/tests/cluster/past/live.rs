@@ -291,7 +291,8 @@ async fn lost_solves_are_counted_beyond_the_listed_events() {
     let Played { cluster, client } = start(1).await;
     let solve = |number| event::clue_attempted("big", &format!("p{number}"), "b", "yes");
     append(&client, (0..PLAYERS).map(solve).collect()).await;
-    let (_, said) = run_text(&cluster, "hunt whatif big --reject a=yes --accept a=no").await;
+    let what_if = "hunt whatif big --reject a=yes --accept a=no --timeout 60s";
+    let (_, said) = run_text(&cluster, what_if).await;
     assert!(said.contains("takes 4200 solves away"), "{said}");
 }
 

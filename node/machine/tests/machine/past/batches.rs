@@ -151,6 +151,12 @@ fn first_definition(limit: u32) -> HuntDefinition {
 }
 
 fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
+    #[cfg(feature = "planted-bugs")]
+    if let Ok(name) = std::env::var("JEPSEN_BUG") {
+        let bug: huntlog_planted::KnownBug = name.parse().unwrap();
+        // Only the first case plants it.
+        let _ = bug.plant();
+    }
     let mut game = Game::new(LATEST_LEVEL, first_definition(limit));
     let mut judged = play(&mut game, &vec![(5_000, vec![register(HUNT, ERASED)])]);
     judged.extend(play(&mut game, entries));

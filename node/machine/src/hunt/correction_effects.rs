@@ -20,6 +20,12 @@ impl Hunt {
         u32::try_from(rank).unwrap_or(u32::MAX)
     }
 
+    /// Returns the registration of the player who was the first to solve every clue.
+    pub(crate) fn first_finisher(&self) -> Option<u64> {
+        let (_, registration) = self.rankings.finishes.iter_from(0).next()?;
+        Some(*registration)
+    }
+
     /// Returns the rank of a player's win, if `clue` is the last solve of it. An amendment credits solves
     /// in the order of the log, so at any earlier solve a rival may still come to finish first.
     pub(super) fn win_by(&self, id: &str, clue: ClueIndex) -> Option<u32> {

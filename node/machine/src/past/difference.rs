@@ -7,47 +7,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::settings::{Setting, Settings};
-use crate::hunt::{LogOrder, Player, Solve};
+use crate::hunt::{ClueIndex, LogOrder, Player, Solve};
 use crate::{Hunt, Progress};
 
-/// All that an amendment can correct of one player.
-#[derive(PartialEq)]
-struct Results<'a> {
-    points: i128,
-    /// The place of each solve in the log, if that is known.
-    solves: BTreeMap<&'a str, Option<LogOrder>>,
-    progress: BTreeMap<&'a str, Progress>,
-    claims: BTreeMap<&'a str, Option<LogOrder>>,
+/// All that an amendment can correct of one player at one clue.
+#[derive(PartialEq, Default)]
+struct ClueResult {
+    is_solved: bool,
+    /// The place of the solve in the log, if that is known.
+    order: Option<LogOrder>,
+    progress: Progress,
 }
 
-impl<'a> Results<'a> {
-    fn of(hunt: &'a Hunt, id: &str, time_ms: u64) -> Option<Self> {
-        let player = hunt.players.get(id)?;
-        let solves = player.solves(&hunt.rules);
-        Some(Self {
-            points: player.points,
-            solves: solves
-                .map(|(clue, solve)| (clue, solve.map(Solve::order)))
-                .collect(),
-            progress: progress_of(hunt, player, time_ms),
-            claims: claims_of(hunt, player),
+impl ClueResult {
+    fn of(hunt: &Hunt, player: &Player, clue: Option<ClueIndex>, time_ms: u64) -> Self {
+        clue.map_or_else(Self::default, |clue| Self {
+            is_solved: player.has_solved(clue),
+            order: player.position(clue).map(Solve::order),
+            progress: player.progress(clue, &hunt.rules, time_ms),
         })
     }
+}
 
-    /// Returns the solves of the `changed` clues, each with its worth if the clue's points change.
-    fn solves_at(&self, changed: &Settings) -> Vec<(&'a str, Option<u32>)> {
-        let worth = |clue| {
-            changed.value(clue, Setting::Points)?;
-            Some(self.progress.get(clue)?.solve_points)
-        };
-        let solved = self
-            .solves
-            .keys()
-            .copied()
-            .filter(|clue| changed.has_clue(clue));
-        solved.map(|clue| (clue, worth(clue))).collect()
+/// Returns the index that a clue of the hunt `from` has in the hunt `to`.
+fn same_clue(clue: ClueIndex, from: &Hunt, to: &Hunt) -> Option<ClueIndex> {
+    let id = &from.rules.definition.clues[clue].id;
+    // Most amendments move no clue.
+    match to.rules.definition.clues.get(clue) {
+        Some(other) if other.id == *id => Some(clue),
+        _ => to.rules.clue(id),
     }
 }
+
+/// Some of a wanted player's solves: the place of each in the log, and its index in [`Player::solved`].
+type Solves = BTreeSet<(LogOrder, usize)>;
 
 /// The way from a real player to the `wanted` one.
 #[derive(Debug)]
@@ -55,71 +48,100 @@ pub(super) struct Difference {
     pub(super) wanted: Arc<Player>,
     pub(super) lost_solves: Vec<String>,
     pub(super) lost_treasures: Vec<String>,
-    pub(super) has_other_claims: bool,
-    /// The wanted solves that are missing or in another place, each with its clue and that place.
-    /// If there are any, the wanted last solve is among them, because a win is reported there.
-    pub(super) solves: Vec<(String, Solve, Option<LogOrder>)>,
-    /// The clues at which the progress may differ, once the solves are corrected.
-    pub(super) clues: BTreeSet<String>,
+    has_other_claims: bool,
+    /// The wanted solves that are missing or in another place. If there are any, the wanted last solve
+    /// is among them, because a win is reported there.
+    pub(super) solves: Solves,
+    /// Those of them that move to a later attempt.
+    postponed: Solves,
+    /// The target's clues at which the solve or the progress differs.
+    pub(super) clues: Vec<ClueIndex>,
 }
 
-/// A wanted solve: its place in the log, its player, and its index in [`Difference::solves`].
-type SolveKey = (LogOrder, Arc<str>, usize);
-
 impl Difference {
-    /// Returns the key of each wanted solve, and whether the real solve is earlier.
-    fn solve_keys(&self) -> impl Iterator<Item = (SolveKey, bool)> {
-        let solves = self.solves.iter().enumerate();
-        solves.map(|(index, (_, solve, known))| {
-            let key = (solve.order(), Arc::clone(&self.wanted.id), index);
-            (key, known.is_some_and(|known| known < solve.order()))
+    /// Returns `None` if the player has the same results in both hunts, or if one lacks the player.
+    fn between(id: &str, [real, target]: [&Hunt; 2], time_ms: u64) -> Option<Self> {
+        let (player, wanted) = (real.players.get(id)?, target.players.get(id)?);
+        let real_result = |clue| ClueResult::of(real, player, clue, time_ms);
+
+        // Find what differs.
+        let (mut clues, mut loses_clue) = (Vec::from_iter(wanted.touched_clues()), false);
+        for clue in player.touched_clues() {
+            match same_clue(clue, real, target) {
+                Some(clue) => clues.push(clue),
+                None => loses_clue |= real_result(Some(clue)) != ClueResult::default(),
+            }
+        }
+        clues.sort();
+        clues.dedup();
+        clues.retain(|&clue| {
+            real_result(same_clue(clue, target, real))
+                != ClueResult::of(target, wanted, Some(clue), time_ms)
+        });
+        let (claims, wanted_claims) = (claims_of(real, player), claims_of(target, wanted));
+        if clues.is_empty()
+            && !loses_clue
+            && claims == wanted_claims
+            && player.points == wanted.points
+        {
+            return None;
+        }
+
+        // List the solves to give or to move.
+        let (mut solves, mut postponed, mut is_any_moved) = (Vec::new(), Solves::new(), false);
+        for (number, (_, solve)) in wanted.solves(&target.rules).enumerate() {
+            let solved = same_clue(wanted.solved[number], target, real)
+                .filter(|&clue| player.has_solved(clue));
+            let known = solved
+                .and_then(|clue| player.position(clue))
+                .map(Solve::order);
+            let is_moved = solved.is_none() || known != solve.map(Solve::order);
+            is_any_moved |= is_moved;
+            let Some(order) = solve.map(Solve::order) else {
+                continue;
+            };
+            if is_moved || is_any_moved && solve == wanted.positions.last() {
+                solves.push((order, number));
+            }
+            if known.is_some_and(|known| known < order) {
+                postponed.insert((order, number));
+            }
+        }
+
+        let is_lost = |clue: &&ClueIndex| {
+            same_clue(**clue, real, target).is_none_or(|clue| !wanted.has_solved(clue))
+        };
+        let lost_solves = player.solved.iter().filter(is_lost);
+        let lost_treasures = claims
+            .keys()
+            .filter(|treasure| !wanted_claims.contains_key(*treasure));
+        Some(Self {
+            wanted: Arc::clone(wanted),
+            lost_solves: lost_solves
+                .map(|&clue| real.rules.definition.clues[clue].id.clone())
+                .collect(),
+            lost_treasures: lost_treasures.map(ToString::to_string).collect(),
+            has_other_claims: claims != wanted_claims,
+            solves: solves.into_iter().collect(),
+            postponed,
+            clues,
         })
     }
+}
 
-    fn between(
-        real: &Results<'_>,
-        wanted: &Results<'_>,
-        [real_hunt, target]: [&Hunt; 2],
-        id: &str,
-    ) -> Self {
-        let player = &target.players[id];
-        let is_moved = |clue: &str| real.solves.get(clue) != wanted.solves.get(clue);
-        let is_any_moved = wanted.solves.keys().any(|clue| is_moved(clue));
-        let solves = player
-            .solves(&target.rules)
-            .filter(|(clue, solve)| {
-                is_any_moved && (is_moved(clue) || *solve == player.positions.last())
-            })
-            .filter_map(|(clue, solve)| {
-                Some((
-                    clue.to_owned(),
-                    *solve?,
-                    real.solves.get(clue).copied().flatten(),
-                ))
-            });
-        let solved = real_hunt.players[id]
-            .solves(&real_hunt.rules)
-            .map(|(clue, _)| clue);
-        let claimed = real.claims.keys().copied();
-        let clues = real.progress.keys().chain(wanted.progress.keys()).copied();
-        Self {
-            wanted: Arc::clone(player),
-            lost_solves: solved
-                .filter(|clue| !wanted.solves.contains_key(clue))
-                .map(str::to_owned)
-                .collect(),
-            lost_treasures: claimed
-                .filter(|treasure| !wanted.claims.contains_key(treasure))
-                .map(str::to_owned)
-                .collect(),
-            has_other_claims: real.claims != wanted.claims,
-            solves: solves.collect(),
-            clues: clues
-                .filter(|clue| real.progress.get(clue) != wanted.progress.get(clue))
-                .chain(wanted.solves.keys().copied().filter(|clue| is_moved(clue)))
-                .map(str::to_owned)
-                .collect(),
+/// The [`Solves`] of all players, in the order of the log.
+#[derive(Debug, Default)]
+struct SolveQueue(BTreeSet<(LogOrder, Arc<str>, usize)>);
+
+impl SolveQueue {
+    fn replace(&mut self, id: &Arc<str>, old_and_new: [Option<&Solves>; 2]) {
+        let none = Solves::new();
+        let [old, new] = old_and_new.map(|solves| solves.unwrap_or(&none));
+        let key = |&(order, number): &(LogOrder, usize)| (order, Arc::clone(id), number);
+        for solve in old.difference(new) {
+            self.0.remove(&key(solve));
         }
+        self.0.extend(new.difference(old).map(key));
     }
 }
 
@@ -129,52 +151,81 @@ pub(super) struct Differences {
     pub(super) affected: BTreeSet<Arc<str>>,
     /// Those of them who still need corrections.
     pub(super) pending: BTreeMap<Arc<str>, Difference>,
-    /// The solves of `pending` in order, so that a batch need not look at those of later batches.
-    solves: BTreeSet<SolveKey>,
-    /// Those of them that move to a later attempt.
-    postponed: BTreeSet<SolveKey>,
+
+    // Each kind of correction has an index of `pending`, so that a batch does not look at those of
+    // later batches.
+    with_lost_solves: BTreeSet<Arc<str>>,
+    with_other_claims: BTreeSet<Arc<str>>,
+    solves: SolveQueue,
+    postponed: SolveQueue,
 }
 
 impl Differences {
     /// Compares a player in the `real` hunt with the `target`.
     pub(super) fn update(&mut self, id: &Arc<str>, [real, target]: [&Hunt; 2], time_ms: u64) {
-        if let Some(old) = self.pending.remove(id) {
-            for (key, _) in old.solve_keys() {
-                self.solves.remove(&key);
-                self.postponed.remove(&key);
-            }
-        }
-        let [present, wanted] = [real, target].map(|hunt| Results::of(hunt, id, time_ms));
+        let old = match Difference::between(id, [real, target], time_ms) {
+            Some(new) => self.pending.insert(Arc::clone(id), new),
+            None => self.pending.remove(id),
+        };
+        let new = self.pending.get(id);
         let is_ranked = |hunt: &Hunt| hunt.players.get(id).map(|player| player.is_ranked());
-        if present != wanted || is_ranked(real) != is_ranked(target) {
+        if new.is_some() || is_ranked(real) != is_ranked(target) {
             self.affected.insert(Arc::clone(id));
         }
-        if let (Some(present), Some(wanted)) = (present, wanted)
-            && present != wanted
-        {
-            let difference = Difference::between(&present, &wanted, [real, target], id);
-            for (key, is_postponed) in difference.solve_keys() {
-                self.postponed.extend(is_postponed.then(|| key.clone()));
-                self.solves.insert(key);
-            }
-            self.pending.insert(Arc::clone(id), difference);
-        }
+
+        let both = [old.as_ref(), new];
+        self.solves
+            .replace(id, both.map(|difference| Some(&difference?.solves)));
+        self.postponed
+            .replace(id, both.map(|difference| Some(&difference?.postponed)));
+        let has_lost_solves = new.is_some_and(|new| !new.lost_solves.is_empty());
+        let has_other_claims = new.is_some_and(|new| new.has_other_claims);
+        set_membership(&mut self.with_lost_solves, id, has_lost_solves);
+        set_membership(&mut self.with_other_claims, id, has_other_claims);
+    }
+
+    pub(super) fn with_lost_solves(&self) -> impl Iterator<Item = &Difference> {
+        self.with_lost_solves.iter().map(|id| &self.pending[id])
+    }
+
+    pub(super) fn with_other_claims(&self) -> impl Iterator<Item = &Difference> {
+        self.with_other_claims.iter().map(|id| &self.pending[id])
     }
 
     /// Returns the pending solves, earliest first, each with its player and its clue.
-    pub(super) fn solves(&self) -> impl Iterator<Item = (&Player, &str, &Solve)> {
-        self.solves.iter().map(|key| self.solve(key))
+    pub(super) fn solves<'a>(&'a self, target: &'a Hunt) -> impl Iterator<Item = WantedSolve<'a>> {
+        self.resolve(&self.solves, target)
     }
 
     /// Returns those of [`Self::solves`] that move to a later attempt, latest first.
-    pub(super) fn postponed(&self) -> impl Iterator<Item = (&Player, &str, &Solve)> {
-        self.postponed.iter().rev().map(|key| self.solve(key))
+    pub(super) fn postponed<'a>(
+        &'a self,
+        target: &'a Hunt,
+    ) -> impl Iterator<Item = WantedSolve<'a>> {
+        self.resolve(&self.postponed, target).rev()
     }
 
-    fn solve(&self, (_, id, index): &SolveKey) -> (&Player, &str, &Solve) {
-        let difference = &self.pending[id];
-        let (clue, solve, _) = &difference.solves[*index];
-        (&difference.wanted, clue, solve)
+    fn resolve<'a>(
+        &'a self,
+        queue: &'a SolveQueue,
+        target: &'a Hunt,
+    ) -> impl DoubleEndedIterator<Item = WantedSolve<'a>> {
+        queue.0.iter().filter_map(|(_, id, number)| {
+            let wanted = &*self.pending[id].wanted;
+            let (clue, solve) = wanted.solves(&target.rules).nth(*number)?;
+            Some((wanted, clue, solve?))
+        })
+    }
+}
+
+/// A solve, with its player and the id of its clue.
+pub(super) type WantedSolve<'a> = (&'a Player, &'a str, &'a Solve);
+
+pub(super) fn set_membership(players: &mut BTreeSet<Arc<str>>, id: &Arc<str>, is_member: bool) {
+    if is_member {
+        players.insert(Arc::clone(id));
+    } else {
+        players.remove(id);
     }
 }
 
@@ -182,14 +233,24 @@ impl Differences {
 /// definition, and the `target`. It also counts solves that an interrupted amendment may have left.
 pub(super) fn is_altered<'a>(
     id: &str,
-    hunts: [&'a Hunt; 3],
+    [real, own, target]: [&'a Hunt; 3],
     changed: &Settings,
     time_ms: u64,
 ) -> bool {
-    let [real, own, target] = hunts.map(|hunt| Results::of(hunt, id, time_ms));
-    let changed_solves =
-        |results: &Option<Results<'a>>| results.as_ref().map(|results| results.solves_at(changed));
-    own != target || changed_solves(&real) != changed_solves(&target)
+    // The solves of the changed clues, each with its worth if the clue's points change.
+    let changed_solves = |hunt: &'a Hunt| -> Option<BTreeMap<_, _>> {
+        let solves = hunt.players.get(id)?.solves(&hunt.rules);
+        let solves = solves
+            .filter(|(clue, _)| changed.has_clue(clue))
+            .map(|(clue, solve)| {
+                let worth = solve.map_or(0, |solve| solve.points);
+                (clue, changed.value(clue, Setting::Points).and(Some(worth)))
+            });
+        Some(solves.collect())
+    };
+    own.players.contains_key(id) != target.players.contains_key(id)
+        || Difference::between(id, [own, target], time_ms).is_some()
+        || changed_solves(real) != changed_solves(target)
 }
 
 /// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::hunt::Player;
 use crate::{Clue, Hunt, HuntDefinition, RulingKind};
 
 /// A hunt just before and just after its definition changed.
@@ -31,29 +30,21 @@ impl Redefinition {
         }
     }
 
-    /// Returns each player before and after the change.
-    pub(super) fn players(&self) -> impl Iterator<Item = (&Arc<Player>, &Arc<Player>)> {
-        let players = self
-            .before
-            .players
-            .values()
-            .zip(self.after.players.values());
+    /// Returns the players whom the change can concern.
+    pub(super) fn players(&self) -> impl Iterator<Item = &Arc<str>> {
+        let players = self.after.players.keys();
         players.take_while(|_| !self.clues.is_empty())
     }
 
     /// Returns the ruling that reports what has changed for a player, if anything has. Clues that the
     /// player has solved in the `present` hunt are left out.
-    pub(super) fn reassessment(
-        &self,
-        before: &Player,
-        after: &Player,
-        present: &Hunt,
-    ) -> Option<RulingKind> {
+    pub(super) fn reassessment(&self, id: &str, present: &Hunt) -> Option<RulingKind> {
+        let (before, after) = (self.before.players.get(id)?, &self.after.players[id]);
         let is_open = |hunt: &Hunt, player, clue: &str| {
             let index = hunt.rules.clue(clue);
             index.is_some_and(|index| hunt.is_open(player, index, self.time_ms))
         };
-        let player = || &present.players[&after.id];
+        let player = || &present.players[id];
         let clues: Vec<String> = self
             .clues
             .iter()

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use std::sync::Arc;
 
 use super::redefinition::clues_opened_otherwise;
 use super::settings::{SETTING_BYTES, Setting, Settings, Values, values, values_of_ruling};
@@ -115,17 +114,17 @@ impl Survey {
         survey
     }
 
-    /// Returns the finishers whose last credit was not of their last solve, and so had no effect of a win.
-    pub(super) fn credited_early(&self, real: &Hunt) -> BTreeSet<Arc<str>> {
-        let players = self.credited.iter().filter_map(|(id, (credited, offset))| {
-            let player = real
-                .players
-                .get(id.as_str())
-                .filter(|player| player.has_finished(&real.rules))?;
-            let (clue, solve) = player.solves(&real.rules).last()?;
-            (clue != credited && solve?.at.offset <= *offset).then(|| Arc::clone(&player.id))
-        });
-        players.collect()
+    /// Returns whether a finisher's last credit was not of the last solve, and so had no effect of a win.
+    pub(super) fn is_credited_early(&self, id: &str, real: &Hunt) -> bool {
+        let (Some((credited, offset)), Some(player)) =
+            (self.credited.get(id), real.players.get(id))
+        else {
+            return false;
+        };
+        let Some((clue, Some(solve))) = player.solves(&real.rules).last() else {
+            return false;
+        };
+        player.has_finished(&real.rules) && clue != credited && solve.at.offset <= *offset
     }
 
     /// Returns whether `change` came after the hunt's end, and before that was reopened.

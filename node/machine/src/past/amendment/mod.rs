@@ -2,8 +2,9 @@
 //!
 //! The rulings lead from the real state to a target, so computing them again after a part of them
 //! was applied gives the rest. Those that change single settings come last: until they are applied,
-//! the hunt has its old definition, and an amendment without a change undoes the others. A change of the whole definition comes between the
-//! rulings that take and those that give, since each needs the clue or treasure that it names.
+//! the hunt has its old definition, and an amendment without a change undoes the others. A change of
+//! the whole definition comes between the rulings that take and those that give, since each needs the
+//! clue or treasure that it names.
 //!
 //! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
 //! the worth of each solve. So later play goes on as in the target, and nothing is paid twice.
@@ -11,7 +12,7 @@
 mod caveats;
 mod solves;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::comparison::Comparison;
 use super::difference::Difference;
@@ -105,9 +106,11 @@ impl<'a> Trial<'a> {
     fn run(&mut self) {
         let Comparison {
             real,
-            survey,
             question,
             redefinition,
+            differences,
+            unreported_wins,
+            unassessed,
             ..
         } = self.comparison;
         let keys = &self.amendment.changed_keys;
@@ -118,19 +121,19 @@ impl<'a> Trial<'a> {
         self.is_redefined = self.at.is_amendable && self.needs_whole_definition();
 
         // An interrupted amendment, or an earlier batch, may still owe effects.
-        self.wins = solves::Wins::new(real, survey.credited_early(real));
+        self.wins = solves::Wins::new(real, unreported_wins.clone());
         if let Some(redefinition) = redefinition {
-            self.reassess(redefinition, &survey.reassessed);
+            self.reassess(redefinition, unassessed.iter());
         }
 
         // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
         let has_treasures =
             self.is_redefined || real.definition().treasures == question.definition.treasures;
-        self.each(self.differences(), Self::revoke_solves);
+        self.each(differences.with_lost_solves(), Self::revoke_solves);
         self.postpone_solves();
         // Treasures are taken last and given first, so that a place is seldom free between two batches.
         if has_treasures {
-            self.each(self.differences(), Self::take_treasures);
+            self.each(differences.with_other_claims(), Self::take_treasures);
         }
         if self.is_redefined && !self.redefine() && !self.is_full() {
             let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
@@ -143,7 +146,7 @@ impl<'a> Trial<'a> {
             self.give_treasures();
         }
         self.give_solves();
-        self.each(self.differences(), |trial, difference| {
+        self.each(differences.pending.values(), |trial, difference| {
             trial.correct_progress(difference);
             trial.correct_points(&difference.wanted);
         });
@@ -165,10 +168,6 @@ impl<'a> Trial<'a> {
             }
             step(self, item);
         }
-    }
-
-    fn differences(&self) -> impl Iterator<Item = &'a Difference> + use<'a> {
-        self.comparison.differences.pending.values()
     }
 
     /// Returns the affected players of the real hunt as they should be.
@@ -206,7 +205,7 @@ impl<'a> Trial<'a> {
         let before = self.folded.hunt().clone();
         self.rule("", "", None, amended);
         let redefinition = Redefinition::new(before, self.folded.hunt().clone(), self.at.time_ms);
-        self.reassess(&redefinition, &BTreeSet::new());
+        self.reassess(&redefinition, redefinition.players());
         self.has_definition()
     }
 
@@ -228,7 +227,7 @@ impl<'a> Trial<'a> {
     fn give_treasures(&mut self) {
         let (comparison, target) = (self.comparison, self.target);
         let mut claimants = BTreeMap::<usize, Vec<&Player>>::new();
-        for difference in self.differences().filter(|it| it.has_other_claims) {
+        for difference in comparison.differences.with_other_claims() {
             for &index in &difference.wanted.treasures {
                 claimants.entry(index).or_default().push(&difference.wanted);
             }
@@ -281,15 +280,13 @@ impl<'a> Trial<'a> {
 
     fn correct_progress(&mut self, Difference { wanted, clues, .. }: &Difference) {
         let (rules, time_ms) = (&self.target.rules, self.at.time_ms);
-        for clue in clues {
+        let named = |&index: &usize| (&rules.definition.clues[index].id, index);
+        for (clue, wanted_index) in clues.iter().map(named).collect::<BTreeMap<_, _>>() {
             let hunt = self.folded.hunt();
             let (player, Some(index)) = (&hunt.players[&wanted.id], hunt.rules.clue(clue)) else {
                 continue;
             };
-            let progress = rules
-                .clue(clue)
-                .map(|index| wanted.progress(index, rules, time_ms));
-            let mut progress = progress.unwrap_or_default();
+            let mut progress = wanted.progress(wanted_index, rules, time_ms);
             // A solve without a position is always worth its clue's points.
             if player.position(index).is_none() {
                 progress.solve_points = 0;

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Trial;
-use crate::hunt::{Player, Solve};
+use crate::hunt::Solve;
+use crate::past::difference::WantedSolve;
 use crate::past::redefinition::Redefinition;
 use crate::past::world::credit;
 use crate::{Hunt, LEVEL_CORRECTION_EFFECTS, RulingKind};
@@ -15,8 +16,8 @@ use crate::{Hunt, LEVEL_CORRECTION_EFFECTS, RulingKind};
 /// The difference between the wins in a trial's hunt and those that effects have reported.
 #[derive(Default)]
 pub(super) struct Wins {
-    /// The player whose win has last had rank 1.
-    announced_winner: Option<Arc<str>>,
+    /// The registration of the player whose win has last had rank 1.
+    announced_winner: Option<u64>,
     /// The players whose wins, if they have any, are still to be reported.
     due: BTreeSet<Arc<str>>,
     /// The players whose wins become due only after a new definition, since their places are unchanged.
@@ -28,7 +29,7 @@ pub(super) struct Wins {
 impl Wins {
     pub(super) fn new(real: &Hunt, due: BTreeSet<Arc<str>>) -> Self {
         Self {
-            announced_winner: winner(real),
+            announced_winner: real.first_finisher(),
             due,
             ..Self::default()
         }
@@ -37,19 +38,20 @@ impl Wins {
 
 impl Trial<'_> {
     /// Reports what a new definition has changed. New wins wait for their turn among the credits.
-    pub(super) fn reassess(&mut self, redefinition: &Redefinition, reassessed: &BTreeSet<String>) {
+    pub(super) fn reassess<'p>(
+        &mut self,
+        redefinition: &Redefinition,
+        players: impl Iterator<Item = &'p Arc<str>>,
+    ) {
         if self.level < LEVEL_CORRECTION_EFFECTS || planted!(RedefinitionWithoutEffects) {
             return;
         }
-        for (before, after) in redefinition
-            .players()
-            .filter(|(_, player)| !reassessed.contains(&*player.id))
-        {
+        for id in players {
             if self.is_full() {
                 return;
             }
-            let (id, hunt) = (&after.id, self.folded.hunt());
-            let Some(kind) = redefinition.reassessment(before, after, hunt) else {
+            let hunt = self.folded.hunt();
+            let Some(kind) = redefinition.reassessment(id, hunt) else {
                 continue;
             };
             let is_of_win = matches!(kind, RulingKind::PlayerReassessed { win: true, .. });
@@ -64,7 +66,11 @@ impl Trial<'_> {
 
     /// Moves solves to later attempts, the latest first, so that no rank counts a win that will move.
     pub(super) fn postpone_solves(&mut self) {
-        let mut solves = self.comparison.differences.postponed().peekable();
+        let mut solves = self
+            .comparison
+            .differences
+            .postponed(self.target)
+            .peekable();
         if solves.peek().is_some() {
             self.announce_all_wins();
         }
@@ -89,7 +95,7 @@ impl Trial<'_> {
     pub(super) fn give_solves(&mut self) {
         self.wins.due.append(&mut self.wins.unmoved);
         let (present, differences) = (self.folded.hunt().clone(), &self.comparison.differences);
-        let mut last_solves: Vec<(&Player, &str, &Solve)> = Vec::new();
+        let mut last_solves: Vec<WantedSolve<'_>> = Vec::new();
         for id in &self.wins.due {
             let (player, pending) = (&present.players[id], differences.pending.get(id));
             if pending.is_none_or(|difference| difference.solves.is_empty())
@@ -102,7 +108,7 @@ impl Trial<'_> {
 
         // Merge both lists in the order of the log.
         let mut last_solves = last_solves.into_iter().peekable();
-        let mut pending = differences.solves().peekable();
+        let mut pending = differences.solves(self.target).peekable();
         while let Some((wanted, clue, solve)) = last_solves
             .next_if(|last| {
                 pending
@@ -136,9 +142,13 @@ impl Trial<'_> {
             }
         }
         // A player can also become the winner by another player's correction.
-        let winner = winner(self.folded.hunt());
+        let winner = self.folded.hunt().first_finisher();
         if winner != self.wins.announced_winner && self.level >= LEVEL_CORRECTION_EFFECTS {
-            self.wins.due.extend(winner);
+            let mut players = present.players.values();
+            let winner = players.find(|player| Some(player.registration) == winner);
+            self.wins
+                .due
+                .extend(winner.map(|player| Arc::clone(&player.id)));
         }
         self.announce_all_wins();
     }
@@ -189,16 +199,7 @@ impl Trial<'_> {
 
     fn note_win(&mut self, id: &Arc<str>) {
         if self.folded.hunt().finish_rank(id) == 1 {
-            self.wins.announced_winner = Some(Arc::clone(id));
+            self.wins.announced_winner = self.folded.hunt().first_finisher();
         }
     }
-}
-
-/// Returns the player who was the first to solve every clue.
-fn winner(hunt: &Hunt) -> Option<Arc<str>> {
-    let finishes = hunt
-        .players
-        .values()
-        .filter_map(|player| Some((hunt.finish_of(player)?, &player.id)));
-    finishes.min().map(|(_, id)| Arc::clone(id))
 }

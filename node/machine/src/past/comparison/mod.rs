@@ -20,7 +20,7 @@ mod replay;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::difference::{Differences, is_altered};
+use super::difference::{Differences, is_altered, set_membership};
 use super::fold::Folded;
 use super::outcomes::Outcomes;
 use super::redefinition::Redefinition;
@@ -79,6 +79,10 @@ pub struct Comparison {
     pub(super) own: Folded,
     pub(super) target: Folded,
     pub(super) differences: Differences,
+    /// The players who have won by an amendment's credits, without an effect that says so.
+    pub(super) unreported_wins: BTreeSet<Arc<str>>,
+    /// The players who still lack the effects of `redefinition`.
+    pub(super) unassessed: BTreeSet<Arc<str>>,
     /// The players who have to be compared again; `None` stands for all.
     stale: Option<BTreeSet<Arc<str>>>,
     /// The players whom [`Self::keep_later_solves`] has to credit in every new copy of the worlds.
@@ -158,6 +162,8 @@ impl<A: Archive> Past<A> {
             own: Folded::unmeasured(real.clone()),
             target: Folded::unmeasured(real.clone()),
             differences: Differences::default(),
+            unreported_wins: BTreeSet::new(),
+            unassessed: BTreeSet::new(),
             stale: None,
             with_later_solves: BTreeSet::new(),
             changed,
@@ -192,6 +198,7 @@ impl<A: Archive> Past<A> {
         }
         if comparison.survey.redefined_offset != redefined_offset {
             comparison.recorded = Some(Folded::unmeasured(comparison.real.clone()));
+            comparison.compare_all_again();
         }
         (comparison.point, comparison.real) = (point, real.clone());
         if !comparison.needs_replay {
@@ -236,13 +243,7 @@ impl<A: Archive> Past<A> {
         (comparison.own, comparison.target) = (Folded::unmeasured(own), Folded::unmeasured(target));
 
         while let Some(id) = comparison.stale.as_mut().and_then(BTreeSet::pop_first) {
-            if comparison.trusts_record {
-                comparison.keep_later_solves(&id);
-            }
-            if comparison.may_correct(&id) {
-                let hunts = [&comparison.real, comparison.target.hunt()];
-                comparison.differences.update(&id, hunts, end.time_ms);
-            }
+            comparison.compare_player(&id);
             left -= 1;
             self.archive
                 .note_progress(1_000_000 - PLAYERS_PPM * left / total);
@@ -344,6 +345,24 @@ impl Comparison {
             || self.survey.is_redefined
             || self.differences.affected.contains(id)
             || is_altered(id, hunts, &self.changed, self.point.time_ms)
+    }
+
+    /// Finds the corrections and the effects that a player lacks.
+    fn compare_player(&mut self, id: &Arc<str>) {
+        if self.trusts_record {
+            self.keep_later_solves(id);
+        }
+        if self.may_correct(id) {
+            let hunts = [&self.real, self.target.hunt()];
+            self.differences.update(id, hunts, self.point.time_ms);
+        }
+        let is_credited_early = self.survey.is_credited_early(id, &self.real);
+        set_membership(&mut self.unreported_wins, id, is_credited_early);
+        if let Some(redefinition) = &self.redefinition {
+            let is_due = !self.survey.reassessed.contains(&**id)
+                && redefinition.reassessment(id, &self.real).is_some();
+            set_membership(&mut self.unassessed, id, is_due);
+        }
     }
 
     /// Forgets the answers of newly erased players. Returns `false` if the target rests on one.

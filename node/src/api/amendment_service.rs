@@ -80,6 +80,7 @@ impl AmendmentApi {
             call,
             request,
             what_if,
+            hold_max: limits::AMENDMENT_HOLD_MAX,
             has_proposed: false.into(),
             reports,
         };

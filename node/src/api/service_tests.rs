@@ -27,6 +27,8 @@ use crate::server::tests::Nodes;
 use crate::telemetry::RpcPort;
 use crate::transport::{Acceptor, AccessLayer, RequestsLayer, connections};
 
+#[path = "amendment/tests.rs"]
+mod amendments;
 #[path = "read_budget_tests.rs"]
 mod read_budget;
 #[path = "read_pool_tests.rs"]

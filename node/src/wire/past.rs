@@ -340,7 +340,12 @@ pub(crate) fn what_if_to_proto(comparison: &Comparison, as_of: v1::AsOf) -> v1::
     };
     let listed = ranks.iter().take(limits::WHAT_IF_RANKS_MAX);
     let refusals = first_keys(amendment.refusals);
-    let caveats = amendment.caveats.iter().map(ToString::to_string);
+    let unchecked = "this hunt has results that its definition does not explain, so an amendment corrects only the players whom it alters, and is not checked; pause the hunt before a large amendment";
+    let caveats = amendment
+        .caveats
+        .iter()
+        .map(ToString::to_string)
+        .chain(comparison.is_unchecked().then(|| unchecked.to_owned()));
     v1::WhatIfResponse {
         as_of: Some(as_of),
         matrix: matrix.into_iter().map(cell).collect(),

@@ -7,6 +7,7 @@ use super::redefinition::clues_opened_otherwise;
 use super::settings::{SETTING_BYTES, Setting, Settings, Values, values, values_of_ruling};
 use super::world::changes_definition;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
+use crate::hunt::LogOrder;
 use crate::{
     DecodeError, Effect, EventType, Hunt, HuntDefinition, KindRef, Ruling, RulingKind, Timestamp,
 };
@@ -94,6 +95,9 @@ pub(super) struct Survey {
     pub(super) redefined_offset: Option<u64>,
     /// The players who have been reassessed since.
     pub(super) reassessed: BTreeSet<String>,
+    /// The rejected attempts at clues with a limit that amendments have credited, if no change of the
+    /// rules has followed. A raise of `max_attempts` that has stopped halfway leaves such credits.
+    pub(super) unconfirmed_credits: BTreeSet<LogOrder>,
     /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
     credited: BTreeMap<String, (String, u64)>,
 }
@@ -188,6 +192,7 @@ impl Survey {
                 {
                     self.redefined_offset = Some(offset);
                     self.reassessed.clear();
+                    self.unconfirmed_credits.clear();
                 }
                 self.is_redefined = true;
                 self.see_definition(definition);
@@ -197,6 +202,9 @@ impl Survey {
                     self.settings.fix_changes(old, clue, offset);
                     let added = new.keys().filter(|it| !old.contains_key(it));
                     self.state_bytes += added.count() as u64 * SETTING_BYTES;
+                    if *old != new {
+                        self.unconfirmed_credits.clear();
+                    }
                     *old = new;
                 }
             }
@@ -206,7 +214,21 @@ impl Survey {
                     self.credited.remove(player);
                 }
             }
-            RulingKind::ClueCredited { .. } if ruling.of_amendment => {
+            &RulingKind::ClueCredited {
+                attempt_offset,
+                rejected_position,
+                ..
+            } if ruling.of_amendment => {
+                let limit = self
+                    .latest
+                    .get(&ruling.clue)
+                    .and_then(|values| values.get(&Setting::Attempts));
+                if let (Some(attempt_offset), 1.., Some(1..)) =
+                    (attempt_offset, rejected_position, limit)
+                {
+                    self.unconfirmed_credits
+                        .insert(LogOrder::new(attempt_offset, rejected_position));
+                }
                 self.credited
                     .insert(player.to_owned(), (ruling.clue.clone(), offset));
             }
@@ -229,6 +251,7 @@ impl Survey {
                 _ => latest.insert(setting, value),
             };
             if ruling.of_amendment {
+                self.unconfirmed_credits.clear();
                 self.settings.fix(&ruling.clue, setting, value, offset);
             } else if old.unwrap_or(0) != value {
                 self.settings

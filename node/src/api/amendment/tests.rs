@@ -118,7 +118,7 @@ async fn a_difference_that_no_event_corrects_fails_and_names_the_player() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn batches_that_outlast_their_hold_fail_during_play_and_succeed_after_it() {
     let players = (0..2_000).map(|number| format!("p{number}"));
     let solves = players.flat_map(|player| [registration(&player), guess(&player, "x")]);

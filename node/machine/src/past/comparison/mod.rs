@@ -303,6 +303,13 @@ impl Comparison {
         self.needs_replay
     }
 
+    /// Whether a replay has shown that the hunt may rightly differ from its definition. Then
+    /// [`Self::differing_players`] proves nothing.
+    #[must_use]
+    pub fn is_unchecked(&self) -> bool {
+        self.trusts_record && self.question.level >= LEVEL_AMENDMENTS
+    }
+
     /// Notes that these events of the comparison's own amendment are in the log. Afterwards the
     /// comparison serves only to finish that amendment.
     pub fn note_appended(&mut self, events: &[Event]) {

@@ -46,6 +46,8 @@ impl Evidence {
                 RulingKind::AnswersChanged { .. } | RulingKind::ClueChanged { .. } => {
                     self.corrected.clear()
                 }
+                // These open no clue, and so explain no solve.
+                RulingKind::PlayerReassessed { .. } | RulingKind::PointsAdjusted { .. } => {}
                 _ => _ = self.corrected.insert(event.player.to_owned()),
             }
         }

@@ -119,7 +119,9 @@ impl<A: Archive> Visitor<A> for Comparison {
                 .and_then(|player| player.position(self.real.rules.clue(clue)?));
             solve.is_some_and(|solve| solve.order() == at.order())
         };
-        let was_kept = own.keep_solve(event, &mut before, at, limits, is_real_solve);
+        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
+            is_real_solve(clue) && !self.survey.unconfirmed_credits.contains(&at.order())
+        });
         let is_kept = target.keep_solve(event, &mut after, at, limits, |clue| {
             before == Some(Verdict::Solved) && !self.tightened.contains(clue)
         });

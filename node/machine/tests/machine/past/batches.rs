@@ -80,7 +80,13 @@ fn any_event() -> impl Strategy<Value = Event> {
 
 fn any_close_change() -> impl Strategy<Value = Change> {
     let position = |key| KEYS.iter().position(|it| it.0 == key).unwrap();
-    let close = ["Clue.answers", "Clue.answer_hashes", "Treasure.limit"].map(position);
+    let close = [
+        "Clue.answers",
+        "Clue.answer_hashes",
+        "Clue.max_attempts",
+        "Treasure.limit",
+    ]
+    .map(position);
     // A removed clue loses its releases and grants, and a lower limit removes no player.
     let excepted = ["Clue.id", "HuntDefinition.max_players"].map(position);
     prop_oneof![

@@ -7,10 +7,11 @@ use huntlog_machine::{
 use proptest::prelude::*;
 use proptest::sample::select;
 
+use super::live::amend_live;
 use super::plays::{CLUES, Game, HUNT, PLAYERS, definition, ruling, seconds};
 use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
 use super::what_if::{amend, answer, is_nothing, points_of, what_if};
-use crate::support::{attempt, event};
+use crate::support::{attempt, clue, event};
 
 fn replaced(clue: &str, old: &str, new: &str) -> Event {
     let [remove, add] = [old, new].map(|text| vec![answer_hash(b"salt", text)]);
@@ -186,6 +187,10 @@ fn a_revocation_after_the_amendment_stays() {
 fn an_unrelated_amendment_keeps_the_solves_before_a_definition_by_hand() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     let mut changed = definition();
+    // This reassesses every player, which is no sign of an unfinished amendment.
+    game.append(5_000, Vec::new());
+    changed.clues.push(clue("f", &[]));
+    amend(&mut game, &changed, &[]);
     changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "new")];
     let by_hand = Ruling {
         of_amendment: true,
@@ -223,4 +228,23 @@ fn an_unrelated_amendment_keeps_what_a_kept_and_revoked_solve_has_unlocked() {
     first.clues[2].points += 1;
     amend(&mut game, &first, &[]);
     assert_eq!(points_of(&game, "p"), 20);
+}
+
+#[test]
+fn half_a_raise_of_the_attempts_is_undone() {
+    let mut first = definition();
+    first.clues[0].max_attempts = 1;
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    game.append(
+        5_000,
+        ["no", "a"]
+            .map(|answer| attempt(HUNT, "p", "a", answer))
+            .into(),
+    );
+    let mut raised = first.clone();
+    raised.clues[0].max_attempts = 2;
+    amend_live(&mut game, &raised, 1, 1, |_| {});
+    assert_eq!(points_of(&game, "p"), 10);
+    amend(&mut game, &first, &[]);
+    assert_eq!(points_of(&game, "p"), 0);
 }

@@ -12,6 +12,7 @@ use huntlog_client::{Client, ClientOptions, Tls};
 use serde::Deserialize;
 use tempfile::TempDir;
 
+use crate::distance::{Distance, Relays};
 use crate::process::Process;
 use crate::schedule::{TIMEOUT, in_time};
 
@@ -24,7 +25,8 @@ pub(crate) struct Cluster {
     tls: Option<Tls>,
     pub nodes: Vec<Node>,
     /// For each node, a client that asks no other.
-    probes: Vec<Client>,
+    pub probes: Vec<Client>,
+    _relays: Option<Relays>,
 }
 
 #[derive(Deserialize)]
@@ -61,21 +63,39 @@ impl Endpoints {
 }
 
 impl Cluster {
-    /// Blocks, so that a signal cannot abandon a start halfway.
     pub(crate) fn start(huntctl: &Path, nodes: u16, tls: bool) -> Result<Self> {
+        Self::start_with(huntctl, nodes, 1, tls, Distance::default())
+    }
+
+    pub(crate) fn start_apart(huntctl: &Path, partitions: u32, distance: Distance) -> Result<Self> {
+        Self::start_with(huntctl, 3, partitions, false, distance)
+    }
+
+    /// Blocks, so that a signal cannot abandon a start halfway.
+    fn start_with(
+        huntctl: &Path,
+        nodes: u16,
+        partitions: u32,
+        tls: bool,
+        distance: Distance,
+    ) -> Result<Self> {
         #[derive(Deserialize)]
         struct Started {
             nodes: Vec<Node>,
         }
+        let home = TempDir::with_prefix("huntlog-game-day-")?;
+        let port = free_ports(nodes * 10)?;
         let mut cluster = Self {
-            huntctl: huntctl.to_owned(),
-            home: TempDir::with_prefix("huntlog-game-day-")?,
+            huntctl: distance.wrap(huntctl, home.path())?,
+            home,
+            _relays: distance.relays((0..nodes).map(|node| port + 10 * node + 1))?,
             tls: None,
             nodes: Vec::new(),
             probes: Vec::new(),
         };
-        let port = free_ports(nodes * 10)?;
-        let mut up = cluster.command(&format!("-o json cluster up --nodes {nodes} --port {port}"));
+        let mut up = cluster.command(&format!(
+            "-o json cluster up --nodes {nodes} --port {port} --partitions {partitions}"
+        ));
         let printed = stdout_of(up.args(tls.then_some("--tls")).output())?;
         cluster.nodes = serde_json::from_str::<Started>(&printed)?.nodes;
         if tls {

@@ -45,6 +45,8 @@ enum Scenario {
     Scoreboard,
     /// How many streams the node holds, if every player asks for one.
     Capacity,
+    /// The memory of idle streams that have carried full pages, and their cost while others play.
+    Spectators,
 }
 
 pub(crate) async fn run(huntctl: &Path, options: &Options) -> Result<()> {
@@ -68,6 +70,10 @@ pub(crate) async fn run(huntctl: &Path, options: &Options) -> Result<()> {
             }
             Scenario::History => bench().await?.history(options.positions_per_guess).await?,
             Scenario::Scoreboard => bench().await?.scoreboard().await?,
+            Scenario::Spectators => {
+                bench().await?.spectators(Transport::Grpc).await?;
+                bench().await?.spectators(Transport::Sse).await?;
+            }
             Scenario::Capacity => {
                 bench().await?.capacity(Transport::Grpc).await?;
                 bench().await?.capacity(Transport::Sse).await?;
@@ -110,6 +116,54 @@ impl Bench {
             players: options.players.get(),
             span: Duration::from_secs(options.seconds.get()),
         })
+    }
+
+    /// Each stream reads all registrations.
+    async fn spectators(&self, transport: Transport) -> Result<()> {
+        const COUNT: usize = 200;
+        // The allocator returns freed memory to the kernel within ten seconds.
+        let settled_memory_kb = async || {
+            sleep(Duration::from_secs(12)).await;
+            self.node.memory_kb()
+        };
+        let before_kb = settled_memory_kb().await?;
+        let mut streams = Streams::new(transport, &self.cluster.endpoints().addresses, COUNT)?;
+        streams.resume(|_| Topic::Public);
+        while streams
+            .inboxes
+            .iter()
+            .any(|inbox| inbox.lock().events.len() < self.players)
+        {
+            ensure!(
+                self.node.cpu_time()? < Duration::from_mins(5),
+                "the streams do not catch up"
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+        let each_kb = settled_memory_kb().await?.saturating_sub(before_kb) / COUNT as u64;
+        println!(
+            "{:<44}{each_kb:>9} KB",
+            format!("{transport:?} stream, idle after full pages")
+        );
+
+        if let Transport::Sse = transport {
+            let before = self.node.cpu_time()?;
+            for _ in 0..100 {
+                let positions = (0..100).map(|_| hunt::position(0));
+                hunt::append_all(
+                    &self.producer,
+                    positions.chain((0..10).map(|_| hunt::wrong_guess(0))),
+                )
+                .await?;
+            }
+            sleep(self.span).await;
+            println!(
+                "{:<44}{:>12.0?}",
+                format!("11,000 private events, {COUNT} public streams"),
+                self.node.cpu_time()? - before
+            );
+        }
+        Ok(())
     }
 
     /// Every guess is delivered to exactly one stream, however many there are.

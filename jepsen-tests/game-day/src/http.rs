@@ -66,7 +66,11 @@ impl Connection {
 
     /// Reads all pages of the events that match `query`.
     pub(crate) async fn count_events(&mut self, query: &str) -> Result<usize> {
-        let (mut count, mut from) = (0, "earliest".to_owned());
+        self.count_events_from(query, 0).await
+    }
+
+    pub(crate) async fn count_events_from(&mut self, query: &str, offset: u64) -> Result<usize> {
+        let (mut count, mut from) = (0, format!("0:{offset}"));
         loop {
             let body = self
                 .request(&format!("/v1/events?{query}&from={from}"))

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::{Clue, Event, EventOutcome, GetScoreboardRequest, HuntDefinition};
 use huntlog_client::{Client, Producer, event};
@@ -143,15 +143,19 @@ pub(crate) async fn append(producer: &Producer, event: Event) -> Result<u64> {
     }
 }
 
-pub(crate) async fn append_batch(producer: &Producer, events: Vec<Event>) -> Result<()> {
+/// Returns the events' offsets. A rejection is an error.
+pub(crate) async fn append_batch(producer: &Producer, events: Vec<Event>) -> Result<Vec<u64>> {
     let appended = producer.append_batch(events).await?.await?;
-    for EventOutcome { outcome } in appended.outcomes.unwrap_or_default() {
-        ensure!(
-            matches!(outcome, Some(Outcome::Accepted(_))),
-            "not accepted: {outcome:?}"
-        );
-    }
-    Ok(())
+    let offset_of = |EventOutcome { outcome }| match outcome {
+        Some(Outcome::Accepted(accepted)) => Ok(accepted.offset),
+        _ => bail!("not accepted: {outcome:?}"),
+    };
+    appended
+        .outcomes
+        .into_iter()
+        .flatten()
+        .map(offset_of)
+        .collect()
 }
 
 pub(crate) async fn append_all(

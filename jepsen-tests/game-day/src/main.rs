@@ -10,8 +10,10 @@ mod bursts;
 mod cluster;
 mod corrections;
 mod costs;
+mod distance;
 mod http;
 mod hunt;
+mod latency;
 mod organiser;
 mod play;
 mod process;
@@ -47,6 +49,8 @@ enum Command {
     Costs(costs::Options),
     /// Replay and amend a long hunt on three nodes, while players guess.
     Corrections(corrections::Options),
+    /// Time single reads and writes on three nodes, which can be apart.
+    Latency(latency::Options),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -86,6 +90,7 @@ async fn run(arguments: Arguments) -> Result<ExitCode> {
         Command::Play(options) => return play::run(&huntctl, options).await,
         Command::Bursts(options) => bursts::run(&huntctl, &options).await?,
         Command::Corrections(options) => corrections::run(&huntctl, &options).await?,
+        Command::Latency(options) => latency::run(&huntctl, &options).await?,
         Command::Costs(options) => costs::run(&huntctl, &options).await?,
     }
     Ok(ExitCode::SUCCESS)

@@ -39,12 +39,21 @@ impl Process {
     }
 
     pub(crate) fn peak_memory_mb(self) -> Result<u64> {
+        Ok(self.status_kb("VmHWM:")? / 1_000)
+    }
+
+    /// Returns the resident memory without mapped files.
+    pub(crate) fn memory_kb(self) -> Result<u64> {
+        self.status_kb("RssAnon:")
+    }
+
+    fn status_kb(self, field: &str) -> Result<u64> {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.0))?;
-        let peak = status
+        let value = status
             .lines()
-            .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        let kib: u64 = peak.context("the process has ended")?.trim().parse()?;
-        Ok(kib * 1024 / 1_000_000)
+            .find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
+        let kib: u64 = value.context("the process has ended")?.trim().parse()?;
+        Ok(kib * 1024 / 1_000)
     }
 
     /// Sends SIGKILL. With `huntctl cluster kill`, the moment would be known only roughly.

@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use huntlog_client::proto::{EventType, Filter};
-use huntlog_client::{CallError, Client, ClientOptions, Start, Subscription};
+use huntlog_client::{CallError, Client, ClientOptions, Start, Subscription, VectorCursor};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -29,12 +29,18 @@ pub(crate) enum Transport {
 pub(crate) enum Topic {
     Announcements,
     GuessesOf(usize),
+    /// A player's guesses and positions.
+    PlayOf(usize),
+    /// The whole hunt. Server-sent events show its public view.
+    Public,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Received {
     /// The offset and the arrival of each event.
     pub events: Vec<(u64, Instant)>,
+    /// The offset to resume from.
+    pub next_offset: u64,
     pub first_message: Option<Instant>,
     pub last_message: Option<Instant>,
     pub last_error: Option<String>,
@@ -109,6 +115,9 @@ impl Streams {
     pub(crate) fn open(&mut self, number: usize, topic: Topic, start: Start) {
         let (addresses, client) = &self.routes[number % self.routes.len()];
         let inbox = self.inboxes[number].clone();
+        if let Start::Offset(offset) = start {
+            inbox.lock().next_offset = offset;
+        }
         let mut filter = Filter {
             hunts: vec![HUNT.to_owned()],
             ..Default::default()
@@ -117,6 +126,13 @@ impl Streams {
             Topic::Announcements => {
                 filter.push_types(EventType::Announced);
                 format!("hunt={HUNT}&type=announced")
+            }
+            Topic::Public => format!("hunt={HUNT}&public_view=true"),
+            Topic::PlayOf(player) => {
+                filter.players.push(hunt::player_id(player));
+                filter.push_types(EventType::ClueAttempted);
+                filter.push_types(EventType::Custom);
+                hunt::guesses_query(player) + "&type=custom"
             }
             Topic::GuessesOf(player) => {
                 filter.players.push(hunt::player_id(player));
@@ -132,6 +148,21 @@ impl Streams {
                 .tasks
                 .spawn(follow_sse(addresses.clone(), query, start, inbox)),
         };
+    }
+
+    /// Ends all streams and their connections, as a game server does when it restarts.
+    pub(crate) async fn disconnect(&mut self) -> Result<()> {
+        self.tasks.shutdown().await;
+        self.routes = Self::new(self.transport, &self.routes[0].0, 0)?.routes;
+        Ok(())
+    }
+
+    /// Opens all streams again at once, from their cursors.
+    pub(crate) fn resume(&mut self, topic: impl Fn(usize) -> Topic) {
+        for number in 0..self.inboxes.len() {
+            let offset = self.inboxes[number].lock().next_offset;
+            self.open(number, topic(number), Start::Offset(offset));
+        }
     }
 
     /// Opens all streams at the end of the log, and returns how many the nodes hold. They open
@@ -171,7 +202,10 @@ impl Streams {
 async fn follow_grpc(mut subscription: Subscription, inbox: Inbox) {
     loop {
         match subscription.next_page().await {
-            Ok(events) => inbox.note_message(events.iter().map(|event| event.offset)),
+            Ok(events) => {
+                inbox.note_message(events.iter().map(|event| event.offset));
+                inbox.lock().next_offset = subscription.next_offset().unwrap_or(0);
+            }
             Err(error @ CallError::Protocol { .. }) => {
                 // Resuming would hide that a node has sent events out of order.
                 inbox.lock().last_error = Some(error.to_string());
@@ -222,6 +256,7 @@ async fn read_sse(address: &str, query: &str, cursor: &mut String, inbox: &Inbox
                 id.clone_into(cursor);
             }
         }
+        inbox.lock().next_offset = cursor.parse::<VectorCursor>()?.offsets()[0];
         buffer.drain(..end + 2);
     }
     bail!("the node has ended the stream")

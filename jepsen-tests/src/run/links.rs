@@ -11,13 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand::RngExt as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
 
+use super::relay::relay;
 use crate::command::{CommandError, run_with_input};
 use crate::held_links::Flow;
 use crate::middlebox::Middlebox;
@@ -25,11 +24,6 @@ use crate::network::{Network, PEER_PORT};
 
 /// The first of the ports on which the harness relays connections.
 const FIRST_PORT: u16 = 20_000;
-/// The maximum number of pieces in flight in one direction of a connection. A piece is the
-/// bytes of one socket read. At this limit the sender has to wait: backpressure, as from a full
-/// TCP window.
-const PIECES: usize = 256;
-const PIECE_BYTES: usize = 16 << 10;
 
 /// The reason why connections cannot be made slow.
 #[derive(Debug, thiserror::Error)]
@@ -235,52 +229,23 @@ async fn connect(near: TcpStream, (from, to): (u64, u64), shared: Arc<Shared>) {
 }
 
 /// Passes bytes on until either end is gone.
-async fn pass_bytes(
-    mut read: OwnedReadHalf,
-    mut write: OwnedWriteHalf,
-    flow: Flow,
-    shared: &Shared,
-) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(PIECES);
-    let receive = async move {
-        let mut last = Instant::now();
-        let mut buffer = vec![0; PIECE_BYTES];
-        while let Ok(length @ 1..) = read.read(&mut buffer).await {
-            let Slowness { delay, jitter } = *shared.slowness();
-            if !delay.is_zero() {
-                shared.delayed.fetch_add(1, Ordering::Relaxed);
-            }
-            let extra = jitter.mul_f64(rand::rng().random());
-            // The pieces of a stream have to stay in order.
-            last = last.max(Instant::now() + delay + extra);
-            if sender
-                .send((last, buffer[..length].to_vec()))
-                .await
-                .is_err()
-            {
-                return;
-            }
+async fn pass_bytes(read: OwnedReadHalf, write: OwnedWriteHalf, flow: Flow, shared: &Shared) {
+    let delay = || {
+        let Slowness { delay, jitter } = *shared.slowness();
+        if !delay.is_zero() {
+            shared.delayed.fetch_add(1, Ordering::Relaxed);
         }
+        delay + jitter.mul_f64(rand::rng().random())
     };
-    let send = async move {
+    let released = || async move {
         let mut held = shared.held.subscribe();
-        while let Some((due, bytes)) = pieces.recv().await {
-            sleep_until(due).await;
-            if held.borrow().contains(&flow) {
-                shared.delayed.fetch_add(1, Ordering::Relaxed);
-                // This cannot fail, because `shared` owns the sender.
-                let _ = held.wait_for(|held| !held.contains(&flow)).await;
-            }
-            if write.write_all(&bytes).await.is_err() {
-                return;
-            }
+        if held.borrow().contains(&flow) {
+            shared.delayed.fetch_add(1, Ordering::Relaxed);
+            // This cannot fail, because `shared` owns the sender.
+            let _ = held.wait_for(|held| !held.contains(&flow)).await;
         }
     };
-    // Pieces in flight are lost when either end breaks the connection.
-    tokio::select! {
-        () = receive => {}
-        () = send => {}
-    }
+    relay(read, write, delay, released).await;
 }
 
 #[cfg(test)]

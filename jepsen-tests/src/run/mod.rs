@@ -14,6 +14,7 @@ mod minimum;
 mod nemesis;
 mod plan;
 mod prepare;
+mod relay;
 mod report;
 mod requirements;
 mod stage;

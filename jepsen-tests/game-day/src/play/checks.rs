@@ -93,6 +93,25 @@ impl Ledger {
         })
     }
 
+    /// Checks that a public stream has each solve from `start` on once and in order, and nothing else.
+    pub(super) fn check_spectators(
+        &self,
+        start: u64,
+        mut streams: impl Iterator<Item = Vec<u64>>,
+    ) -> Result<()> {
+        let is_public = |entry: &&Entry| {
+            entry.points.is_some() && entry.offset.is_none_or(|offset| offset >= start)
+        };
+        let solves: Vec<_> = self.0.iter().flatten().filter(is_public).collect();
+        streams.try_for_each(|offsets| {
+            ensure!(
+                offsets.is_sorted_by(|earlier, later| earlier < later),
+                "the order is wrong"
+            );
+            check_offsets(solves.iter().copied(), &offsets)
+        })
+    }
+
     /// A group delivers at least once, so repetitions are allowed.
     pub(super) fn check_group(&self, handled: &[u64]) -> Result<()> {
         let entries = self.0.iter().flatten();
@@ -187,6 +206,15 @@ mod tests {
         ledger(&[]).check_streams(&[vec![3, 5]]).unwrap();
         for wrong in [vec![3], vec![3, 3, 5], vec![5, 3], vec![3, 4, 5]] {
             assert!(ledger(&[]).check_streams(&[wrong]).is_err());
+        }
+    }
+
+    #[test]
+    fn a_spectator_gets_each_solve_once_and_no_wrong_guess() {
+        let check = |offsets| ledger(&[]).check_spectators(0, [offsets].into_iter());
+        check(vec![5]).unwrap();
+        for wrong in [vec![], vec![5, 5], vec![3, 5]] {
+            assert!(check(wrong).is_err());
         }
     }
 

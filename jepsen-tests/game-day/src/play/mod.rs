@@ -2,7 +2,9 @@
 //!
 //! Guesses have a thread of their own, and so have positions. All readers share the main thread.
 
+mod audience;
 mod checks;
+mod history;
 mod operator;
 mod pages;
 mod report;
@@ -13,23 +15,30 @@ use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use futures::Stream;
-use huntlog_client::{Client, Done, Start, WorkerOptions};
+use huntlog_client::{Client, Done, WorkerOptions};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::Cluster;
+use crate::distance::Distance;
 use crate::hunt::{self, HUNT};
 use crate::organiser;
 use crate::schedule::{TIMEOUT, on_own_thread, ticks};
-use crate::streams::{Inbox, Streams, Topic, Transport};
+use crate::streams::{Inbox, Transport};
+use audience::Audience;
 use checks::{Entry, Ledger, Score};
 use report::Report;
+
+/// The events that create, open and start the hunt, and register its first player.
+const SETUP_EVENTS: u64 = 4;
+/// The time for which a page shows a player's guesses.
+const RECENT_SECONDS: u64 = 600;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -50,7 +59,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(..=400_000))]
     positions: u32,
     /// Page views per second. Each reads a player, and every fifth also the scoreboard and the
-    /// player's guesses.
+    /// player's guesses of the last ten minutes.
     #[arg(long, default_value_t = 500)]
     page_views: usize,
     /// The transport of the players' streams.
@@ -59,6 +68,23 @@ pub(crate) struct Options {
     /// After a third of the game, accept an answer, change points, add a clue and extend the end.
     #[arg(long)]
     amend: bool,
+    /// Begin with so many earlier guesses, and as many positions.
+    #[arg(long, default_value_t = 0, value_name = "GUESSES")]
+    history: usize,
+    /// Let each player's stream also carry the player's positions.
+    #[arg(long)]
+    stream_positions: bool,
+    /// The spectators, each with server-sent events of the public view. They come after the players.
+    #[arg(long, default_value_t = 0, conflicts_with = "amend")]
+    spectators: usize,
+    /// After a sixth of the game, drop all streams for so long. Then resume them from their cursors.
+    #[arg(long)]
+    break_seconds: Option<u32>,
+    /// Leave out the backup and the export, whose cost grows with the history.
+    #[arg(long)]
+    without_copies: bool,
+    #[command(flatten)]
+    distance: Distance,
     /// Also print the latency of the guesses of each second.
     #[arg(long)]
     timeline: bool,
@@ -70,6 +96,10 @@ struct Game {
     start: Instant,
     /// The players below this number are registered.
     arrived: AtomicUsize,
+    /// The offset after the history; 0 without one.
+    history_end: u64,
+    /// The greatest offset of an acknowledged guess.
+    last_guess_offset: AtomicU64,
 }
 
 impl Game {
@@ -89,6 +119,22 @@ impl Game {
         self.arrived.load(Ordering::Relaxed)
     }
 
+    /// Estimates the offset of ten minutes ago from the rates.
+    fn recent_offset(&self) -> u64 {
+        let (played, guesses) = (
+            self.start.elapsed().as_secs(),
+            self.options.guesses.get() as u64,
+        );
+        match played.checked_sub(RECENT_SECONDS) {
+            Some(seconds) => {
+                self.history_end + seconds * (guesses + u64::from(self.options.positions))
+            }
+            None => self
+                .history_end
+                .saturating_sub((RECENT_SECONDS - played) * 2 * guesses),
+        }
+    }
+
     fn random_player(&self) -> usize {
         rand::random_range(0..self.arrived())
     }
@@ -99,26 +145,33 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
         options.arrival_seconds <= options.seconds.get(),
         "--arrival-seconds exceeds --seconds"
     );
+    ensure!(
+        options.break_seconds < Some(options.seconds.get() - options.seconds.get() / 6),
+        "the break would outlast the game; raise --seconds"
+    );
+    options.distance.print_round_trip().await?;
 
     // Set up. The first player is there already, so that the load has its full rate from the start.
-    let cluster = Cluster::start(huntctl, 3, false)?;
+    let cluster = Cluster::start_apart(huntctl, 1, options.distance)?;
     let (endpoints, players) = (cluster.endpoints(), options.players.get());
     let client = endpoints.client()?;
-    hunt::create(&client, 1).await?;
+    let organiser = hunt::create(&client, if options.history == 0 { 1 } else { players }).await?;
+    let history_end = history::append(&organiser, &endpoints.addresses, &options).await?;
     let handled = start_group(&cluster, &client).await?;
-    let mut streams = Streams::new(options.streams, &endpoints.addresses, players)?;
-    streams.open(0, Topic::GuessesOf(0), Start::Offset(0));
+    let mut audience = Audience::new(&options, &endpoints.addresses)?;
     // The writers open their sessions meanwhile.
     let start = Instant::now() + Duration::from_secs(1);
     let game = Arc::new(Game {
         options,
         start,
         arrived: AtomicUsize::new(1),
+        history_end,
+        last_guess_offset: AtomicU64::new(0),
     });
 
     // Play.
-    let (arrivals, mut arrived) = mpsc::channel(players);
-    let ((registrations, guesses), positions, pages, operations, amendments, ()) = tokio::try_join!(
+    let (arrivals, arrived) = mpsc::channel(players);
+    let ((registrations, guesses), (positions, streamed), pages, operations, amendments, ()) = tokio::try_join!(
         on_own_thread(writers::register_and_guess(
             Arc::clone(&game),
             endpoints.clone(),
@@ -137,18 +190,21 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
             sleep_until(start + game.length() / 3).await;
             organiser::amend(&cluster, hunt::CLUES).await
         },
-        async {
-            while let Some((player, offset)) = arrived.recv().await {
-                streams.open(player, Topic::GuessesOf(player), Start::Offset(offset));
-            }
-            Ok(())
-        },
+        audience.follow(&game, arrived),
     )?;
 
     // Let the streams and the group catch up. The first pause also lets late duplicates arrive.
-    let ledger = Ledger::new(players, guesses.iter().map(|guess| guess.entry));
-    let check_streams =
-        || ledger.check_streams(&Vec::from_iter(streams.inboxes.iter().map(Inbox::offsets)));
+    let entries = guesses.iter().map(|guess| guess.entry);
+    let ledger = Ledger::new(players, entries.chain(streamed.into_iter().flatten()));
+    let check_streams = || {
+        ledger.check_streams(&Vec::from_iter(
+            audience.players.inboxes.iter().map(Inbox::offsets),
+        ))?;
+        let spectators = audience.spectators.inboxes.iter().map(Inbox::offsets);
+        ledger
+            .check_spectators(audience.spectators_start, spectators)
+            .context("a spectator")
+    };
     // The solve of an overlooked answer may have the offset of its credit.
     let solves = guesses.iter().map(|guess| Entry {
         offset: guess.entry.offset.filter(|_| !guess.is_overlooked),
@@ -170,13 +226,13 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
         positions: &positions,
         pages: &pages,
         operations: &operations,
-        streams: &streams,
+        audience: &audience,
         handled: &handled,
     }
     .print();
 
     // Check. Without the streams, even an overloaded cluster can tell the scores.
-    drop(streams);
+    drop(audience);
     let scores = read_scores(&client).await;
     let mut checks = vec![
         (
@@ -185,9 +241,13 @@ pub(crate) async fn run(huntctl: &Path, options: Options) -> Result<ExitCode> {
         ),
         ("streams", streams_verdict),
         ("group", group_verdict),
-        ("backup", operations.backup.verdict),
-        ("export", operations.export.verdict),
     ];
+    checks.extend(
+        operations
+            .jobs
+            .into_iter()
+            .map(|job| (job.name, job.verdict)),
+    );
     if game.options.amend {
         checks.push((
             "amendments",

@@ -15,8 +15,10 @@ use crate::process::Process;
 const LEADER_POLL: Duration = Duration::from_millis(250);
 
 pub(super) struct Operations {
-    pub backup: Job,
-    pub export: Job,
+    /// The backup and the export.
+    pub jobs: Vec<Job>,
+    /// The first sixth of the game, and the last sixth before the kill.
+    pub periods: [Period; 2],
     pub kill: Kill,
     pub first_leader: Leader,
     /// Those that polling has seen. The terms also reveal the others.
@@ -25,7 +27,16 @@ pub(super) struct Operations {
     pub usage: Vec<(String, Result<Usage>)>,
 }
 
+pub(super) struct Period {
+    pub span: Range<Instant>,
+    /// The CPU time of all nodes.
+    pub cpu_time: Duration,
+    /// The memory of the largest node at the end.
+    pub memory_kb: u64,
+}
+
 pub(super) struct Job {
+    pub name: &'static str,
     pub span: Range<Instant>,
     pub verdict: Result<()>,
 }
@@ -44,18 +55,29 @@ pub(super) struct Usage {
 pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations> {
     let quarter = |count: u32| game.start + game.length() * count / 4;
     let first_leader = cluster.leader().await?;
-    let backup = run_job(quarter(1), async {
+    let backup = run_job("backup", quarter(1), async {
         cluster.huntctl("backup backup").await.map(drop)
     });
-    let export = run_job(quarter(2), async {
+    let export = run_job("export", quarter(2), async {
         let registered = game.arrived();
         checks::check_export(
             &cluster.huntctl(&format!("hunt export {HUNT}")).await?,
             registered,
         )
     });
+    let jobs = async {
+        if game.options.without_copies {
+            Vec::new()
+        } else {
+            <[_; 2]>::from(tokio::join!(backup, export)).into()
+        }
+    };
     let kill_and_measure = async {
-        sleep_until(quarter(3)).await;
+        let sixth = game.length() / 6;
+        let periods = [
+            measure(cluster, game.start..game.start + sixth).await?,
+            measure(cluster, quarter(3) - sixth..quarter(3)).await?,
+        ];
         // A cluster that is too busy to name its leader still loses a node, and gets its report.
         let leader = cluster.leader().await.unwrap_or_else(|error| {
             eprintln!("huntlog-game-day: killing the first leader instead: {error:#}");
@@ -77,7 +99,7 @@ pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations
             usage.push((format!("node {}", node.id), usage_of(node.process)));
         }
         usage.push(("generator".to_owned(), usage_of(Process::own())));
-        anyhow::Ok((kill, usage))
+        anyhow::Ok((kill, usage, periods))
     };
     let watch = async {
         let mut leaders = BTreeSet::from([first_leader]);
@@ -87,13 +109,12 @@ pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations
         }
         leaders
     };
-    let (backup, export, killed, mut leaders) =
-        tokio::join!(backup, export, kill_and_measure, watch);
-    let (kill, usage) = killed?;
+    let (jobs, killed, mut leaders) = tokio::join!(jobs, kill_and_measure, watch);
+    let (kill, usage, periods) = killed?;
     leaders.insert(kill.leader);
     Ok(Operations {
-        backup,
-        export,
+        jobs,
+        periods,
         kill,
         first_leader,
         leaders,
@@ -101,10 +122,24 @@ pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations
     })
 }
 
-async fn run_job(due: Instant, job: impl Future<Output = Result<()>>) -> Job {
+async fn measure(cluster: &Cluster, span: Range<Instant>) -> Result<Period> {
+    let processes = || cluster.nodes.iter().map(|node| node.process);
+    let cpu_time = || processes().map(Process::cpu_time).sum::<Result<Duration>>();
+    sleep_until(span.start).await;
+    let before = cpu_time()?;
+    sleep_until(span.end).await;
+    Ok(Period {
+        span,
+        cpu_time: cpu_time()? - before,
+        memory_kb: processes().flat_map(Process::memory_kb).max().unwrap_or(0),
+    })
+}
+
+async fn run_job(name: &'static str, due: Instant, job: impl Future<Output = Result<()>>) -> Job {
     sleep_until(due).await;
     let verdict = job.await;
     Job {
+        name,
         span: due..Instant::now(),
         verdict,
     }

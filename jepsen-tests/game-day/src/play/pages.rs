@@ -22,7 +22,8 @@ pub(super) struct PageView {
 
 enum Read {
     Path(String),
-    Events(String),
+    /// A query, and the first offset.
+    Events(String, u64),
 }
 
 struct Pool {
@@ -41,6 +42,7 @@ pub(super) async fn view(game: &Game, addresses: &[String]) -> Vec<PageView> {
     });
     open_loop(game.ticks(game.options.page_views), |number, due| {
         let (pool, player) = (Arc::clone(&pool), game.random_player());
+        let from_offset = game.recent_offset();
         async move {
             let sample = |read| Box::pin(Sample::of(due, pool.read(number, read)));
             let own_page = sample(Read::Path(hunt::player_path(player)));
@@ -54,7 +56,7 @@ pub(super) async fn view(game: &Game, addresses: &[String]) -> Vec<PageView> {
             let (player, scoreboard, guesses) = tokio::join!(
                 own_page,
                 sample(Read::Path(SCOREBOARD_PATH.to_owned())),
-                sample(Read::Events(hunt::guesses_query(player))),
+                sample(Read::Events(hunt::guesses_query(player), from_offset)),
             );
             PageView {
                 player,
@@ -73,7 +75,9 @@ impl Pool {
         let (address, mut connection) = self.take(turn).await?;
         let result = match read {
             Read::Path(path) => connection.get(&path).await,
-            Read::Events(query) => connection.count_events(&query).await.map(drop),
+            Read::Events(query, offset) => {
+                connection.count_events_from(&query, offset).await.map(drop)
+            }
         };
         let mut nodes = self.nodes.lock().await;
         if let Some((_, idle)) = nodes.iter_mut().find(|(node, _)| *node == address) {

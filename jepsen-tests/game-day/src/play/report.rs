@@ -8,11 +8,12 @@ use anyhow::Result;
 use tokio::time::Instant;
 
 use super::Game;
+use super::audience::Audience;
 use super::operator::Operations;
 use super::pages::PageView;
 use super::writers::{Guess, Registration};
 use crate::samples::{Sample, Summary, ms};
-use crate::streams::{Inbox, Streams};
+use crate::streams::Inbox;
 
 const TARGET_MEAN_MS: f64 = 10.0;
 const TARGET_P99_MS: f64 = 50.0;
@@ -24,7 +25,7 @@ pub(super) struct Report<'a> {
     pub positions: &'a [Sample],
     pub pages: &'a [PageView],
     pub operations: &'a Operations,
-    pub streams: &'a Streams,
+    pub audience: &'a Audience,
     pub handled: &'a Inbox,
 }
 
@@ -52,11 +53,22 @@ impl Report<'_> {
         Summary::of(self.guess_samples()).print("guess");
         outside.print("guess outside the failover");
         self.print_other_latencies(&failover);
+        self.print_periods();
         self.print_usage();
 
         println!();
-        self.print_span("backup", &self.operations.backup.span);
-        self.print_span("export", &self.operations.export.span);
+        for job in &self.operations.jobs {
+            self.print_span(job.name, &job.span);
+        }
+        match self.audience.recovery {
+            Some(recovery) => {
+                println!("after the break, all streams were live within {recovery:.0?}")
+            }
+            None if options.break_seconds.is_some() => {
+                println!("after the break, the streams did not catch up")
+            }
+            None => {}
+        }
         self.print_span(
             "failover, from the kill until a later guess is acknowledged",
             &failover,
@@ -112,13 +124,19 @@ impl Report<'_> {
             .print("all three outside the failover");
 
         let openings = self.registrations.iter().filter_map(|arrival| {
-            let opened = self.streams.inboxes[arrival.player].lock().first_message?;
+            let opened = self.audience.players.inboxes[arrival.player]
+                .lock()
+                .first_message?;
             Some(Sample::between(arrival.sample.due, opened))
         });
         Summary::of(&Vec::from_iter(openings)).print("arrival to open stream");
-        self.deliveries(&self.streams.inboxes)
+        self.deliveries(&self.audience.players.inboxes)
             .print("guess to stream");
-        if let Some(error) = self.streams.any_error() {
+        if self.game.options.spectators > 0 {
+            self.deliveries(&self.audience.spectators.inboxes)
+                .print("solve to spectator");
+        }
+        if let Some(error) = self.audience.players.any_error() {
             println!("    an interruption: {error:.200}");
         }
         self.deliveries(std::slice::from_ref(self.handled))
@@ -134,6 +152,23 @@ impl Report<'_> {
         let samples = events
             .filter_map(|(offset, arrival)| Some(Sample::between(*due.get(&offset)?, arrival)));
         Summary::of(&Vec::from_iter(samples))
+    }
+
+    fn print_periods(&self) {
+        for period in &self.operations.periods {
+            let [start, end] =
+                [period.span.start, period.span.end].map(|time| time - self.game.start);
+            let is_within = |sample: &&Sample| period.span.contains(&sample.ended);
+            Summary::print_header(&format!("from {start:.0?} to {end:.0?}"));
+            Summary::of(self.guess_samples().filter(is_within)).print("guess");
+            let reads = self.pages.iter().flat_map(|page| &page.guesses);
+            Summary::of(reads.filter(is_within)).print("own guesses");
+            println!(
+                "the nodes use {:.0} % of a core, and the largest ends with {} MB",
+                100.0 * period.cpu_time.div_duration_f64(end - start),
+                period.memory_kb / 1_000
+            );
+        }
     }
 
     fn print_usage(&self) {

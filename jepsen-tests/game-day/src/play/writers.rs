@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Result;
-use huntlog_client::Producer;
+use huntlog_client::{Producer, event};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Game;
 use super::checks::Entry;
 use crate::cluster::Endpoints;
-use crate::hunt::{self, OVERLOOKED_CLUE};
+use crate::hunt::{self, HUNT, OVERLOOKED_CLUE};
 use crate::organiser::amended_points;
 use crate::samples::Sample;
 use crate::schedule::{in_time, open_loop, ticks};
@@ -63,7 +63,13 @@ async fn register(
         let (game, lobby, arrivals) = (Arc::clone(game), Arc::clone(&lobby), arrivals.clone());
         let player = number + 1;
         let sample = Sample::of(due, async move {
-            let offset = hunt::append(&lobby, hunt::registration(player)).await?;
+            // A player who has registered hours ago arrives with a message.
+            let arrival = if game.options.history == 0 {
+                hunt::registration(player)
+            } else {
+                event::custom(HUNT, "", "arrival", "")
+            };
+            let offset = hunt::append(&lobby, arrival).await?;
             game.arrived.fetch_max(player + 1, Ordering::Relaxed);
             Ok(arrivals.send((player, offset)).await?)
         });
@@ -77,7 +83,7 @@ async fn register(
     .await
 }
 
-async fn guess(game: &Game, servers: &[Arc<Producer>]) -> Vec<Guess> {
+async fn guess(game: &Arc<Game>, servers: &[Arc<Producer>]) -> Vec<Guess> {
     let mut next_clues = vec![0; game.options.players.get()];
     let mut has_overlooked = vec![game.options.amend; next_clues.len()];
     let points = if game.options.amend {
@@ -104,6 +110,7 @@ async fn guess(game: &Game, servers: &[Arc<Producer>]) -> Vec<Guess> {
             )
         };
         let server = Arc::clone(&servers[player % servers.len()]);
+        let game = Arc::clone(game);
         async move {
             let submitted = Instant::now();
             let offset = in_time(hunt::append(&server, event)).await;
@@ -113,6 +120,8 @@ async fn guess(game: &Game, servers: &[Arc<Producer>]) -> Vec<Guess> {
                 points,
                 offset: offset.ok(),
             };
+            game.last_guess_offset
+                .fetch_max(entry.offset.unwrap_or(0), Ordering::Relaxed);
             Guess {
                 entry,
                 is_overlooked,
@@ -124,23 +133,33 @@ async fn guess(game: &Game, servers: &[Arc<Producer>]) -> Vec<Guess> {
     .await
 }
 
-/// Returns a sample for each batch.
-pub(super) async fn send_positions(game: Arc<Game>, endpoints: Endpoints) -> Result<Vec<Sample>> {
+/// Returns a sample for each batch, and those of its positions that the streams carry.
+pub(super) async fn send_positions(
+    game: Arc<Game>,
+    endpoints: Endpoints,
+) -> Result<(Vec<Sample>, Vec<Vec<Entry>>)> {
     let tracker = open_session(&endpoints, "tracker").await?;
     let rate = game.options.positions as usize;
     let batches = rate.min(POSITION_BATCHES_PER_SECOND);
     let samples = open_loop(game.ticks(batches), |number, due| {
         let positions = number * rate / batches..(number + 1) * rate / batches;
-        let events = positions
-            .map(|_| hunt::position(game.random_player()))
-            .collect();
+        let mut players: Vec<_> = positions.map(|_| game.random_player()).collect();
+        let events = players.iter().copied().map(hunt::position).collect();
+        players.retain(|_| game.options.stream_positions);
         let tracker = Arc::clone(&tracker);
-        Sample::of(
-            due,
-            async move { hunt::append_batch(&tracker, events).await },
-        )
+        async move {
+            let offsets = in_time(hunt::append_batch(&tracker, events)).await;
+            let sample = Sample::ending_now(due, &offsets);
+            let mut offsets = offsets.into_iter().flatten();
+            let entry = |&player| Entry {
+                player,
+                points: None,
+                offset: offsets.next(),
+            };
+            (sample, players.iter().map(entry).collect::<Vec<_>>())
+        }
     });
-    Ok(samples.await)
+    Ok(samples.await.into_iter().unzip())
 }
 
 async fn open_session(endpoints: &Endpoints, name: &str) -> Result<Arc<Producer>> {

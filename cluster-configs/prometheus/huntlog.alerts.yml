@@ -578,8 +578,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Sessions, idempotency keys, hunts, subscribers, reads, connections or the index of players' events are near their limit"
-          description: "At the limit new ones are refused, or displace idle ones. With a full index, reads of a player's events scan the log. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
+          summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
+          description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
       - alert: HuntlogInsecure

@@ -105,9 +105,6 @@ groups:
         expr: huntlog_queued_reads / on (job, instance) group_left huntlog_limit{what="queued_reads"}
         labels: {what: queued_reads}
       - record: huntlog:limit_used:ratio
-        expr: huntlog_player_index_bytes / on (job, instance) group_left huntlog_limit{what="player_index_bytes"}
-        labels: {what: player_index_bytes}
-      - record: huntlog:limit_used:ratio
         expr: huntlog_client_connections / on (job, instance) group_left huntlog_limit{what="client_connections"}
         labels: {what: client_connections}
       - record: huntlog:limit_used:ratio

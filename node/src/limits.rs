@@ -329,6 +329,10 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// The same limit while another partition of the node is active, or while entries are small and
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
+/// The same limit for small entries beside an active partition, if no commit beats [`SLOW_COMMIT`].
+pub(crate) const ENTRIES_IN_FLIGHT_SLOW: u32 = 4;
+/// The time of a commit from which on waiting for an entry in flight costs more than another entry.
+pub(crate) const SLOW_COMMIT: Duration = Duration::from_millis(8);
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
 /// The time that a command waits for a second one on a busy leader, before the timer's rounding. It
 /// waits only if the gap before it was shorter.
@@ -410,6 +414,8 @@ pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 pub const READS_MAX: usize = SCANS_MAX + LOOKUPS_MAX;
 /// The part of them for reads that the index of players' events serves.
 pub(crate) const LOOKUPS_MAX: usize = 48;
+/// Time after which a lookup counts as a scan, so that slow clients do not lock other lookups out.
+pub(crate) const LOOKUP_TIME_MAX: Duration = Duration::from_millis(250);
 /// The part for all other reads.
 pub(crate) const SCANS_MAX: usize = 256;
 /// Maximum number of reads that wait for the read pool, and of those that wait for a stream or
@@ -430,12 +436,19 @@ pub(crate) const SHORT_STEPS_ON_DISK_MAX: usize = 8;
 /// The number of subscribers' filters up to which each is tested against the state's indexes, to
 /// save decoding an entry that concerns none.
 pub(crate) const FEEDS_TESTED_MAX: usize = 16;
-/// Size at which a node's indexes of players' events stop growing.
+/// Size at which a node's indexes of players' events drop their oldest events.
 pub(crate) const PLAYER_INDEXES_BYTES_MAX: usize = 256 * MIB;
-/// Time after which an index of players' events is dropped if no reader has used it.
+/// Time after which a chunk of those indexes is dropped if no reader has used it.
 pub(crate) const PLAYER_INDEX_UNUSED_MAX: Duration = Duration::from_mins(15);
-/// The number of events that a reader takes from that index at a time.
-pub(crate) const PLAYER_INDEX_MATCHES_TARGET: usize = 1024;
+/// The number of a partition's newest events among which custom events are indexed too. Their copies
+/// would about fill the budget.
+pub(crate) const PLAYER_INDEX_CUSTOM_OFFSETS: u64 = 2_000_000;
+/// The number of full chunks that fit into that budget.
+pub(crate) const PLAYER_INDEX_CHUNKS: usize = 16;
+/// The number of lists into which a chunk sorts the players' events.
+pub(crate) const PLAYER_INDEX_BUCKETS: u64 = 16_384;
+/// The most hunts in a filter that each use an index of their own. A longer list has one index.
+pub(crate) const PLAYER_INDEXES_PER_READER_MAX: usize = 16;
 /// Maximum number of the newest matches that are listed for one filter of subscribers. A subscriber
 /// that is further behind reads like any other reader.
 pub(crate) const FEED_PLACES_MAX: usize = 64;
@@ -475,6 +488,10 @@ pub const READ_MESSAGES_AHEAD_MAX: usize = 2;
 /// Maximum number of callers that wait for a read index. One call to the leader serves all
 /// of them.
 pub const READ_INDEX_WAITERS_MAX: usize = 65_536;
+/// Maximum number of such calls that a partition has in flight.
+pub(crate) const READ_INDEX_CALLS_MAX: usize = 64;
+/// Time for which callers wait for the previous call to end, before they get a call beside it.
+pub(crate) const READ_INDEX_CALL_GAP: Duration = Duration::from_millis(1);
 
 /// Maximum number of `WatchCluster` streams on a port.
 pub const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
@@ -717,8 +734,9 @@ pub const HTTP_CONVERSIONS_MAX: usize = 2;
 /// Maximum size of the larger messages that are arriving, or wait for their conversion. Appends
 /// and reads each have this much.
 pub const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
-/// Time after which a page of events ends, even if it is not full.
-pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(5);
+/// Time after which a page of events ends, even if it is not full. The page ends with the next progress
+/// message, and so before a proxy's timeout of 5 s.
+pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(3);
 
 const _: () = assert!(
     HTTP_BODY_TIMEOUT.as_secs() + REQUEST_DEADLINE_DEFAULT.as_secs() < HTTP_IDLE_TIMEOUT.as_secs()

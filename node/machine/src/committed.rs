@@ -34,7 +34,7 @@ pub struct CommittedEvent<'a> {
 }
 
 /// A filter for events. An empty list matches everything.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Filter {
     pub hunts: Vec<String>,
     pub players: Vec<String>,
@@ -179,6 +179,11 @@ impl<'a> CommittedEvents<'a> {
             effects_start: start(effects, self.record_bytes)?,
             effects_bytes: effects.len().try_into().ok()?,
         })
+    }
+
+    /// Returns the encoding of the client's event that was returned last, and of its effects.
+    pub(crate) fn last_encoded(&self) -> Option<(&'a [u8], &'a [u8])> {
+        Some(self.batch.as_ref()?.last)
     }
 
     fn find_next(&mut self) -> Result<Option<CommittedEvent<'a>>, DecodeError> {

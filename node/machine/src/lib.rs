@@ -62,6 +62,7 @@ mod digest;
 mod effect;
 mod erasure;
 mod event;
+mod event_copy;
 mod fork;
 pub mod groups;
 mod hunt;

@@ -270,8 +270,13 @@ pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
     let limits = node.metrics.by_label("huntlog_limit", "what").into_iter();
     joined(
         limits
-            // These two have conditions of their own.
-            .filter(|(what, _)| !matches!(*what, "in_flight_bytes" | "memory_bytes"))
+            // The first two have conditions of their own, and a full index drops its oldest events.
+            .filter(|(what, _)| {
+                !matches!(
+                    *what,
+                    "in_flight_bytes" | "memory_bytes" | "player_index_bytes"
+                )
+            })
             .filter_map(|(what, limit)| {
                 let gauge = format!("huntlog_{what}");
                 let each = node.metrics.by_partition(&gauge);

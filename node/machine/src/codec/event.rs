@@ -272,7 +272,7 @@ impl<'a> EventRef<'a> {
     }
 
     #[inline]
-    fn read_with(
+    pub(crate) fn read_with(
         reader: &mut Reader<'a>,
         read_hunt: impl FnOnce(&mut Reader<'a>) -> Result<(usize, &'a str), DecodeError>,
     ) -> Result<Self, DecodeError> {

@@ -46,6 +46,8 @@ const ANY_HUNT: &str = "";
 /// The newest matches of one filter.
 struct Feed {
     filter: Filter,
+    /// The rest of the filter, for an event that was looked up by its player.
+    without_players: Filter,
     recent: watch::Sender<Recent>,
     /// Changed only under the lock of the table.
     subscribers: AtomicUsize,
@@ -128,7 +130,7 @@ impl Table {
             let of_hunt = self.by_hunt.get(committed.event.hunt);
             let candidates = [of_player, of_hunt, of_any_hunt].into_iter().flatten();
             for feed in candidates.flatten() {
-                if feed.filter.matches(&committed) {
+                if feed.without_players.matches(&committed) {
                     feed.push(entry.index, events.bookmark(&committed));
                     if planted!(WakeUpMissed) {
                         break;
@@ -211,6 +213,10 @@ impl Subscription {
         let feed = table.by_filter.get(filter).cloned().unwrap_or_else(|| {
             let feed = Arc::new(Feed {
                 filter: filter.clone(),
+                without_players: Filter {
+                    players: Vec::new(),
+                    ..filter.clone()
+                },
                 subscribers: AtomicUsize::new(0),
                 recent: watch::Sender::new(Recent {
                     start_index: table.mark.next_index,
@@ -250,6 +256,11 @@ impl Subscription {
         } else {
             table.mark
         }
+    }
+
+    /// Whether other subscribers have the same filter.
+    pub(super) fn is_shared(&self) -> bool {
+        self.feed.subscribers.load(Ordering::Relaxed) > 1
     }
 
     /// Waits for a match after the last [`Self::mark`].

@@ -167,8 +167,13 @@ impl Game {
 
     /// Reads a player's guesses. Returns their number, and the bytes of the entries passed.
     async fn read_guesses(&self, player: &str) -> (usize, usize) {
-        let mut reader = self.reader(&guesses_of(player), 0).await;
+        self.read(&guesses_of(player), 0).await
+    }
+
+    async fn read(&self, filter: &Filter, from_offset: u64) -> (usize, usize) {
+        let mut reader = self.reader(filter, from_offset).await;
         let found = read_to(&mut reader, self.end()).await;
+        assert_eq!(found, self.plain_filter(filter, from_offset));
         (found.len(), reader.read_bytes())
     }
 
@@ -333,7 +338,10 @@ async fn check(index_bytes_max: usize, actions: Vec<Action>) {
                 }
             }
             Action::Subscribe(filter, from) => {
-                subscribers.push(Subscriber::start(&game, filter, offset(from)).await)
+                // Subscribers of one filter share their scan.
+                for from_offset in [offset(from), offset(from), 0] {
+                    subscribers.push(Subscriber::start(&game, filter.clone(), from_offset).await);
+                }
             }
             Action::Unsubscribe(_) if subscribers.is_empty() => {}
             Action::Unsubscribe(which) => drop(subscribers.remove(which.index(subscribers.len()))),
@@ -362,7 +370,7 @@ async fn check(index_bytes_max: usize, actions: Vec<Action>) {
 proptest! {
     #[test]
     fn readers_and_subscribers_get_the_events_of_a_plain_filter(
-        index_bytes_max in select(vec![0, 4_000, usize::MAX, usize::MAX]),
+        index_bytes_max in select(vec![0, 4_000, 16_000, 100_000, usize::MAX]),
         actions in vec(any_action(), 1..50),
     ) {
         crate::server::tests::plant_named_bug();
@@ -407,12 +415,11 @@ fn played(index_bytes_max: usize) -> Game {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_one_scan_a_player_reads_only_its_own_entries() {
+async fn after_one_scan_a_player_reads_no_entry() {
     let game = played(usize::MAX);
     game.disk.replica.tail().reset(game.end());
     assert_eq!(game.read_guesses("bo").await.0, 100);
-    let own_bytes = game.log.last().expect("entries").data.len();
-    assert_eq!(game.read_guesses("ada").await, (1, own_bytes));
+    assert_eq!(game.read_guesses("ada").await, (1, 0));
     assert_eq!(game.read_guesses("cy").await, (0, 0));
 
     assert!(game.index_bytes(50) > 0);
@@ -421,22 +428,109 @@ async fn after_one_scan_a_player_reads_only_its_own_entries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_index_stops_growing_until_retention_outdates_it() {
-    let game = played(2_000);
-    assert_eq!(game.read_guesses("bo").await.0, 100);
-    assert!((2_000..2_500).contains(&game.index_bytes(0)));
-    assert_eq!(game.index_bytes(50), 0);
+async fn a_full_index_keeps_the_newest_guesses_until_retention_outdates_them() {
+    let game = played(8_000);
+    let recent = game.end().end_offset - 10;
+    // A reader of the whole history does not displace them either.
+    for _ in 0..2 {
+        assert!(game.read_guesses("bo").await.1 > 0);
+        assert_eq!(game.read(&guesses_of("bo"), recent).await, (4, 0));
+        assert!((6_000..=8_000).contains(&game.index_bytes(0)));
+    }
+    assert_eq!(game.index_bytes(game.end().next_index), 0);
+}
+
+fn positions_of(player: &str) -> Filter {
+    Filter {
+        types: vec![EventType::Custom],
+        ..guesses_of(player)
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_list_of_places_is_read_whole() {
-    let mut game = Game::new(usize::MAX);
-    let count = limits::PLAYER_INDEX_MATCHES_TARGET * 2 / 3;
-    for _ in 0..3 {
-        game.append(vec![vec![event("north", "bo", guess("1", "no")); count]]);
+async fn positions_displace_the_guesses_only_once_nobody_reads_those() {
+    for (pause_seconds, is_kept) in [(59, true), (60, false)] {
+        let mut game = played(100_000);
+        game.read_guesses("bo").await;
+        tokio::time::advance(Duration::from_secs(pause_seconds)).await;
+        for _ in 0..200 {
+            game.append(vec![vec![event("north", "cy", position(1_000))]]);
+        }
+        game.read(&positions_of("ada"), 0).await;
+        assert_eq!(
+            game.read(&positions_of("cy"), game.end().end_offset - 20)
+                .await,
+            (20, 0)
+        );
+        assert_eq!(game.read_guesses("ada").await == (1, 0), is_kept);
     }
-    assert_eq!(game.read_guesses("ada").await.0, 0);
-    assert_eq!(game.read_guesses("bo").await.0, 3 * count);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_recent_positions_are_indexed() {
+    for (excess, is_indexed) in [(0, true), (1, false)] {
+        let game = played(usize::MAX);
+        // The first position has offset 10.
+        let end_offset = 10 + limits::PLAYER_INDEX_CUSTOM_OFFSETS + excess;
+        game.disk.replica.tail().reset(AppliedMark {
+            end_offset,
+            ..game.end()
+        });
+        game.read(&positions_of("bo"), 0).await;
+        assert_eq!(
+            game.read(&positions_of("ada"), 0).await == (101, 0),
+            is_indexed
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_list_of_hunts_uses_the_index_of_each() {
+    for (excess, is_shared) in [(0, true), (1, false)] {
+        let (game, mut filter) = (played(usize::MAX), guesses_of("bo"));
+        let others = 1..limits::PLAYER_INDEXES_PER_READER_MAX + excess;
+        filter.hunts.extend(others.map(|number| number.to_string()));
+        game.read(&filter, 0).await;
+        assert_eq!(game.read(&filter, 0).await, (100, 0));
+        assert_eq!(game.read_guesses("ada").await == (1, 0), is_shared);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn subscribers_of_one_filter_share_their_scan() {
+    let game = played(usize::MAX);
+    let filter = Filter {
+        players: Vec::new(),
+        ..guesses_of("")
+    };
+    let mut readers = Vec::new();
+    for _ in 0..3 {
+        let mut reader = game.reader(&filter, 0).await;
+        reader.subscribe();
+        assert_eq!(read_to(&mut reader, game.end()).await.len(), 101);
+        readers.push(reader);
+    }
+    assert_eq!(readers[2].read_bytes(), 0);
+}
+
+/// There are more players than buckets, and more events than one step delivers.
+#[tokio::test(start_paused = true)]
+async fn a_reader_gets_no_events_of_others_in_its_buckets() {
+    let mut game = Game::new(usize::MAX);
+    let players: Vec<_> = (0..20_000).map(|number| format!("p{number}")).collect();
+    for part in players.chunks(4_000) {
+        game.append(vec![
+            part.iter()
+                .map(|player| event("north", player, position(1)))
+                .collect(),
+        ]);
+    }
+    game.read(&positions_of("ada"), 0).await;
+    let filter = Filter {
+        players: players[19_000..].to_vec(),
+        ..positions_of("")
+    };
+    assert_eq!(game.read(&filter, 0).await, (1_000, 0));
 }
 
 /// After a snapshot is installed, the entries before it cannot be matched.

@@ -2,8 +2,8 @@
 
 use huntlog_machine::Bookmark;
 
-/// The place of an event in the log. Places sort in the order of the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The place of an event in the log.
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) index: u64,
     pub(super) bookmark: Bookmark,
@@ -33,7 +33,7 @@ impl Matches {
 }
 
 /// Returns the sorted `places` that are in the entries from `start_index` up to `end_index`.
-pub(super) fn within(places: &[Place], start_index: u64, end_index: u64) -> &[Place] {
+fn within(places: &[Place], start_index: u64, end_index: u64) -> &[Place] {
     let places = &places[places.partition_point(|place| place.index < start_index)..];
     &places[..places.partition_point(|place| place.index < end_index)]
 }

@@ -6,6 +6,7 @@ mod fan_out;
 #[cfg(test)]
 mod filter_tests;
 mod folds;
+mod index_chunk;
 mod log_copy;
 mod matches;
 mod peer_history;

@@ -1,242 +1,311 @@
 //! Indexes of players' events, which readers build in memory while they scan.
 //!
 //! Readers whose filters differ only in the players share an index. The first reader to pass an
-//! entry notes the places of all players' events in it, and later readers go straight to their
-//! own. So appends pay nothing, and nothing is stored. The applied log never changes, so an index
-//! stays true. Entries that an index does not cover are scanned.
+//! entry copies all players' events from it, and later readers take their own from those copies. So
+//! appends pay nothing, and nothing is stored. The applied log never changes, so an index stays true.
+//! Entries that an index does not cover are scanned.
+//!
+//! Subscribers of one filter without players share their scan in the same way.
 
-use std::collections::HashMap;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use huntlog_machine::EventType;
-use huntlog_machine::committed::{self, Filter};
+use huntlog_machine::committed::{self, CommittedEvent, Filter};
 use huntlog_raft::PartitionId;
-use parking_lot::Mutex;
-use rangemap::RangeSet;
+use itertools::Itertools as _;
+use parking_lot::RwLock;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::disk::ReadEntry;
-use super::matches::{Matches, Place, within};
+use super::index_chunk::{Bucket, Chunk};
 use crate::limits;
 
-/// About the memory that an id or a range takes in a collection, without the id's text.
-const ITEM_BYTES: usize = 96;
-/// About the memory of an empty index.
-const INDEX_BYTES: usize = 1024;
+/// About the memory of an empty index, for each of its hunts.
+const INDEX_BYTES: usize = 2048;
 
-/// A partition, and a filter without players.
-type Key = (PartitionId, Filter);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    partition: PartitionId,
+    /// A filter without players.
+    filter: Filter,
+    /// Whether the readers name players. Otherwise all events are in one bucket.
+    is_by_player: bool,
+}
 
 /// The indexes of one node. Clones share them.
 #[derive(Clone)]
-pub(crate) struct PlayerIndexes(Arc<Mutex<Indexes>>);
+pub(crate) struct PlayerIndexes(Arc<RwLock<Indexes>>);
 
 struct Indexes {
-    by_key: HashMap<Key, Index>,
+    by_key: BTreeMap<Key, Index>,
     size_bytes: usize,
     size_bytes_max: usize,
 }
 
 struct Index {
-    /// The entries whose matching events are all listed.
-    covered: RangeSet<u64>,
-    by_player: HashMap<Box<str>, Places>,
-    /// The size of all but `covered`.
-    listed_bytes: usize,
-    last_used: Instant,
+    /// The chunks by their first log index. They do not overlap.
+    chunks: BTreeMap<u64, Chunk>,
+    size_bytes: usize,
 }
 
+/// The matching events of one entry.
 #[derive(Default)]
-struct Places {
-    list: Vec<Place>,
-    /// Readers can begin anywhere, so older places can be added after newer ones.
-    is_unsorted: bool,
+struct Copies {
+    bytes: Vec<u8>,
+    events: Vec<(Bucket, Range<usize>)>,
 }
 
-impl Places {
-    fn sorted(&mut self) -> &[Place] {
-        if std::mem::take(&mut self.is_unsorted) {
-            self.list.sort();
-        }
-        &self.list
-    }
+/// Players share buckets, so that a chunk's overhead does not grow with their number.
+fn bucket_of(player: &str) -> Bucket {
+    xxh3_64(player.as_bytes()) % limits::PLAYER_INDEX_BUCKETS
 }
 
 impl PlayerIndexes {
     pub(in crate::partition) fn new(size_bytes_max: usize) -> Self {
-        Self(Arc::new(Mutex::new(Indexes {
-            by_key: HashMap::new(),
+        Self(Arc::new(RwLock::new(Indexes {
+            by_key: BTreeMap::new(),
             size_bytes: 0,
             size_bytes_max,
         })))
     }
 
-    /// Returns the index for a reader; `None` if its filter names no players.
-    pub(super) fn of(&self, partition: PartitionId, filter: &Filter) -> Option<PlayerIndex> {
-        let mut shared = filter.clone();
-        let players = std::mem::take(&mut shared.players);
-        (!players.is_empty()).then(|| PlayerIndex {
+    /// Returns the indexes for a reader of `players`, or of everybody. `filter` must name none.
+    pub(super) fn of(
+        &self,
+        partition: PartitionId,
+        filter: &Filter,
+        players: &[String],
+    ) -> PlayerIndex {
+        let is_by_player = !players.is_empty();
+        let key = |hunts: &[String]| Key {
+            partition,
+            filter: Filter {
+                hunts: hunts.to_vec(),
+                ..filter.clone()
+            },
+            is_by_player,
+        };
+        let keys = if (1..=limits::PLAYER_INDEXES_PER_READER_MAX).contains(&filter.hunts.len()) {
+            filter.hunts.chunks(1).map(key).collect()
+        } else {
+            vec![key(&filter.hunts)]
+        };
+        let buckets = if is_by_player {
+            players.iter().map(|player| bucket_of(player)).collect()
+        } else {
+            BTreeSet::from([0])
+        };
+        PlayerIndex {
             all: self.clone(),
-            key: (partition, shared),
-        })
+            keys,
+            buckets,
+        }
     }
 
-    /// Drops the indexes that are unused. Without room, also drops those that cover entries below
-    /// their partition's `history_start`. Returns the size of the rest.
+    /// Drops the chunks that are unused, or below their partition's `history_start`.
+    /// Returns the size of the rest.
     pub(crate) fn evict(&self, history_start: impl Fn(PartitionId) -> u64) -> usize {
-        let mut all = self.0.lock();
-        let is_full = !all.has_room();
-        all.by_key.retain(|(partition, _), index| {
-            let is_outdated = is_full
-                && index
-                    .covered
-                    .first()
-                    .is_some_and(|first| first.start < history_start(*partition));
-            !is_outdated && index.last_used.elapsed() < limits::PLAYER_INDEX_UNUSED_MAX
+        let all = &mut *self.0.write();
+        all.by_key.retain(|key, index| {
+            let history_start = history_start(key.partition);
+            let unneeded = index.chunks.extract_if(.., |_, chunk| {
+                chunk.end_index <= history_start
+                    || chunk.last_used.lock().elapsed() >= limits::PLAYER_INDEX_UNUSED_MAX
+            });
+            index.size_bytes -= unneeded.map(|(_, chunk)| chunk.size_bytes()).sum::<usize>();
+            !index.chunks.is_empty()
         });
-        all.size_bytes = all.by_key.values().map(Index::size_bytes).sum();
+        all.size_bytes = all.by_key.values().map(|index| index.size_bytes).sum();
         all.size_bytes
     }
 }
 
-/// A reader's handle to the index for its filter.
+/// A reader's handle to the indexes for its filter.
 pub(super) struct PlayerIndex {
     all: PlayerIndexes,
-    key: Key,
+    keys: Vec<Key>,
+    buckets: BTreeSet<Bucket>,
 }
 
 impl PlayerIndex {
-    /// Returns the events of `players` from the entry `start_index` on, if that entry is covered.
-    pub(super) fn find(&self, players: &[String], start_index: u64) -> Option<Matches> {
-        let mut all = self.all.0.lock();
-        let index = all.by_key.get_mut(&self.key)?;
-        index.last_used = Instant::now();
-        let mut end_index = index.covered.get(&start_index)?.end;
-        let mut places = Vec::new();
-        for player in players {
-            let listed = index.by_player.get_mut(player.as_str());
-            let listed = listed.map(Places::sorted).unwrap_or_default();
-            // A long list is returned in parts, each of whole entries.
-            let share = limits::PLAYER_INDEX_MATCHES_TARGET / players.len();
-            if let Some(last) = within(listed, start_index, end_index).get(share) {
-                end_index = last.index + 1;
-            }
-            places.extend(within(listed, start_index, end_index));
+    /// Passes the events of the reader's buckets to `visit`, in order, until a chunk or `entries` ends.
+    /// Returns the log index to go on from; `None` if the first entry is not covered.
+    pub(super) fn visit(
+        &self,
+        entries: Range<u64>,
+        from_offset: u64,
+        mut visit: impl FnMut(u64, CommittedEvent<'_>) -> ControlFlow<()>,
+    ) -> Option<u64> {
+        let all = self.all.0.read();
+        let (mut lists, mut end_index) = (Vec::new(), entries.end);
+        for key in &self.keys {
+            let chunk = all.chunk_with(key, entries.start)?;
+            *chunk.last_used.lock() = Instant::now();
+            end_index = end_index.min(chunk.end_index);
+            lists.extend(
+                self.buckets
+                    .iter()
+                    .map(|bucket| chunk.events(*bucket, from_offset)),
+            );
         }
-        drop(all);
-        places.sort_unstable();
-        Some(Matches { places, end_index })
+        let events = lists
+            .into_iter()
+            .kmerge_by(|(_, one), (_, other)| one.offset < other.offset);
+        for (log_index, event) in events.take_while(|(log_index, _)| *log_index < end_index) {
+            if visit(log_index, event).is_break() {
+                return Some(log_index.max(entries.start));
+            }
+        }
+        Some(end_index)
     }
 
-    /// Adds `entry`, and returns the events of the sorted `players` in it. `None` if the entry cannot
-    /// be indexed, or there is no room.
-    pub(super) fn add_entry(&self, entry: &ReadEntry, players: &[String]) -> Option<Matches> {
-        if !self.all.0.lock().has_room() {
-            return None;
+    /// Adds `entry` to the indexes that lack it. The log ends at `end_offset`.
+    pub(super) fn add_entry(&self, entry: &ReadEntry, end_offset: u64) {
+        for key in &self.keys {
+            if self.lacks(key, entry.index)
+                && let Some(copies) = Copies::of(entry, key, end_offset)
+            {
+                self.all
+                    .0
+                    .write()
+                    .add(key, entry.index..entry.index + 1, &copies);
+            }
         }
-        let events = self.events_of(entry)?;
-        self.add(entry.index..entry.index + 1, &events);
-        let is_wanted = |player| {
-            players
-                .binary_search_by_key(&player, String::as_str)
-                .is_ok()
-        };
-        let own = events.into_iter().filter(|(player, _)| is_wanted(*player));
-        Some(Matches {
-            places: own.map(|(_, place)| place).collect(),
-            end_index: entry.index + 1,
-        })
     }
 
     /// Notes that no player has a matching event in `entries`.
     pub(super) fn add_gap(&self, entries: Range<u64>) {
-        self.add(entries, &[]);
+        for key in &self.keys {
+            if self.lacks(key, entries.end - 1) {
+                self.all
+                    .0
+                    .write()
+                    .add(key, entries.clone(), &Copies::default());
+            }
+        }
     }
 
-    /// Returns the players' matching events. `None` if one is a custom event, since positions would
-    /// fill any index. Also `None` for damage, which the reader's scan then reports.
-    fn events_of<'a>(&'a self, entry: &'a ReadEntry) -> Option<Vec<(&'a str, Place)>> {
-        let mut found = Vec::new();
+    fn lacks(&self, key: &Key, log_index: u64) -> bool {
+        self.all.0.read().chunk_with(key, log_index).is_none()
+    }
+}
+
+impl Copies {
+    /// Returns `None` if an event is the clock's, or an old custom event: a scan of all positions would
+    /// displace what others use. Also `None` for damage, which the reader's scan then reports.
+    fn of(entry: &ReadEntry, key: &Key, end_offset: u64) -> Option<Self> {
+        let mut copies = Self::default();
         if entry.data.is_empty() {
-            return Some(found);
+            return Some(copies);
         }
-        let mut events = committed::events_from(&entry.data, &entry.record, 0, &self.key.1).ok()?;
+        let mut events = committed::events_from(&entry.data, &entry.record, 0, &key.filter).ok()?;
         while let Some(committed) = events.next().transpose().ok()? {
-            if committed.event.player.is_empty() {
-                continue;
-            }
-            if committed.event.kind.event_type() == EventType::Custom {
+            let bucket = match committed.event.player {
+                _ if !key.is_by_player => 0,
+                "" => continue,
+                player => bucket_of(player),
+            };
+            if committed.event.kind.event_type() == EventType::Custom
+                && committed.offset + limits::PLAYER_INDEX_CUSTOM_OFFSETS < end_offset
+            {
                 return None;
             }
-            let (index, bookmark) = (entry.index, events.bookmark(&committed)?);
-            found.push((committed.event.player, Place { index, bookmark }));
+            let start = copies.bytes.len();
+            events.put_copy(entry.index, &committed, &mut copies.bytes)?;
+            copies.events.push((bucket, start..copies.bytes.len()));
         }
-        Some(found)
-    }
-
-    /// Covers `entries`, the first of which has `events`, if there is room.
-    fn add(&self, entries: Range<u64>, events: &[(&str, Place)]) {
-        let all = &mut *self.all.0.lock();
-        if !all.has_room() {
-            return;
-        }
-        let (before, index) = match all.by_key.get_mut(&self.key) {
-            Some(index) => (index.size_bytes(), index),
-            None => {
-                let new = Index::new(&self.key.1);
-                (0, all.by_key.entry(self.key.clone()).or_insert(new))
-            }
-        };
-        // Another reader may have been faster.
-        if !index.covered.contains(&entries.start) {
-            for &(player, place) in events {
-                index.insert(player, place);
-            }
-        }
-        index.covered.insert(entries);
-        all.size_bytes = all.size_bytes - before + index.size_bytes();
+        Some(copies)
     }
 }
 
 impl Indexes {
-    /// A full index stops growing. If it evicted another one that is in use, the two would be
-    /// rebuilt in turn, which costs more than scanning.
-    fn has_room(&self) -> bool {
-        self.size_bytes < self.size_bytes_max
+    fn chunk_with(&self, key: &Key, log_index: u64) -> Option<&Chunk> {
+        let (_, chunk) = self
+            .by_key
+            .get(key)?
+            .chunks
+            .range(..=log_index)
+            .next_back()?;
+        (log_index < chunk.end_index).then_some(chunk)
+    }
+
+    fn add(&mut self, key: &Key, entries: Range<u64>, copies: &Copies) {
+        let (before, index) = match self.by_key.get_mut(key) {
+            Some(index) => (index.size_bytes, index),
+            None => (0, self.by_key.entry(key.clone()).or_insert(Index::new(key))),
+        };
+        // A small index has small chunks, so that it too can lose only its oldest events.
+        let largest = self.size_bytes_max / limits::PLAYER_INDEX_CHUNKS;
+        let chunk_bytes = (index.size_bytes / 3).clamp(largest / 16, largest);
+        index.add(entries, copies, chunk_bytes);
+        self.size_bytes += index.size_bytes - before;
+        if self.size_bytes > self.size_bytes_max {
+            self.shrink_to(self.size_bytes_max - largest / 2);
+        }
+    }
+
+    /// Drops the oldest events of the indexes that have been unused for longest. Among those in use the
+    /// largest goes first, so that positions do not displace guesses.
+    fn shrink_to(&mut self, size_bytes: usize) {
+        let rank = |(key, index): (&Key, &Index)| {
+            let unused = index
+                .chunks
+                .values()
+                .map(|chunk| chunk.last_used.lock().elapsed());
+            let unused_minutes = unused.min().unwrap_or_default().as_secs() / 60;
+            (unused_minutes, index.size_bytes, key.clone())
+        };
+        let mut victims: BinaryHeap<_> = self.by_key.iter().map(rank).collect();
+        while self.size_bytes > size_bytes
+            && let Some((unused_minutes, _, key)) = victims.pop()
+        {
+            let index = self.by_key.get_mut(&key).expect("it is listed");
+            let freed = index
+                .chunks
+                .pop_first()
+                .map_or(index.size_bytes, |(_, oldest)| oldest.size_bytes());
+            self.size_bytes -= freed;
+            index.size_bytes -= freed;
+            if index.size_bytes == 0 {
+                self.by_key.remove(&key);
+            } else {
+                victims.push((unused_minutes, index.size_bytes, key));
+            }
+        }
     }
 }
 
 impl Index {
-    fn new(filter: &Filter) -> Self {
-        let hunts_bytes: usize = filter.hunts.iter().map(|id| ITEM_BYTES + id.len()).sum();
+    fn new(key: &Key) -> Self {
         Self {
-            covered: RangeSet::new(),
-            by_player: HashMap::new(),
-            listed_bytes: INDEX_BYTES + hunts_bytes,
-            last_used: Instant::now(),
+            chunks: BTreeMap::new(),
+            size_bytes: INDEX_BYTES * key.filter.hunts.len().max(1),
         }
     }
 
-    fn size_bytes(&self) -> usize {
-        self.listed_bytes + self.covered.len() * ITEM_BYTES
-    }
-
-    fn insert(&mut self, player: &str, place: Place) {
-        let places = match self.by_player.get_mut(player) {
-            Some(places) => places,
-            None => {
-                self.listed_bytes += ITEM_BYTES + player.len();
-                self.by_player.entry(player.into()).or_default()
+    /// Covers `entries`, the last of which has `copies`. Begins a new chunk once one has `chunk_bytes`.
+    fn add(&mut self, entries: Range<u64>, copies: &Copies, chunk_bytes: usize) {
+        let first = match self.chunks.range(..entries.end).next_back() {
+            // Another reader has been faster.
+            Some((_, last)) if last.end_index >= entries.end => return,
+            Some((first, last))
+                if last.end_index >= entries.start && last.size_bytes() < chunk_bytes =>
+            {
+                *first
             }
+            Some((_, last)) => entries.start.max(last.end_index),
+            None => entries.start,
         };
-        let list = &mut places.list;
-        if list.len() == list.capacity() {
-            // Doubling would leave up to half of the budget unused.
-            list.reserve_exact(list.len() / 4 + 2);
-            self.listed_bytes += (list.capacity() - list.len()) * size_of::<Place>();
+        self.size_bytes -= self.chunks.get(&first).map_or(0, Chunk::size_bytes);
+        let chunk = self.chunks.entry(first).or_insert_with(Chunk::new);
+        for (bucket, range) in &copies.events {
+            chunk.push(*bucket, &copies.bytes[range.clone()]);
         }
-        places.is_unsorted |= list.last() > Some(&place);
-        list.push(place);
+        chunk.end_index = entries.end;
+        *chunk.last_used.get_mut() = Instant::now();
+        self.size_bytes += chunk.size_bytes();
     }
 }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use huntlog_proto::peer;
 use huntlog_raft::{Leadership, NodeId, PartitionId, Peers, Purpose, RaftGroup};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::limits;
 
@@ -81,39 +84,54 @@ impl ReadIndex {
     }
 
     /// Calls `ask` for as long as callers wait. A response serves only the callers that came
-    /// before `ask` was called: for later ones the index may be too old, so they wait for
-    /// the next response.
+    /// before `ask` was called: for later ones the index may be too old, so they get the next
+    /// call. Calls overlap, because on a long link a read would otherwise wait for two.
     pub(in crate::partition) async fn run<F>(self, ask: impl Fn() -> F)
     where
         F: Future<Output = ReadIndexResult>,
     {
+        let (mut calls, mut next_due) = (FuturesUnordered::new(), Instant::now());
         loop {
             let wake = self.shared.wake.notified();
-            let callers = {
-                let mut waiting = self.shared.waiting.lock();
+            let has_callers = {
+                let waiting = self.shared.waiting.lock();
                 if waiting.closed {
                     return;
                 }
-                std::mem::take(&mut waiting.callers)
+                !waiting.callers.is_empty()
             };
-            if callers.is_empty() {
-                wake.await;
+            let wants_call = has_callers && calls.len() < limits::READ_INDEX_CALLS_MAX;
+            if wants_call && (calls.is_empty() || Instant::now() >= next_due) {
+                let callers = std::mem::take(&mut self.shared.waiting.lock().callers);
+                calls.push(respond(callers, ask()));
+                next_due = Instant::now() + limits::READ_INDEX_CALL_GAP;
                 continue;
             }
-            let limit = limits::READ_INDEX_TIMEOUT;
-            let response = tokio::time::timeout(limit, ask())
-                .await
-                .unwrap_or_else(|_| {
-                    Err(ReadIndexError::Leader(format!(
-                        "no response within {} ms",
-                        limit.as_millis()
-                    )))
-                });
-            for caller in callers {
-                // The caller may have gone away.
-                let _ = caller.send(response.clone());
+            tokio::select! {
+                biased;
+                Some(()) = calls.next() => {}
+                () = wake => {}
+                () = sleep_until(next_due), if wants_call => {}
             }
         }
+    }
+}
+
+async fn respond(
+    callers: Vec<oneshot::Sender<ReadIndexResult>>,
+    call: impl Future<Output = ReadIndexResult>,
+) {
+    let limit = limits::READ_INDEX_TIMEOUT;
+    let late = |_| {
+        Err(ReadIndexError::Leader(format!(
+            "no response within {} ms",
+            limit.as_millis()
+        )))
+    };
+    let response = timeout(limit, call).await.unwrap_or_else(late);
+    for caller in callers {
+        // The caller may have gone away.
+        let _ = caller.send(response.clone());
     }
 }
 
@@ -126,7 +144,7 @@ pub(in crate::partition) struct Asker {
 }
 
 impl Asker {
-    /// Starts again when the leader changes, since all later reads wait behind this request.
+    /// Starts again when the leader changes, since the old one may never respond.
     pub(in crate::partition) async fn ask(self) -> ReadIndexResult {
         loop {
             let (mut raft, asked) = (self.raft.watch(), self.raft.state().leader);
@@ -192,7 +210,45 @@ fn obstacle(leader: NodeId, status: &tonic::Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use futures::future::join_all;
+    use tokio::time::sleep;
+
     use super::*;
+
+    /// Lets `count` readers arrive `gap_ms` apart, and returns the longest wait. A call's index is the
+    /// millisecond in which the call began.
+    async fn longest_wait_ms(count: usize, gap_ms: u64, call_ms: u64) -> u64 {
+        let (reads, start) = (ReadIndex::default(), Instant::now());
+        let now_ms = move || u64::try_from(start.elapsed().as_millis()).expect("small");
+        tokio::spawn(reads.clone().run(move || async move {
+            let index = now_ms();
+            sleep(Duration::from_millis(call_ms)).await;
+            Ok(index)
+        }));
+        let read = async |number| {
+            sleep(Duration::from_millis(number * gap_ms)).await;
+            let arrival_ms = now_ms();
+            assert!(
+                reads.get().await.expect("confirmed") >= arrival_ms,
+                "I6: an older call has served the read"
+            );
+            now_ms() - arrival_ms
+        };
+        let waits = join_all((0..count as u64).map(read)).await;
+        waits.into_iter().max().expect("some")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_waits_for_one_call_until_too_many_are_in_flight() {
+        assert_eq!(longest_wait_ms(200, 2, 30).await, 30);
+        assert_eq!(
+            longest_wait_ms(limits::READ_INDEX_CALLS_MAX, 2, 500).await,
+            500
+        );
+        assert!(longest_wait_ms(limits::READ_INDEX_CALLS_MAX + 1, 2, 500).await > 800);
+    }
 
     #[test]
     fn errors_hide_raft_internals() {

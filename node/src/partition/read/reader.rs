@@ -1,6 +1,7 @@
 //! Reads the events of a partition in order: the newest from the tail in memory, older ones
 //! from disk.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use either::Either;
@@ -41,7 +42,10 @@ pub(crate) enum Step {
 /// delivers.
 pub(crate) struct EventReader {
     replica: Arc<Replica>,
+    /// The filter without its players, which [`Filter::matches`] would search one by one.
     filter: Filter,
+    /// The filter's players, sorted.
+    players: Vec<String>,
     /// The log index of the next entry.
     next_index: u64,
     /// The offset below which every matching event has been delivered.
@@ -51,7 +55,7 @@ pub(crate) struct EventReader {
     kept: Option<(ReadEntry, OwnedSemaphorePermit)>,
     /// The size of the entries that have been passed so far.
     read_bytes: usize,
-    /// The matches ahead that the subscription or the index has supplied.
+    /// The matches ahead that the subscription has supplied.
     known: Matches,
     subscription: Option<Subscription>,
     player_index: Option<PlayerIndex>,
@@ -123,6 +127,7 @@ impl EventReader {
         };
         Ok(Self {
             replica,
+            players: std::mem::take(&mut filter.players),
             filter,
             next_index,
             next_offset: offset,
@@ -136,16 +141,32 @@ impl EventReader {
 
     /// Uses and extends the index of players' events, if the filter names players.
     pub(crate) fn with_player_index(mut self) -> Self {
-        let indexes = &self.replica.budgets.player_indexes;
-        self.player_index = indexes.of(self.replica.log().id(), &self.filter);
+        if !self.players.is_empty() {
+            self.use_index();
+        }
         self
+    }
+
+    fn use_index(&mut self) {
+        let indexes = &self.replica.budgets.player_indexes;
+        self.player_index = Some(indexes.of(self.replica.log().id(), &self.filter, &self.players));
     }
 
     /// Has new entries matched for this reader from now on. Without a filter, all events match.
     pub(crate) fn subscribe(&mut self) {
-        if self.filter != Filter::default() {
-            self.subscription = Some(Subscription::new(self.replica.clone(), &self.filter));
+        let filter = Filter {
+            players: self.players.clone(),
+            ..self.filter.clone()
+        };
+        if filter == Filter::default() {
+            return;
         }
+        let subscription = Subscription::new(self.replica.clone(), &filter);
+        // With custom events, a scan finds little else than it delivers.
+        if self.players.is_empty() && filter.is_of_topics() && subscription.is_shared() {
+            self.use_index();
+        }
+        self.subscription = Some(subscription);
     }
 
     /// Returns the end up to which a subscriber reads next.
@@ -208,10 +229,19 @@ impl EventReader {
             (machine.view().erasure_end_offset() > 0).then(|| machine.view().clone())
         };
         let mut blanker = view.as_ref().map(Blanker::new);
+        let mut sink = |index, mut event: CommittedEvent<'_>| {
+            if let Some(blanker) = &mut blanker {
+                blanker.blank(&mut event);
+            }
+            sink(index, &event)
+        };
         while self.skip_to_concerned(end.next_index) {
             let is_scan = !self.known.covers(self.next_index);
             if budget == 0 {
                 return Ok(false);
+            }
+            if is_scan && self.deliver_copies(end.next_index, &mut budget, &mut sink) {
+                continue;
             }
             // Entries read from disk count against the memory budget until they are
             // delivered.
@@ -249,7 +279,7 @@ impl EventReader {
                     self.skip_to(entry.index);
                 }
                 budget = budget.saturating_sub(self.cost_of(&entry));
-                if self.deliver(&entry, &mut blanker, &mut sink)? == Flow::Full {
+                if self.deliver(&entry, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
                         drop(room);
                         self.keep(entry);
@@ -327,12 +357,7 @@ impl EventReader {
         let index = self.next_index;
         if !self.known.covers(index) {
             let of_feed = self.subscription.as_ref().and_then(|feed| feed.find(index));
-            let of_players = || {
-                self.player_index
-                    .as_ref()?
-                    .find(&self.filter.players, index)
-            };
-            self.known = of_feed.or_else(of_players).unwrap_or_default();
+            self.known = of_feed.unwrap_or_default();
         }
         if self.known.covers(index) {
             return self.known.next_index(index).unwrap_or(self.known.end_index);
@@ -369,19 +394,61 @@ impl EventReader {
         }
     }
 
+    fn wants_player(&self, committed: &CommittedEvent<'_>) -> bool {
+        let player = committed.event.player;
+        self.players.is_empty()
+            || self
+                .players
+                .binary_search_by_key(&player, String::as_str)
+                .is_ok()
+    }
+
+    /// Delivers events from the index, if that covers the next entry. A full sink uses up the `budget`.
+    fn deliver_copies(
+        &mut self,
+        end_index: u64,
+        budget: &mut usize,
+        sink: &mut impl FnMut(u64, CommittedEvent<'_>) -> Flow,
+    ) -> bool {
+        let Some(index) = &self.player_index else {
+            return false;
+        };
+        let mut next_offset = self.next_offset;
+        let visited = index.visit(
+            self.next_index..end_index,
+            next_offset,
+            |log_index, event| {
+                next_offset = event.offset + 1;
+                *budget = budget.saturating_sub(limits::STEP_ITEM_COST_BYTES);
+                if self.wants_player(&event) && sink(log_index, event) == Flow::Full {
+                    *budget = 0;
+                }
+                if *budget == 0 {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            },
+        );
+        let Some(next_index) = visited else {
+            return false;
+        };
+        *budget = budget.saturating_sub(limits::STEP_ITEM_COST_BYTES * self.players.len().max(1));
+        (self.next_index, self.next_offset) = (next_index, next_offset);
+        true
+    }
+
     fn deliver(
         &mut self,
         entry: &ReadEntry,
-        blanker: &mut Option<Blanker<'_>>,
-        sink: &mut impl FnMut(u64, &CommittedEvent<'_>) -> Flow,
+        sink: &mut impl FnMut(u64, CommittedEvent<'_>) -> Flow,
     ) -> Result<Flow, ReadEventsError> {
         let index = entry.index;
         let decode = |source| ReadEventsError::Decode { index, source };
         if !self.known.covers(index)
             && let Some(players) = &self.player_index
-            && let Some(own) = players.add_entry(entry, &self.filter.players)
         {
-            self.known = own;
+            players.add_entry(entry, self.replica.tail().mark().end_offset);
         }
         if entry.data.is_empty() {
             return Ok(Flow::More);
@@ -396,16 +463,12 @@ impl EventReader {
             Either::Right(scan.map_err(decode)?)
         };
         for event in events {
-            let mut event = event.map_err(decode)?;
-            if event.offset < self.next_offset {
+            let event = event.map_err(decode)?;
+            if event.offset < self.next_offset || !self.wants_player(&event) {
                 continue;
             }
-            if let Some(blanker) = blanker {
-                blanker.blank(&mut event);
-            }
-            let flow = sink(index, &event);
             self.next_offset = event.offset + 1;
-            if flow == Flow::Full {
+            if sink(index, event) == Flow::Full {
                 return Ok(Flow::Full);
             }
         }

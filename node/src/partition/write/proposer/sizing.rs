@@ -58,15 +58,13 @@ impl CommitTimes {
     }
 }
 
-/// Whether the next entry would be so small that its fixed cost dominates, and commits are so fast
-/// that waiting for one hardly delays it.
-fn gains_by_waiting(waiting: &VecDeque<Submission>, commits: &CommitTimes) -> bool {
+/// Whether the next entry would be so small that its fixed cost dominates.
+fn is_small(waiting: &VecDeque<Submission>) -> bool {
     let mut bytes = 0;
-    commits.are_fast()
-        && waiting.iter().all(|submission| {
-            bytes += submission.command.bytes().len();
-            bytes < limits::SMALL_ENTRY_BYTES
-        })
+    waiting.iter().all(|submission| {
+        bytes += submission.command.bytes().len();
+        bytes < limits::SMALL_ENTRY_BYTES
+    })
 }
 
 /// Returns an entry's target size in bytes, beside a cold partition: one that writes far less.
@@ -90,11 +88,18 @@ impl Proposer {
             return (1, 0);
         }
         let commits = *self.shared.commits.lock();
+        let is_small = || is_small(&self.shared.queue.lock().waiting);
         match replica.budgets.activity.neighbours_of(replica.log().id()) {
-            Neighbours::Idle if gains_by_waiting(&self.shared.queue.lock().waiting, &commits) => {
+            // Waiting for a fast commit hardly delays the entry.
+            Neighbours::Idle if commits.are_fast() && is_small() => {
                 (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
             }
             Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
+            // Twice as many entries of half the size delay a cold partition no longer.
+            _ if commits.fastest >= Some(limits::SLOW_COMMIT) && is_small() => (
+                ALL_PERMITS / limits::ENTRIES_IN_FLIGHT_SLOW,
+                limits::ENTRY_BYTES_TARGET_BESIDE_COLD / 2,
+            ),
             Neighbours::Active => (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
             Neighbours::Cold => {
                 let commit = commits.fastest.unwrap_or_default();

@@ -24,7 +24,7 @@ use crate::routing::{
     Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
 };
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
-use crate::transport::{ConnectionInfo, handlers};
+use crate::transport::{ConnectionInfo, NoPages, attach_pages, handlers};
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
 pub(crate) struct EventApi {
@@ -47,10 +47,8 @@ impl EventApi {
     }
 }
 
-fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
-    let in_flight = stream.in_flight();
-    let mut response = Response::new(stream);
-    response.extensions_mut().insert(in_flight);
+fn pages_response(stream: PageStream, call: &Call) -> Response<NoPages> {
+    let mut response = attach_pages(stream);
     if Visibility::of(&call.caller.identity).hides_events() {
         add_header(response.metadata_mut(), FILTERED_HEADER, "true");
     }
@@ -59,15 +57,15 @@ fn pages_response(stream: PageStream, call: &Call) -> Response<PageStream> {
 
 impl EventService for EventApi {
     type AppendStreamStream = AppendStream;
-    type ReadStream = PageStream;
-    type SubscribeStream = PageStream;
+    type ReadStream = NoPages;
+    type SubscribeStream = NoPages;
 
     handlers! { EventApi:
         open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
         append(v1::AppendRequest) -> v1::AppendResponse;
         append_stream(Streaming<v1::AppendRequest>) -> AppendStream;
-        read(v1::ReadRequest) -> PageStream;
-        subscribe(v1::SubscribeRequest) -> PageStream;
+        read(v1::ReadRequest) -> NoPages;
+        subscribe(v1::SubscribeRequest) -> NoPages;
     }
 }
 
@@ -168,10 +166,7 @@ impl EventApi {
         Ok(response)
     }
 
-    async fn read(
-        &self,
-        request: Request<v1::ReadRequest>,
-    ) -> Result<Response<PageStream>, Status> {
+    async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<NoPages>, Status> {
         let call = Call::of_read(&request);
         let consumer = self.note_consumer(&call, "a reader", request.get_ref().filter.as_ref());
         let started = start_read(&self.context, request.into_inner(), &call).await;
@@ -183,7 +178,7 @@ impl EventApi {
     async fn subscribe(
         &self,
         request: Request<v1::SubscribeRequest>,
-    ) -> Result<Response<PageStream>, Status> {
+    ) -> Result<Response<NoPages>, Status> {
         let call = Call::of_read(&request);
         let subscribed =
             ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())

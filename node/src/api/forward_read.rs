@@ -275,7 +275,7 @@ impl Relay {
             if !has_large_buffer {
                 charge = None;
             } else if charge.is_none() || large_at.elapsed() > limits::RELAYED_BUFFER_UNUSED_MAX {
-                // Only a new upstream has a small buffer again.
+                // The stream's buffer never shrinks, so reopen the stream.
                 return Ok(Some(end));
             }
         }

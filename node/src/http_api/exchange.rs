@@ -98,7 +98,8 @@ impl Exchange {
     }
 
     /// Counts `bytes` against the limits on unread responses.
-    pub(super) fn count(&self, bytes: Vec<u8>, appends: bool) -> Result<Bytes, Problem> {
+    pub(super) fn count(&self, mut bytes: Vec<u8>, appends: bool) -> Result<Bytes, Problem> {
+        bytes.shrink_to_fit();
         let path = ResponsePath {
             connection: self.connection.usage.clone(),
             unsent: self.context().budgets().unsent().clone(),

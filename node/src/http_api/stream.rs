@@ -4,13 +4,15 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Request, Response};
+use http_body_util::{BodyStream, Full};
 use huntlog_json::event_response;
 use huntlog_proto::v1::{self, subscribe_request::Start};
 use prost::Message as _;
 use serde_json::Value;
-use tonic::Status;
 use tonic::body::Body;
+use tonic::{Code, Status};
+use tower::ServiceExt as _;
 
 use super::exchange::Exchange;
 use super::problem::{self, Problem};
@@ -18,11 +20,45 @@ use super::selection::{Cursor, EARLIEST, LATEST, Selection, open, read_request};
 use super::{Responded, response};
 use crate::errors::{ApiError, Operation};
 use crate::limits;
+use crate::transport::{MESSAGE_PREFIX_BYTES, PortService, with_prefix};
 
 pub(super) const PATH: &str = "/v1/events/stream";
 pub(super) const LAST_ID_HEADER: &str = "Last-Event-ID";
 
-type Pages = BoxStream<'static, Result<v1::SubscribeResponse, Status>>;
+/// The encoded pages of a subscription. They count against its budget until they are dropped.
+type Pages = BoxStream<'static, Result<Bytes, Status>>;
+
+/// Calls `Subscribe`, whose response has a frame for each page. A tonic client would copy the pages
+/// into a buffer that never shrinks.
+async fn subscribe(
+    grpc: PortService,
+    request: tonic::Request<v1::SubscribeRequest>,
+) -> Result<tonic::Response<Pages>, Status> {
+    let (metadata, extensions, message) = request.into_parts();
+    let request = Request::post("/huntlog.v1.EventService/Subscribe")
+        .body(Body::new(Full::new(with_prefix(&message))));
+    let mut request = request.expect("the path is valid");
+    (*request.headers_mut(), *request.extensions_mut()) = (metadata.into_headers(), extensions);
+    let Ok(response) = grpc.oneshot(request).await;
+    if let Some(refusal) = Status::from_header_map(response.headers()) {
+        return Err(refusal);
+    }
+    let pages = BodyStream::new(response.into_body()).map(|frame| {
+        frame?.into_data().map_err(|last| {
+            // Any end is an error, because going on without one partition would hide its events.
+            let status = last.trailers_ref().and_then(Status::from_header_map);
+            status
+                .filter(|status| status.code() != Code::Ok)
+                .unwrap_or_else(|| ApiError::Dropped.into_status(Operation::Read))
+        })
+    });
+    Ok(tonic::Response::new(pages.boxed()))
+}
+
+fn decode(page: &Bytes) -> Result<v1::SubscribeResponse, Status> {
+    v1::SubscribeResponse::decode(page.slice(MESSAGE_PREFIX_BYTES..))
+        .map_err(|error| Status::internal(error.to_string()))
+}
 
 /// Responds with a stream of server-sent events. The id of each is the cursor after it.
 pub(super) async fn stream_events(exchange: Exchange) -> Responded {
@@ -58,8 +94,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
                     filter: Some(filter.clone()),
                 },
             );
-            let mut events = exchange.events();
-            async move { events.subscribe(request).await }
+            subscribe(exchange.api.grpc.clone(), request)
         };
         let offset = &mut cursor.offsets[*partition as usize];
         let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
@@ -69,18 +104,12 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         let mut first = None;
         if from.is_none() {
             // Only the first page tells where the end was.
-            let page = pages.message().await?.ok_or(ApiError::Dropped)?;
+            let encoded = pages.next().await.ok_or(ApiError::Dropped)??;
+            let page = decode(&encoded)?;
             *offset = page.events.first().map_or(page.next_offset, |it| it.offset);
-            first = Some(Ok(page));
+            first = Some(Ok(encoded));
         }
-        // Going on without one partition would hide its events.
-        let ended = Err(ApiError::Dropped.into_status(Operation::Read));
-        subscriptions.push(
-            stream::iter(first)
-                .chain(pages)
-                .chain(stream::iter([ended]))
-                .boxed(),
-        );
+        subscriptions.push(stream::iter(first).chain(pages).boxed());
     }
 
     // The client reconnects when a pool is added, and so covers its partitions.
@@ -155,9 +184,10 @@ struct Live {
 impl Live {
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         while let Some(page) = self.pages.next().await.transpose()? {
+            let _turn = self.exchange.turn_to_convert(page.len()).await?;
+            let page = decode(&page)?;
             let partition = page.partition as usize;
             let next_offset = page.next_offset.max(self.cursor.offsets[partition]);
-            let _turn = self.exchange.turn_to_convert(page.encoded_len()).await?;
             let mut chunk = Vec::new();
             for event in &page.events {
                 self.cursor.offsets[partition] = event.offset + 1;

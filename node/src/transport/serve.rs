@@ -26,6 +26,7 @@ use tower::Service as _;
 use tower::util::BoxCloneSyncService;
 
 use super::movable::{Http1Request, MovableTasks, move_to_read_pool, poll_move_to_close};
+use super::page_body::send_attached_pages;
 use super::timer::MainTimer;
 use super::{Connection, ConnectionInfo};
 use crate::errors::{Operation, after_unknown_attempt};
@@ -54,7 +55,7 @@ pub(crate) fn with_read_pool(routes: Routes, context: Arc<NodeContext>) -> PortS
         let context = context.clone();
         let read = async move {
             match move_to_read_pool(&context).await {
-                Ok(()) => response.await,
+                Ok(()) => response.await.map(send_attached_pages),
                 Err(error) => Ok(error.into_status(Operation::Read).into_http()),
             }
         };

@@ -3,6 +3,7 @@
 //! Many need root or the tools of `.ci/install`, and fail without them.
 
 mod absent_history;
+mod balancer;
 mod catch_up;
 mod clocks;
 mod console;

@@ -9,7 +9,7 @@ use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
 use super::hunt_list::{client, list_hunts};
-use super::kept_views::KeptViews;
+use super::kept_views::{KeptViews, is_pinned};
 use super::past::{self, Queried};
 use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
@@ -114,8 +114,8 @@ impl HuntApi {
         let players = (seen.hunt.players_after(&after))
             .map(|player| player_to_proto(player, &seen.present, seen.time_ms));
         let (players, next_page_token) = fill_page(players, page.size, |player| &player.id);
-        if request.view_revision.is_some() && !next_page_token.is_empty() {
-            self.views.keep(&seen);
+        if is_pinned(&seen, request.view_revision, after.is_empty()) {
+            self.views.keep(&seen, !next_page_token.is_empty());
         }
         Ok(v1::ListPlayersResponse {
             players,
@@ -140,8 +140,8 @@ impl HuntApi {
         let _turn = self.context.turn_to_respond(is_large).await?;
         let scoreboard = seen.hunt.scoreboard(request.skip, size);
         let has_more = request.skip.saturating_add(size as u64) < scoreboard.total;
-        if request.view_revision.is_some() && has_more {
-            self.views.keep(&seen);
+        if is_pinned(&seen, request.view_revision, request.skip == 0) {
+            self.views.keep(&seen, has_more);
         }
         Ok(v1::GetScoreboardResponse {
             rows: rows_to_proto(&scoreboard.rows, &seen.present),

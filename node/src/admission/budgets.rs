@@ -99,6 +99,12 @@ impl RequestBudgets {
         Ok(permit.expect("it is never closed"))
     }
 
+    /// Waits for the permit of a scan, for a read that is open already.
+    pub(crate) async fn wait_for_scan_permit(&self) -> OwnedSemaphorePermit {
+        let permit = self.scans.open.clone().acquire_owned().await;
+        permit.expect("it is never closed")
+    }
+
     pub(crate) fn reserve_subscriber(&self) -> Result<OwnedSemaphorePermit, ApiError> {
         reserve(&self.subscribers, Resource::Subscribers)
     }

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, pending};
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 
 use super::page_sender::Interruption;
 use crate::admission::{MessageBudget, PageQueueWatch, Stopped};
 use crate::errors::{ApiError, Operation};
+use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, NodeContext};
 
@@ -16,6 +17,7 @@ use crate::routing::{Call, NodeContext};
 pub(super) struct OpenStream {
     context: Arc<NodeContext>,
     is_subscription: bool,
+    is_lookup: bool,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -34,6 +36,7 @@ impl OpenStream {
         Ok(Self {
             context: context.clone(),
             is_subscription: false,
+            is_lookup,
             _permit,
         })
     }
@@ -44,6 +47,7 @@ impl OpenStream {
         Ok(Self {
             context: context.clone(),
             is_subscription: true,
+            is_lookup: false,
             _permit,
         })
     }
@@ -58,7 +62,7 @@ impl OpenStream {
     /// Runs `send` in a task, and then gives the client the final status. The stream ends early if
     /// this node stops serving the `replica` that it needs.
     pub(super) fn spawn(
-        self,
+        mut self,
         call: &Call,
         replica: Option<Arc<Partition>>,
         watch: PageQueueWatch,
@@ -68,8 +72,14 @@ impl OpenStream {
         tokio::spawn(async move {
             let context = &self.context;
             let gone = OptionFuture::from(replica.as_ref().map(|it| context.until_gone(it)));
+            let become_scan = async {
+                sleep(limits::LOOKUP_TIME_MAX).await;
+                self._permit = context.budgets().wait_for_scan_permit().await;
+                pending().await
+            };
             let ended = tokio::select! {
                 ended = send => ended,
+                never = become_scan, if self.is_lookup => never,
                 () = watch.abandoned() => return,
                 Some(error) = gone => Err(error.into()),
                 () = context.drained(), if self.is_subscription => Err(context.why_draining().into()),

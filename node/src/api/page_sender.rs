@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt as _;
 use huntlog_access::Identity;
 use huntlog_machine::DecodeError;
-use huntlog_machine::committed::CommittedEvent;
+use huntlog_machine::committed::{CommittedEvent, Filter};
 use huntlog_proto::encoded::{Events, Page, PageHead};
 use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
@@ -38,9 +38,14 @@ impl From<ReadEventsError> for Interruption {
 /// The events of a page that is being filled.
 struct PageInProgress {
     partition: PartitionId,
+    /// The types and effects that the client has asked for. The reader may select others too.
+    topics: Filter,
     events: Events,
     /// The number of events that the client still wants.
     wanted: u64,
+    /// The offset that a public subscriber resumes from. The reader's own can be just after a hidden
+    /// event, so this one moves only with a delivery, or to the end of the log.
+    public_offset: Option<u64>,
     damage: Option<(u64, DecodeError)>,
 }
 
@@ -51,8 +56,15 @@ impl PageInProgress {
         log_index: u64,
         committed: &CommittedEvent<'_>,
     ) -> Flow {
+        if !self.topics.matches(committed) {
+            return Flow::More;
+        }
         match visibility.add_committed(self.partition, log_index, committed, &mut self.events) {
-            Ok(added) => self.wanted -= added,
+            Ok(0) => {}
+            Ok(added) => {
+                self.wanted -= added;
+                self.public_offset = self.public_offset.and(Some(committed.offset + 1));
+            }
             Err(source) => self.damage = Some((log_index, source)),
         }
         if self.is_full() || self.damage.is_some() {
@@ -90,6 +102,7 @@ impl PageSender {
     pub(super) fn new(
         identity: Arc<Identity>,
         reader: EventReader,
+        Filter { types, effects, .. }: Filter,
         page_queue: PageQueue,
         max_events: u64,
         budget: MessageBudget,
@@ -108,12 +121,18 @@ impl PageSender {
             budget,
             batch: PageInProgress {
                 partition: PartitionId(head.partition),
+                topics: Filter {
+                    types,
+                    effects,
+                    ..Filter::default()
+                },
                 events: Events::default(),
                 wanted: if max_events == 0 {
                     u64::MAX
                 } else {
                     max_events
                 },
+                public_offset: None,
                 damage: None,
             },
             head,
@@ -140,6 +159,7 @@ impl PageSender {
     pub(super) async fn follow(&mut self, partition: &Partition) -> Result<(), Interruption> {
         let replica = partition.replica();
         self.reader.subscribe();
+        self.reveal_offset();
         let position = replica.track_subscriber(self.reader.next_offset());
         let (mut end, mut is_idle) = (replica.tail().mark(), false);
         loop {
@@ -148,6 +168,9 @@ impl PageSender {
             while !reached {
                 reached = self.chunk(end, step).await?;
                 position.store(self.reader.next_offset(), Ordering::Relaxed);
+                if reached {
+                    self.reveal_offset();
+                }
                 self.end_step(reached).await?;
                 step = Step::Long;
             }
@@ -244,7 +267,10 @@ impl PageSender {
         let permit = self.permit.take().map(|permit| shrink(permit, bytes));
         let page = Page {
             head: PageHead {
-                next_offset: self.reader.next_offset(),
+                next_offset: self
+                    .batch
+                    .public_offset
+                    .unwrap_or(self.reader.next_offset()),
                 ..self.head.clone()
             },
             events: self.batch.events.take(),
@@ -253,6 +279,11 @@ impl PageSender {
         self.last_sent = Instant::now();
         self.pages_sent += 1;
         Ok(())
+    }
+
+    fn reveal_offset(&mut self) {
+        let is_public = Visibility::of(&self.identity).is_public();
+        self.batch.public_offset = is_public.then(|| self.reader.next_offset());
     }
 
     fn is_progress_due(&self) -> bool {

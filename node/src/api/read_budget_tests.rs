@@ -7,7 +7,8 @@ use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 
 use super::*;
-use crate::admission::PageStream;
+use crate::admission::{PageStream, page_queue};
+use crate::api::open_stream::OpenStream;
 use crate::api::reading::start_read;
 use crate::routing::Call;
 
@@ -95,4 +96,23 @@ async fn stalled_readers_hold_bounded_memory_and_block_no_other_reader() {
         .sum();
     assert!(prepared <= limits::READ_BUFFERS_BYTES_MAX, "{prepared}");
     assert!(prepared > limits::READ_BUFFERS_BYTES_MAX / 2, "{prepared}");
+}
+
+#[tokio::test]
+async fn stalled_lookups_lock_no_other_lookup_out() {
+    let cluster = Cluster::start().await;
+    let call = Call::new(&MetadataMap::new(), crate::auth::Caller::local());
+    tokio::time::pause();
+    let mut stalled = Vec::new();
+    for _ in 0..=limits::LOOKUPS_MAX {
+        let lookup = OpenStream::read(&cluster.context, true, &call).await;
+        let (queue, stream) = page_queue(0);
+        lookup.expect("it opens before its deadline").spawn(
+            &call,
+            None,
+            queue.watch(),
+            std::future::pending(),
+        );
+        stalled.push(stream);
+    }
 }

@@ -148,7 +148,8 @@ pub(super) async fn start_read(
     }
     let staleness = staleness(&partition, level);
     let replica = partition.replica().clone();
-    let filter = look_up_ids(filter, &partition)?;
+    let wanted = look_up_ids(filter, &partition)?;
+    let filter = Visibility::of(&call.caller.identity).filter_to_read(&wanted);
     let reader = match EventReader::for_client(replica, request.from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
@@ -171,6 +172,7 @@ pub(super) async fn start_read(
     let mut follower = PageSender::new(
         call.caller.identity.clone(),
         reader,
+        wanted,
         page_queue,
         request.max_events,
         slot.budget(),
@@ -201,7 +203,8 @@ pub(super) async fn start_subscribe(
     let slot = OpenStream::subscription(context)?;
     let from_offset = first_offset(&partition, start, call).await?;
     let replica = partition.replica().clone();
-    let filter = look_up_ids(filter, &partition)?;
+    let wanted = look_up_ids(filter, &partition)?;
+    let filter = Visibility::of(&call.caller.identity).filter_to_read(&wanted);
     let reader = match EventReader::for_client(replica, from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
@@ -218,6 +221,7 @@ pub(super) async fn start_subscribe(
     let mut follower = PageSender::new(
         call.caller.identity.clone(),
         reader,
+        wanted,
         page_queue,
         0,
         slot.budget(),

@@ -166,3 +166,76 @@ async fn a_public_page_does_not_end_among_hidden_events() {
     let page = pages.message().await.expect("open").expect("a page");
     assert_eq!((page.events.len(), page.next_offset), (1, page.end_offset));
 }
+
+#[tokio::test]
+async fn the_public_gets_only_the_types_that_it_names() {
+    use v1::EventType::{ClueAttempted, Custom};
+    let cluster = Cluster::of(Nodes::start(1).await);
+    let mut append = started(&cluster).await;
+    let credit = v1::ClueCredited {
+        clue: "c".to_owned(),
+        ..Default::default()
+    };
+    append(vec![
+        custom("h", "bo", 1),
+        guessed("bo", "wrong"),
+        guessed("bo", "x"),
+        event("h", "ada", Kind::ClueCredited(credit)),
+    ])
+    .await;
+    let first = cluster.partition.replica().tail().mark().end_offset - 4;
+    for (kind, expected) in [
+        (None, vec![2, 3]),
+        (Some(ClueAttempted), vec![2]),
+        (Some(Custom), vec![]),
+    ] {
+        let filter = v1::Filter {
+            types: kind.into_iter().map(Into::into).collect(),
+            ..Default::default()
+        };
+        let mut request = tonic::Request::new(v1::ReadRequest {
+            filter: Some(filter),
+            ..from_offset(first)
+        });
+        add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
+        let mut pages = cluster
+            .events()
+            .read(request)
+            .await
+            .expect("served")
+            .into_inner();
+        let mut found = Vec::new();
+        while let Some(page) = pages.message().await.expect("open") {
+            found.extend(page.events.iter().map(|event| event.offset - first));
+        }
+        assert_eq!(found, expected, "{kind:?}");
+    }
+}
+
+#[tokio::test]
+async fn finished_lists_make_room_before_public_ones() {
+    let cluster = Cluster::of(Nodes::start(1).await);
+    let mut append = started(&cluster).await;
+    let page = async |skip, revision, public_view| {
+        let request = v1::GetScoreboardRequest {
+            hunt: "h".to_owned(),
+            page_size: 1,
+            skip,
+            public_view,
+            view_revision: Some(revision),
+            ..Default::default()
+        };
+        let page = cluster
+            .hunts()
+            .get_scoreboard(request)
+            .await
+            .expect("served");
+        page.into_inner().as_of.expect("set").revision
+    };
+    let public = page(0, 0, true).await;
+    for _ in 0..limits::KEPT_VIEWS_MAX {
+        append(vec![guessed("bo", "wrong")]).await;
+        page(1, page(0, 0, false).await, false).await;
+    }
+    assert_eq!(page(1, public, true).await, public);
+}

@@ -3,8 +3,10 @@
 use std::fmt;
 
 use huntlog_access::{Forbidden, Identity, Role, Rule, Subject};
-use huntlog_machine::committed::CommittedEvent;
-use huntlog_machine::{DecodeError, Frozen, Hunt, KindRef, View, key_session};
+use huntlog_machine::committed::{CommittedEvent, Filter};
+use huntlog_machine::{
+    DecodeError, EffectType, EventType, Frozen, Hunt, KindRef, View, key_session,
+};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1::{self, effect::Effect, event::Kind};
 use huntlog_raft::PartitionId;
@@ -314,6 +316,27 @@ impl<'a> Visibility<'a> {
         })
     }
 
+    /// Returns a filter that selects every event of `wanted` that the identity sees. For the public it
+    /// leaves out the private kinds that are frequent, and may select other kinds instead.
+    pub(crate) fn filter_to_read(self, wanted: &Filter) -> Filter {
+        use EventType::{ClueAttempted, Custom, HintTaken, ProgressCorrected};
+        let is_frequent = |kind: &EventType| {
+            matches!(kind, ClueAttempted | Custom | HintTaken | ProgressCorrected)
+        };
+        let has_frequent = !wanted.is_of_topics()
+            || wanted.types.iter().any(is_frequent)
+            || wanted.effects.contains(&EffectType::AnswerWrong);
+        let mut filter = wanted.clone();
+        if self.public && has_frequent {
+            filter.types = EventType::ALL
+                .into_iter()
+                .filter(|kind| !is_frequent(kind))
+                .collect();
+            filter.effects = vec![EffectType::ClueSolved];
+        }
+        filter
+    }
+
     /// Whether some events are left out.
     pub(crate) fn hides_events(self) -> bool {
         self.public || !self.identity.hunts.is_everything()
@@ -333,7 +356,12 @@ impl<'a> Visibility<'a> {
         committed: &CommittedEvent<'_>,
         events: &mut Events,
     ) -> Result<u64, DecodeError> {
-        if !self.identity.reaches_hunt(committed.event.hunt) {
+        let event = &committed.event;
+        // During a freeze, each spectator passes every solve.
+        let is_hidden_attempt = self.public
+            && matches!(event.kind, KindRef::ClueAttempted { .. })
+            && !self.is_disclosed(event.hunt, event.player, committed.offset);
+        if !self.identity.reaches_hunt(event.hunt) || is_hidden_attempt {
             return Ok(0);
         }
         // Custom events are the bulk of a log and hold no answers, so they are never decoded.

@@ -330,7 +330,7 @@ pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
 pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
 /// The same limit for small entries beside an active partition, if no commit beats [`SLOW_COMMIT`].
-pub(crate) const ENTRIES_IN_FLIGHT_SLOW: u32 = 4;
+pub(crate) const ENTRIES_IN_FLIGHT_SLOW: u32 = 8;
 /// The time of a commit from which on waiting for an entry in flight costs more than another entry.
 pub(crate) const SLOW_COMMIT: Duration = Duration::from_millis(8);
 pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;

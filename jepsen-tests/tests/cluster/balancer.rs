@@ -68,12 +68,19 @@ async fn lists_show_one_moment(node_of: fn(usize) -> usize) {
         append(&client, batch.to_vec()).await;
     }
     for (line, list) in [
-        (format!("hunt scoreboard {HUNT} --limit 0"), "rows"),
-        (format!("player list {HUNT}"), "players"),
+        (format!("hunt scoreboard {HUNT} --limit 0"), "/rows"),
+        (format!("player list {HUNT}"), ""),
     ] {
         requests.store(0, Relaxed);
         let listed = ask(&addresses, &line).await.done_quietly();
-        assert_eq!(listed[list].as_array().expect("a list").len(), PLAYERS);
+        assert_eq!(
+            listed
+                .pointer(list)
+                .and_then(|rows| rows.as_array())
+                .expect("a list")
+                .len(),
+            PLAYERS
+        );
         assert!(
             requests.load(Relaxed) > 2,
             "huntctl has gone around the balancer"

@@ -321,7 +321,7 @@ fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     let kinds =
         Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
     let part = if response.event_count > response.events.len() as u64 {
-        "the first batch has "
+        "they begin with "
     } else {
         ""
     };

@@ -95,10 +95,10 @@ impl Proposer {
                 (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
             }
             Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
-            // Twice as many entries of half the size delay a cold partition no longer.
+            // The bytes in flight stay the same, so a cold partition waits no longer.
             _ if commits.fastest >= Some(limits::SLOW_COMMIT) && is_small() => (
                 ALL_PERMITS / limits::ENTRIES_IN_FLIGHT_SLOW,
-                limits::ENTRY_BYTES_TARGET_BESIDE_COLD / 2,
+                limits::ENTRY_BYTES_TARGET_BESIDE_COLD / 4,
             ),
             Neighbours::Active => (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
             Neighbours::Cold => {

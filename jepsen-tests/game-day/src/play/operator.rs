@@ -1,6 +1,6 @@
 //! The backup, the export and the kill, and the watch on leaders and resources.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -55,6 +55,16 @@ pub(super) struct Usage {
 pub(super) async fn operate(game: &Game, cluster: &Cluster) -> Result<Operations> {
     let quarter = |count: u32| game.start + game.length() * count / 4;
     let first_leader = cluster.leader().await?;
+    // Appending the history does not count.
+    let processes = cluster
+        .nodes
+        .iter()
+        .map(|node| node.process)
+        .chain([Process::own()]);
+    let set_up: BTreeMap<_, _> = processes
+        .map(|process| Ok((process, process.cpu_time()?)))
+        .collect::<Result<_>>()?;
+    let usage_of = |process| usage_since(process, set_up[&process]);
     let backup = run_job("backup", quarter(1), async {
         cluster.huntctl("backup backup").await.map(drop)
     });
@@ -145,9 +155,9 @@ async fn run_job(name: &'static str, due: Instant, job: impl Future<Output = Res
     }
 }
 
-fn usage_of(process: Process) -> Result<Usage> {
+fn usage_since(process: Process, earlier: Duration) -> Result<Usage> {
     Ok(Usage {
-        cpu_time: process.cpu_time()?,
+        cpu_time: process.cpu_time()? - earlier,
         peak_memory_mb: process.peak_memory_mb()?,
         until: Instant::now(),
     })

@@ -46,15 +46,9 @@ macro_rules! rpc {
     };
 }
 
-/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
-macro_rules! planted {
-    ($bug:ident) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
-            _ => false,
-        }
-    };
-}
+// The hooks of the fault-injection harness.
+#[macro_use(crossed, planted, threshold)]
+extern crate huntlog_ids;
 
 mod append;
 mod backoff;

@@ -329,24 +329,32 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             ..Default::default()
         };
         let has_effects = self.has_correction_effects().await?;
-        let what_if = self.client.what_if(request).await?;
-        if what_if.events.is_empty() {
-            return Ok(false);
-        }
-        let unchanged = vec![event::expect_state_revision(
-            self.hunt,
-            what_if.state_revision,
-        )];
         let before = self.open_clues().await?;
-        let append = self
-            .producer
-            .append_batch_expecting(what_if.events.clone(), unchanged);
-        let outcomes = append.await?.await?.outcomes.ok_or(Stop::OutcomesDropped)?;
-        if has_effects {
-            self.check_effects(before, &what_if.events, outcomes)
-                .await?;
+        let (mut events, mut outcomes) = (Vec::new(), Vec::new());
+        // A what-if lists only the first batch of a large amendment.
+        loop {
+            let what_if = self.client.what_if(request.clone()).await?;
+            if what_if.events.is_empty() {
+                break;
+            }
+            let is_last = what_if.events.len() as u64 >= what_if.event_count;
+            let unchanged = vec![event::expect_state_revision(
+                self.hunt,
+                what_if.state_revision,
+            )];
+            events.extend_from_slice(&what_if.events);
+            let append = self
+                .producer
+                .append_batch_expecting(what_if.events, unchanged);
+            outcomes.extend(append.await?.await?.outcomes.ok_or(Stop::OutcomesDropped)?);
+            if is_last {
+                break;
+            }
         }
-        Ok(true)
+        if has_effects {
+            self.check_effects(before, &events, outcomes).await?;
+        }
+        Ok(!events.is_empty())
     }
 
     /// Returns whether the hunt's partition is at feature level 12.

@@ -3,15 +3,9 @@
 //! `docs/internals/architecture.md` has the map of these modules, with the direction of their
 //! dependencies.
 
-/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
-macro_rules! planted {
-    ($bug:ident) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
-            _ => false,
-        }
-    };
-}
+// The hooks of the fault-injection harness.
+#[macro_use(crossed, measured, planted, threshold)]
+extern crate huntlog_ids;
 
 mod admin_http;
 mod admission;

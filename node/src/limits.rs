@@ -25,6 +25,7 @@
 
 use std::time::Duration;
 
+pub(crate) use huntlog_machine::limits::AMENDMENT_EVENTS_MAX;
 pub use huntlog_raft::limits::*;
 
 const KIB: usize = 1024;
@@ -862,10 +863,12 @@ pub const WHAT_IF_RANKS_MAX: usize = 2_000;
 pub const WHAT_IF_KEYS_MAX: usize = 100;
 pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
+// An amendment's batch takes its events from those that a what-if lists.
+const _: () = assert!(AMENDMENT_BATCH_EVENTS <= AMENDMENT_EVENTS_MAX);
 // A what-if's events fit into a batch, and its response into a message. A listed outcome has two ids
 // and the beginning of an answer. The matrix has at most 28 by 28 outcomes of each kind of event.
 const _: () = {
-    use huntlog_machine::limits::{AMENDMENT_EVENTS_MAX, WHAT_IF_ANSWER_BYTES_MAX};
+    use huntlog_machine::limits::WHAT_IF_ANSWER_BYTES_MAX;
     assert!(
         AMENDMENT_EVENTS_MAX <= BATCH_EVENTS_MAX && WHAT_IF_EVENTS_BYTES_MAX <= BATCH_BYTES_MAX
     );

@@ -64,7 +64,7 @@ impl CongestionWindow {
         Self {
             connections,
             state: Mutex::new(State {
-                batches: limits::INITIAL_WINDOW_BATCHES as f64,
+                batches: threshold!(INITIAL_WINDOW_BATCHES) as f64,
                 slow_start: true,
                 round_trip_min: Duration::MAX,
                 round_trip: Duration::ZERO,
@@ -95,6 +95,7 @@ impl CongestionWindow {
         if ((others + 1) as f64) < state.batches / 2.0 {
             return;
         }
+        crossed!(INITIAL_WINDOW_BATCHES if (others + 1) as f64 >= state.batches);
         state.slow_start &= round_trip - state.round_trip_min < limits::SLOW_START_DELAY_MAX;
         let growth = if state.slow_start {
             1.0

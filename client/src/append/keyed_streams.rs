@@ -75,7 +75,7 @@ impl KeyedStreams {
         let mut queues = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         queues.retain(|_, queue| !queue.is_closed());
         let queue = queues.entry(key).or_insert_with(|| {
-            let (queue, submissions) = mpsc::channel(limits::STREAM_QUEUE_REQUESTS);
+            let (queue, submissions) = mpsc::channel(threshold!(STREAM_QUEUE_REQUESTS));
             let stream = KeyedStream {
                 stream: AppendStream::open(cluster, address, partition),
                 cluster: Arc::clone(cluster),
@@ -124,7 +124,7 @@ impl KeyedStream {
         let (mut silence, mut taken) = (pin!(sleep(attempt_timeout)), Vec::new());
         loop {
             self.gather().await;
-            let room = limits::STREAM_QUEUE_REQUESTS - self.in_flight.len();
+            let room = threshold!(STREAM_QUEUE_REQUESTS) - self.in_flight.len();
             let may_send = self.stream.connected && room > 0;
             tokio::select! {
                 biased;

@@ -57,7 +57,7 @@ pub(super) struct AppendStream {
 
 impl AppendStream {
     pub(super) fn open(cluster: &Arc<Cluster>, address: Arc<str>, partition: u32) -> Self {
-        let (requests, outgoing) = mpsc::channel(limits::STREAM_QUEUE_REQUESTS);
+        let (requests, outgoing) = mpsc::channel(threshold!(STREAM_QUEUE_REQUESTS));
         let generation = cluster.generation(&address);
         let (cluster, node) = (Arc::clone(cluster), Arc::clone(&address));
         // Each stream has a connection of its own, so that it never waits behind another's
@@ -82,6 +82,7 @@ impl AppendStream {
     }
 
     pub(super) fn has_room(&self) -> bool {
+        crossed!(STREAM_QUEUE_REQUESTS if self.is_full());
         self.connected && !self.is_full()
     }
 

@@ -36,7 +36,7 @@ pub(super) fn next_batch(waiting: &mut VecDeque<Handled>) -> Vec<Handled> {
     let (mut events, mut bytes) = (0, 0);
     let fitting = waiting
         .iter()
-        .take(limits::ACKS_PER_BATCH)
+        .take(threshold!(ACKS_PER_BATCH))
         .take_while(|handled| {
             events += handled.effects.len();
             bytes += handled
@@ -47,6 +47,7 @@ pub(super) fn next_batch(waiting: &mut VecDeque<Handled>) -> Vec<Handled> {
             events <= limits::BATCH_EVENTS && bytes <= limits::EVENT_BYTES
         });
     let count = fitting.count().max(1);
+    crossed!(ACKS_PER_BATCH if count < waiting.len());
     waiting.drain(..count).collect()
 }
 

@@ -8,6 +8,10 @@
 #[cfg(feature = "planted-bugs")]
 mod chosen;
 pub mod machine;
+#[doc(hidden)]
+pub mod meters;
+#[doc(hidden)]
+pub mod thresholds;
 
 #[cfg(feature = "planted-bugs")]
 pub use chosen::{AlreadyPlanted, is_planted, plant};
@@ -284,6 +288,20 @@ bugs! {
     /// An amendment corrects only the players whom its change alters, and so keeps a claim of a place
     /// that an earlier batch has freed.
     PlayBetweenBatchesKept "play-between-batches-kept" => "I36",
+    /// A full feed still claims to list all matches of the entry whose match it has dropped.
+    FullFeedOffByOne "full-feed-off-by-one" => "I46",
+    /// A reader skips the event after the one that has filled its message.
+    FullMessageOffByOne "full-message-off-by-one" => "I46",
+    /// A run of entries counts as read although its last entry did not fit.
+    CutRunOffByOne "cut-run-off-by-one" => "I46",
+    /// A list continues after the item that did not fit into its page's bytes.
+    FullPageOffByOne "full-page-off-by-one" => "I21",
+    /// A snapshot's next chunk begins one byte late.
+    SnapshotChunkOffByOne "snapshot-chunk-off-by-one" => "an error of the receiver",
+    /// Readers build the index of players' events, but never use it.
+    PlayerIndexUnused "player-index-unused" => "I11",
+    /// A stream queues any number of pages for a slow client.
+    PageQueueUnbounded "page-queue-unbounded" => "I11",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

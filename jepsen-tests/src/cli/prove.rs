@@ -36,18 +36,15 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads, filters, lost disks, unary appends or
-        // batches of amendments for these.
+        // No simulated world has enough moves, threads, lost disks or unary appends for these.
         // The part `bugs` proves them with tests.
         let is_simulated = |bug: &KnownBug| {
             !matches!(
                 bug,
                 KnownBug::DroppedReplicaVotes
                     | KnownBug::ReadsOnMainRuntime
-                    | KnownBug::WakeUpMissed
                     | KnownBug::FormerPeersIgnored
                     | KnownBug::RefusalHidesUnknown
-                    | KnownBug::PlayBetweenBatchesKept
             )
         };
         bugs.extend(KnownBug::all().filter(is_simulated));

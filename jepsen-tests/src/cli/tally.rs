@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::ending::Ending;
 use super::seeds::{NoOutcome, SeedRun, ending};
 use crate::check::Outcomes;
-use crate::sim::Outcome;
+use crate::sim::{CROSSED, Outcome};
 
 #[derive(Default)]
 pub(super) struct Tally {
@@ -179,16 +179,42 @@ fn print_counts<'a>(
             never.push(f);
         }
     }
+    let (thresholds, counts): (Vec<_>, Vec<_>) =
+        counts.partition(|(name, _)| name.starts_with(CROSSED));
     for (name, count) in counts {
         writeln!(to, "  {name:28} {count:>9}")?;
         if count == 0 {
             never.push(name);
         }
     }
+    print_crossings(&thresholds, to)?;
     if never.is_empty() {
         return writeln!(to, "everything that is counted has happened");
     }
     writeln!(to, "never happened: {}", never.join(", "))
+}
+
+/// Prints how often each threshold was crossed, and lists those that never were.
+fn print_crossings(thresholds: &[(&str, u64)], to: &mut impl Write) -> io::Result<()> {
+    if thresholds.is_empty() {
+        return writeln!(
+            to,
+            "no threshold is shrunk without the feature planted-bugs"
+        );
+    }
+    let mut never = Vec::new();
+    writeln!(to, "  {:28} {:>9}", "threshold", "crossed")?;
+    for (row, count) in thresholds {
+        let name = row.trim_start_matches(CROSSED);
+        writeln!(to, "  {name:28} {count:>9}")?;
+        if *count == 0 {
+            never.push(name);
+        }
+    }
+    if never.is_empty() {
+        return writeln!(to, "every threshold was crossed");
+    }
+    writeln!(to, "thresholds never crossed: {}", never.join(", "))
 }
 
 #[cfg(test)]
@@ -270,6 +296,20 @@ mod tests {
                 .any(|line| line == columns("append 10 4 2")),
             "{text}"
         );
+    }
+
+    #[test]
+    fn a_threshold_is_listed_until_a_seed_crosses_it() {
+        let mut tally = Tally::default();
+        for (counts, line) in [
+            ([0, 2], "thresholds never crossed: A\n"),
+            ([1, 0], "every threshold was crossed\n"),
+        ] {
+            let one = outcome(&[("crossed_A", counts[0]), ("crossed_B", counts[1])]);
+            tally.count_run(SeedRun::default(), Ok(one), &mut io::sink());
+            let text = output(|to| tally.print(Duration::from_secs(1), to));
+            assert!(text.contains(line), "{text}");
+        }
     }
 
     #[test]

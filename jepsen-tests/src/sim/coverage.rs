@@ -68,6 +68,16 @@ pub(super) struct Coverage {
     pub(super) moments: u64,
     /// Scoreboards after an amendment that were checked.
     pub(super) amendments: u64,
+    /// Hunts that were amended during play, and compared with a twin.
+    pub(super) twins_compared: u64,
+    /// Events of filtered readers that were compared with a plain filter.
+    pub(super) filtered_events: u64,
+    /// Lists in pages that were compared with the events.
+    pub(super) paged_lists: u64,
+    /// Rounds of the game that an error ended before those checks.
+    pub(super) games_abandoned: u64,
+    /// Hunts whose readers were checked for the entries that they scan.
+    pub(super) scans_judged: u64,
     /// Reads and subscriptions of offsets that retention had deleted.
     pub(super) given_up: u64,
     /// Accepted batches that need a raised feature level.
@@ -238,6 +248,11 @@ impl Coverage {
             ("unlocked_by_number", self.unlocked_by_number),
             ("moments", self.moments),
             ("amendments", self.amendments),
+            ("twins_compared", self.twins_compared),
+            ("filtered_events", self.filtered_events),
+            ("paged_lists", self.paged_lists),
+            ("games_abandoned", self.games_abandoned),
+            ("scans_judged", self.scans_judged),
             ("given_up", self.given_up),
             ("announced", self.announced),
             ("levels_refused", self.levels_refused),
@@ -312,6 +327,7 @@ impl Coverage {
         );
         let faults = self.faults.iter();
         rows.extend(faults.map(|(fault, count)| (format!("fault_{}", name_of(fault)), *count)));
+        rows.extend(super::thresholds::crossings());
         rows
     }
 }

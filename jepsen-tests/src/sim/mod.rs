@@ -27,9 +27,11 @@ mod random;
 mod request_faults;
 mod restore;
 mod run;
+mod thresholds;
 mod trace;
 mod world;
 
 pub use faults::Fault;
 pub use kind::WorldKind;
 pub use run::{Outcome, Plan, run};
+pub(crate) use thresholds::CROSSED;

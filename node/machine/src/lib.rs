@@ -35,22 +35,9 @@
 //! | `snapshot` | the whole state as bytes, and back |
 //! | `limits` | the bounds of every table |
 
-/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
-macro_rules! planted {
-    ($bug:ident) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
-            _ => false,
-        }
-    };
-    // Lets a planted bug corrupt the arguments. Without the feature they are not evaluated.
-    ($bug:ident($($argument:expr),*)) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::machine::$bug($($argument),*),
-            _ => if false { $(let _ = $argument;)* },
-        }
-    };
-}
+// The hooks of the fault-injection harness.
+#[macro_use(crossed, planted, threshold)]
+extern crate huntlog_ids;
 
 mod answer;
 mod apply;

@@ -3,15 +3,9 @@
 //! The rest of the node sees a [`RaftGroup`] and plain types. Storage, apply and replication
 //! for openraft stay in this crate.
 
-/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
-macro_rules! planted {
-    ($bug:ident) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
-            _ => false,
-        }
-    };
-}
+// The hooks of the fault-injection harness.
+#[macro_use(crossed, planted, threshold)]
+extern crate huntlog_ids;
 
 pub mod blocking;
 mod commit_notices;

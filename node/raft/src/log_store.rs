@@ -126,13 +126,14 @@ impl LogStore {
 /// Empties the large entries on their way to the state machine. openraft queues a thousand entries or
 /// more for apply, whatever their size (I11). No stored entry has empty data.
 fn without_large_data(mut entries: Vec<Entry>) -> Vec<Entry> {
-    let is_large = |data: &Bytes| data.len() > limits::APPLY_QUEUED_ENTRY_BYTES_MAX;
+    let is_large = |data: &Bytes| data.len() > threshold!(APPLY_QUEUED_ENTRY_BYTES_MAX);
     let all = entries.iter_mut().filter_map(|it| match &mut it.payload {
         Payload::Normal(EntryData(data)) => Some(data),
         _ => None,
     });
     let all = Vec::from_iter(all);
     if all.iter().any(|data| is_large(data)) {
+        crossed!(APPLY_QUEUED_ENTRY_BYTES_MAX);
         for data in all {
             // The entries of one read share a buffer, which a small one would keep in memory.
             *data = match is_large(data) {
@@ -192,7 +193,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     /// Reads the entries of one replication request, which have to begin at `start`. If that entry
     /// is purged, returns none, because an error would stop the node.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut entries = self.read(start..end, limits::REPLICATION_BYTES_MAX).await?;
+        let mut entries = self
+            .read(start..end, threshold!(REPLICATION_BYTES_MAX))
+            .await?;
+        crossed!(REPLICATION_BYTES_MAX if entries.last().is_some_and(|last| last.log_id.index + 1 < end));
         if entries.first().is_some_and(|it| it.log_id.index != start) {
             entries.clear();
         }
@@ -225,12 +229,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 return Ok(None);
             }
             let entries = reader
-                .read(wanted.clone(), limits::LOG_READ_BYTES_MAX)
+                .read(wanted.clone(), threshold!(LOG_READ_BYTES_MAX))
                 .await?;
             let Some(last) = entries.last() else {
                 return Ok(None);
             };
             let rest = last.log_id.index + 1..wanted.end;
+            crossed!(LOG_READ_BYTES_MAX if !rest.is_empty());
             let chunk = stream::iter(without_large_data(entries).into_iter().map(Ok));
             Ok::<_, io::Error>(Some((chunk, (reader, rest))))
         });

@@ -18,7 +18,6 @@ use super::entry::{EntryFormatError, membership_in};
 use super::peer_wire::{snapshot_meta_from_proto, snapshot_meta_to_proto};
 use super::types::{SnapshotMeta, StoredMembership, TypeConfig, raft_log_id};
 use crate::blocking::DropAside;
-use crate::limits;
 
 /// A snapshot: its description, and the file that holds it.
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
@@ -193,16 +192,15 @@ pub(super) fn chunks(file: SnapshotFile) -> impl Stream<Item = Bytes> + Send + '
                     State::Received(_) => return Ok(None),
                 },
             };
-            let mut chunk = BytesMut::zeroed(limits::SNAPSHOT_CHUNK_BYTES);
+            let mut chunk = BytesMut::zeroed(threshold!(SNAPSHOT_CHUNK_BYTES));
             let read = raw.read_at(&mut chunk, position)?;
             if read == 0 {
                 return Ok(None);
             }
             chunk.truncate(read);
-            Ok(Some((
-                chunk.freeze(),
-                Progress::At(raw, position + read as u64),
-            )))
+            crossed!(SNAPSHOT_CHUNK_BYTES if position > 0);
+            let next = position + read as u64 + u64::from(planted!(SnapshotChunkOffByOne));
+            Ok(Some((chunk.freeze(), Progress::At(raw, next))))
         })
         .await;
         match step {

@@ -252,7 +252,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             // Entries in memory are always ready, so without a yield a backlog would starve other
             // partitions on this thread.
-            if self.step_bytes >= crate::limits::APPLY_STEP_BYTES {
+            if self.step_bytes >= threshold!(APPLY_STEP_BYTES) {
+                crossed!(APPLY_STEP_BYTES);
                 self.step_bytes = 0;
                 tokio::task::yield_now().await;
             }

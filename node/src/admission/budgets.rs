@@ -52,7 +52,7 @@ impl RequestBudgets {
             lookups: ReadSlots::new(limits::LOOKUPS_MAX),
             read_budget: budget(limits::READ_BUFFERS_BYTES_MAX),
             subscribers: Arc::new(Semaphore::new(limits::SUBSCRIBERS_MAX)),
-            subscriber_budget: budget(limits::SUBSCRIBER_BUFFERS_BYTES_MAX),
+            subscriber_budget: budget(threshold!(SUBSCRIBER_BUFFERS_BYTES_MAX)),
             relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
             unsent,

@@ -56,6 +56,7 @@ impl MessageBudget {
     /// Reserves `bytes` from the half of the budget that read-ahead may use.
     pub(crate) fn try_reserve_spare(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let has_spare = self.units.available_permits() >= self.free_units_to_read_ahead;
+        crossed!(SUBSCRIBER_BUFFERS_BYTES_MAX if !has_spare);
         has_spare.then(|| self.try_reserve(bytes))?
     }
 

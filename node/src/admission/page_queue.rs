@@ -94,16 +94,18 @@ impl PageQueue {
                 if state.abandoned || state.end.is_some() {
                     return Err(Stopped::Gone);
                 }
-                if state.has_room_for(size_bytes) {
+                if state.has_room_for(size_bytes) || planted!(PageQueueUnbounded) {
                     state.queued_bytes += size_bytes;
                     state.queue.push_back(Message {
                         page,
                         size_bytes,
                         budget,
                     });
+                    measured!(PAGES_QUEUED, state.queue.len());
                     state.wake();
                     return Ok(());
                 }
+                crossed!(READ_MESSAGES_AHEAD_MAX);
             }
             self.or_stalled(taken).await?;
         }
@@ -207,7 +209,7 @@ impl State {
     /// of any size.
     fn has_room_for(&self, size_bytes: usize) -> bool {
         self.queue.is_empty()
-            || (self.queue.len() < limits::READ_MESSAGES_AHEAD_MAX
+            || (self.queue.len() < threshold!(READ_MESSAGES_AHEAD_MAX)
                 && self.queued_bytes + size_bytes <= limits::READER_BUFFER_BYTES_MAX)
     }
 

@@ -248,11 +248,12 @@ impl Relay {
         while let Some(page) = pages.next().await {
             let page = page.map_err(|status| self.hop.failure(&status))?;
             let (bytes, end) = (page.encoded_len(), page.head.next_offset);
-            if bytes > limits::RELAYED_SMALL_PAGE_BYTES_MAX {
+            if bytes > threshold!(RELAYED_SMALL_PAGE_BYTES_MAX) {
+                crossed!(RELAYED_SMALL_PAGE_BYTES_MAX);
                 large_at = Instant::now();
             }
             largest = largest.max(bytes);
-            let has_large_buffer = largest > limits::RELAYED_SMALL_PAGE_BYTES_MAX;
+            let has_large_buffer = largest > threshold!(RELAYED_SMALL_PAGE_BYTES_MAX);
 
             // The charge covers the window, the buffer and this page. It is taken anew for each
             // page, so that it is given up when the budget runs short.

@@ -78,13 +78,14 @@ impl KeptViews {
         if !has_more || !changes_with_play(seen) || same.is_some() && seen.as_of.public_view {
             return;
         }
-        if same.is_some() || views.len() == limits::KEPT_VIEWS_MAX {
+        if same.is_some() || views.len() == threshold!(KEPT_VIEWS_MAX) {
             // Public views go before others that are in use, so that spectators cannot spoil an export.
             let least_needed = views.iter().position_min_by_key(|kept| {
                 let in_use = kept.seen.upgrade().filter(|_| !kept.is_finished);
                 in_use.map(|seen| !seen.as_of.public_view)
             });
             let evicted = same.or(least_needed).unwrap_or(0);
+            crossed!(KEPT_VIEWS_MAX if same.is_none());
             views.remove(evicted);
         }
         let seen = Arc::new(seen.clone());

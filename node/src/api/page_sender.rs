@@ -68,6 +68,7 @@ impl PageInProgress {
             Err(source) => self.damage = Some((log_index, source)),
         }
         if self.is_full() || self.damage.is_some() {
+            crossed!(READ_MESSAGE_BYTES_TARGET if self.wanted > 0);
             Flow::Full
         } else {
             Flow::More
@@ -75,7 +76,7 @@ impl PageInProgress {
     }
 
     fn is_full(&self) -> bool {
-        self.events.size_bytes() >= limits::READ_MESSAGE_BYTES_TARGET || self.wanted == 0
+        self.events.size_bytes() >= threshold!(READ_MESSAGE_BYTES_TARGET) || self.wanted == 0
     }
 }
 

@@ -10,7 +10,6 @@ use huntlog_raft::{LogId, MachineRules, PartitionId};
 use huntlog_storage::{LogEntry, PartitionLog, SnapshotInfo, SnapshotReader, Storage};
 
 use super::{CompactError, Compaction};
-use crate::limits;
 use crate::partition::{
     RebuildRecordsError, apply_stored, fill_records, replay_stored, verify_snapshot,
 };
@@ -136,12 +135,13 @@ impl<'a> Rewrite<'a> {
         let (end, applied_end) = (end.min(self.left.end), end_of(self.present.last_applied()));
         while self.left.start < end {
             let first = self.left.start;
-            let chunk = first..end.min(first + limits::COMPACT_ENTRIES_MAX);
-            let mut entries = read(self.old.read_history(chunk, limits::LOG_READ_BYTES_MAX))?;
+            let chunk = first..end.min(first + threshold!(COMPACT_ENTRIES_MAX));
+            crossed!(COMPACT_ENTRIES_MAX if chunk.end < end);
+            let mut entries = read(self.old.read_history(chunk, threshold!(LOG_READ_BYTES_MAX)))?;
             let applied = first..applied_end.min(first + entries.len() as u64);
             let mut records = read(
                 self.old
-                    .records(applied.clone(), limits::RECORDS_READ_BYTES_MAX),
+                    .records(applied.clone(), threshold!(RECORDS_READ_BYTES_MAX)),
             )?;
             if !applied.is_empty() {
                 entries.truncate(records.len());

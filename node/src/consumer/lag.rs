@@ -57,7 +57,9 @@ pub(crate) async fn measure_stats(
         count.stats.held_keys += u32::from(state.held);
         count.stats.retrying_keys += u32::from(!state.held && state.is_troubled());
         highest = highest.max(state.next_offset);
-        if state.next_offset < group.floor && hunts_behind.len() <= limits::GROUP_NARROW_KEYS_MAX {
+        if state.next_offset < group.floor
+            && hunts_behind.len() <= threshold!(GROUP_NARROW_KEYS_MAX)
+        {
             hunts_behind.insert(key.ids().0);
         }
     }
@@ -66,7 +68,7 @@ pub(crate) async fn measure_stats(
     // hunts skips the rest.
     let filter = &group.policy.filter;
     let mut narrow = filter.clone();
-    if hunts_behind.len() <= limits::GROUP_NARROW_KEYS_MAX {
+    if hunts_behind.len() <= threshold!(GROUP_NARROW_KEYS_MAX) {
         narrow.hunts = hunts_behind
             .into_iter()
             .filter(|id| filter.wants_hunt(id))

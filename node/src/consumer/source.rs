@@ -169,7 +169,7 @@ impl Source {
                 key,
                 event: event.take(),
             });
-            match bytes < limits::READ_MESSAGE_BYTES_TARGET
+            match bytes < threshold!(READ_MESSAGE_BYTES_TARGET)
                 && chunk.events.len() < limits::BATCH_EVENTS_MAX
             {
                 true => Flow::More,
@@ -250,7 +250,7 @@ impl Source {
                 .collect::<Option<_>>()
                 .ok_or(ApiError::Dropped)?,
             end_offset: page.next_offset.clamp(start, end),
-            read_bytes: limits::READ_MESSAGE_BYTES_TARGET,
+            read_bytes: threshold!(READ_MESSAGE_BYTES_TARGET),
         })
     }
 }

@@ -7,7 +7,6 @@ use tokio::sync::watch;
 
 use super::error::NodeError;
 use crate::config::Config;
-use crate::limits;
 use crate::platform::Platform;
 use crate::telemetry::Metrics;
 
@@ -26,7 +25,7 @@ pub(super) async fn open_storage(
             fatal_seen.send_replace(Some(error.clone()));
         })),
         on_progress: Some(Arc::new(log_progress)),
-        tail_bytes: limits::TAIL_CACHE_BYTES,
+        tail_bytes: threshold!(TAIL_CACHE_BYTES),
         data_version_max: platform.feature_levels().max,
         ..Options::default()
     };

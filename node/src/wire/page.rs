@@ -73,11 +73,13 @@ pub fn fill_page<T: Message>(
     let (mut page, mut bytes) = (Vec::new(), 0);
     for item in items {
         bytes += message::encoded_len(1, &item);
-        let full = page.len() == size || bytes > limits::PAGE_BYTES_MAX;
+        let full = page.len() == size || bytes > threshold!(PAGE_BYTES_MAX);
         // The first item is always on the page, however large. Otherwise a client could
         // never get past it.
         if let Some(last) = page.last().filter(|_| full) {
-            let token = encode_token(id(last));
+            crossed!(PAGE_BYTES_MAX if page.len() < size);
+            let skips_item = planted!(FullPageOffByOne) && page.len() < size;
+            let token = encode_token(id(if skips_item { &item } else { last }));
             return (page, token);
         }
         page.push(item);

@@ -32,15 +32,9 @@
 //! | `compacting/`, `compacted/` | the copy of an interrupted compaction | |
 //! | `lock` | held by the process that has the directory open | |
 
-/// Whether the fault-injection harness has planted a bug. Without the feature it is `false`.
-macro_rules! planted {
-    ($bug:ident) => {
-        cfg_select! {
-            feature = "planted-bugs" => huntlog_planted::KnownBug::$bug.is_planted(),
-            _ => false,
-        }
-    };
-}
+// The hooks of the fault-injection harness.
+#[macro_use(crossed, planted, threshold)]
+extern crate huntlog_ids;
 
 pub mod limits;
 

@@ -6,7 +6,7 @@
 use crate::engine::Engine;
 use crate::error::{FatalError, WriteError};
 use crate::indexer::UnindexedBatch;
-use crate::limits::{BATCH_BYTES_MAX, QUEUE_BYTES_MAX};
+use crate::limits::QUEUE_BYTES_MAX;
 use crate::live::Partitions;
 use crate::options::BatchStats;
 use crate::segment::{Frame, FrameKind};
@@ -128,7 +128,7 @@ impl WriteQueue {
     /// any is queued.
     fn take_operations(&self) -> Taken {
         let mut state = self.state.lock();
-        let operations = match state.bytes <= BATCH_BYTES_MAX {
+        let operations = match state.bytes <= threshold!(BATCH_BYTES_MAX) {
             true => state.operations.drain(..).collect(),
             false => state.take_fair_shares(),
         };
@@ -227,7 +227,8 @@ impl QueueState {
         let mut chosen = vec![false; turns.len()];
         for (count, (_, position)) in turns.into_iter().enumerate() {
             bytes += self.operations[position].bytes;
-            if count > 0 && bytes > BATCH_BYTES_MAX {
+            if count > 0 && bytes > threshold!(BATCH_BYTES_MAX) {
+                crossed!(BATCH_BYTES_MAX);
                 break;
             }
             chosen[position] = true;

@@ -3,6 +3,7 @@
 #![warn(missing_docs)]
 
 mod cursor;
+mod harness;
 mod hunt;
 mod pool;
 

@@ -87,7 +87,7 @@ impl Program for Historian {
     }
 }
 
-fn judge(shared: &Shared, stop: &Stop) {
+pub(super) fn judge(shared: &Shared, stop: &Stop) {
     match stop {
         Stop::Violation(_) => shared.violation(stop.to_string()),
         Stop::Call(error @ CallError::Refused(refusal)) => match refusal.reason {

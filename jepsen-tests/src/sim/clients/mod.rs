@@ -6,6 +6,7 @@ mod claimer;
 mod collector;
 mod eraser;
 mod filler;
+mod game;
 mod grouped;
 mod historian;
 mod kept;
@@ -46,6 +47,7 @@ pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
 pub(super) use eraser::Eraser;
 pub(super) use filler::Filler;
+pub(super) use game::{Game, WorkProbe};
 pub(super) use grouped::{GroupRole, Grouped};
 pub(super) use historian::Historian;
 pub(super) use keyed::Keyed;
@@ -319,11 +321,18 @@ impl Shared {
     /// Returns a connection from the machine `ip` to the last member, for generated stubs.
     pub(super) fn channel(&self, ip: IpAddr) -> Channel {
         let member = self.members.lock().last().copied().expect("a member");
+        self.channel_to(ip, member, None)
+    }
+
+    /// Does the same as [`Self::channel`] for any member, with a flow-control window for each stream.
+    fn channel_to(&self, ip: IpAddr, member: u64, window_bytes: Option<u32>) -> Channel {
         let endpoint = Endpoint::from_shared(format!("http://{}", client_address(member)));
         let way = self.way.clone();
         let connect = tower::service_fn(move |uri| dial(&way, ip, &uri).map_ok(TokioIo::new));
         let endpoint = endpoint.expect("an address").timeout(TIMEOUT);
-        endpoint.connect_with_connector_lazy(connect)
+        endpoint
+            .initial_stream_window_size(window_bytes)
+            .connect_with_connector_lazy(connect)
     }
 
     pub(super) fn options(

@@ -1,13 +1,15 @@
 //! I11: every table and queue has a limit and keeps to it.
 //!
 //! The check reads the metrics that nodes report. In some worlds the tables of the state
-//! machine are small enough to fill up. A world has too few clients to reach the other limits,
-//! so separate tests cover those.
+//! machine, or the readers' buffers, are small enough to fill up. A world has too few clients to reach
+//! the other limits, so separate tests cover those.
 
 use huntlog_machine::Limits;
 use huntlog_node::limits::{
-    CLIENT_CONNECTIONS_MAX, IN_FLIGHT_APPENDS_MAX, IN_FLIGHT_BYTES_MAX, READS_MAX, SUBSCRIBERS_MAX,
+    CLIENT_CONNECTIONS_MAX, IN_FLIGHT_APPENDS_MAX, IN_FLIGHT_BYTES_MAX, READ_MESSAGES_AHEAD_MAX,
+    READS_MAX, SUBSCRIBERS_MAX,
 };
+use huntlog_planted::{meters, thresholds};
 
 use crate::metrics::gauge;
 
@@ -31,6 +33,10 @@ pub(in crate::sim) fn bounded(node: u64, metrics: &str, limits: &Limits) -> Resu
         ("huntlog_hunts", u64::from(limits.hunts_max)),
         ("huntlog_in_flight_bytes", IN_FLIGHT_BYTES_MAX as u64),
         ("huntlog_client_connections", CLIENT_CONNECTIONS_MAX as u64),
+        (
+            "huntlog_player_index_bytes",
+            thresholds::PLAYER_INDEXES_BYTES_MAX.or(u64::MAX),
+        ),
         ("huntlog_reads", READS_MAX as u64),
         ("huntlog_subscribers", SUBSCRIBERS_MAX as u64),
         (
@@ -49,6 +55,19 @@ pub(in crate::sim) fn bounded(node: u64, metrics: &str, limits: &Limits) -> Resu
     Ok(true)
 }
 
+/// Checks the most that any stream or feed has held during the run.
+pub(in crate::sim) fn streams_bounded() -> Result<(), String> {
+    let pages = meters::PAGES_QUEUED.peak();
+    if pages > thresholds::READ_MESSAGES_AHEAD_MAX.or(READ_MESSAGES_AHEAD_MAX) {
+        return Err(format!("I11: a stream has queued {pages} pages"));
+    }
+    let places = meters::FEED_PLACES.peak();
+    if places > thresholds::FEED_PLACES_MAX.or(usize::MAX) {
+        return Err(format!("I11: a feed has listed {places} matches"));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -62,6 +81,7 @@ huntlog_short_idempotency_keys{partition=\"0\"} 0
 huntlog_hunts{partition=\"0\"} 1
 huntlog_in_flight_bytes 0
 huntlog_client_connections 3
+huntlog_player_index_bytes 0
 huntlog_reads 0
 huntlog_subscribers 2
 huntlog_proposer_queue_batches{partition=\"0\"} 0

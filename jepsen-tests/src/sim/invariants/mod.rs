@@ -27,7 +27,7 @@ mod retained;
 mod same_state;
 mod true_stamps;
 
-pub(super) use bounded::bounded;
+pub(super) use bounded::{bounded, streams_bounded};
 pub(super) use converged::{Standing, converged};
 pub(super) use damage_reported::{Explained, Known, damage_reported};
 pub(super) use deletions::{Deletions, stamp_of};

@@ -23,13 +23,14 @@ use super::clients::{
 use super::coverage::Coverage;
 use super::faults::Fault;
 use super::interpose;
-use super::invariants::REPLICAS;
+use super::invariants::{REPLICAS, streams_bounded};
 use super::kind::WorldKind;
 use super::nemesis::{NEW, Nemesis, earlier_release};
 use super::net::LinkQuality;
 use super::node::Setup;
 use super::random::Random;
 use super::request_faults::{Mischief, RequestFaultInjector};
+use super::thresholds;
 use super::trace::{Panic, Trace};
 use super::world::{Group, World};
 use crate::check::{Minimum, Outcomes, judge};
@@ -81,6 +82,7 @@ pub struct Outcome {
 pub fn run(plan: Plan) -> (Outcome, History) {
     interpose::begin(plan.seed);
     let trace = Trace::begin(plan.shown);
+    thresholds::shrink(Random::new(plan.seed, 20), &trace);
     let mut random = Random::new(plan.seed, 0);
     let plain = plan.partitions.map(|_| WorldKind::Plain);
     let kind = WorldKind::of(plan.seed, plan.world.or(plain));
@@ -229,12 +231,17 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             stages.add_keyed(of_keys);
         }
         stages.add_eraser(Random::new(plan.seed, 11));
+        let game = stages.add_game(Random::new(plan.seed, 21));
         stages.world.add_operators(original..partitions);
         if kind.is_placed() {
             stages.run_placed(plan.chaos);
         } else {
             stages.chaos(plan.chaos);
             stages.recover();
+        }
+        if let Some((group, game)) = game.filter(|_| thresholds::ARE_HOOKED) {
+            let probe = Arc::new(clients::WorkProbe::new(game));
+            stages.run_to_end(group, probe, RECOVERY, |_| {});
         }
     } else {
         stages.fault("no cluster formed, and nothing is broken yet".to_owned());
@@ -286,6 +293,7 @@ fn outcome(
     mut violations: Vec<String>,
     ops: BTreeMap<String, Outcomes>,
 ) -> Outcome {
+    violations.extend(streams_bounded().err());
     let panics = world.trace.panics().into_iter();
     violations.extend(panics.map(|Panic { host, text }| format!("a panic on {host}: {text}")));
     let coverage = world.common().coverage.lock().clone();
@@ -584,6 +592,18 @@ impl Stages {
             let eraser = clients::Eraser::new(random);
             self.world.add_client(group, Arc::new(eraser));
         }
+    }
+
+    /// Adds the game to an original partition, unless its sessions could evict those of other clients.
+    fn add_game(&mut self, mut random: Random) -> Option<(usize, Arc<clients::Game>)> {
+        let setup = &self.world.setup;
+        if setup.expires_sessions() {
+            return None;
+        }
+        let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
+        let game = Arc::new(clients::Game::new(setup.upgraded_from.is_none(), random));
+        self.world.add_client(group, game.clone());
+        Some((group, game))
     }
 
     /// Adds the clients of a partition.

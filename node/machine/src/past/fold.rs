@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use super::{Archive, Change, Past, PastError, Point, Visitor};
 use crate::effect::{Effects, EventNames};
 use crate::hunt::{PLAYER_BYTES, Position, Rules, UnlockedNames};
-use crate::limits::{CHECKPOINT_BYTES_PER_CHANGE, CHECKPOINT_CHANGES_MIN};
+use crate::limits::CHECKPOINT_BYTES_PER_CHANGE;
 use crate::reject::Rejection;
 use crate::ruling::EncodedRuling;
 use crate::{
@@ -144,7 +144,7 @@ impl Folded {
 
     /// Returns the number of changes after which the state is worth measuring and keeping.
     pub(super) fn changes_per_checkpoint(&self) -> u64 {
-        CHECKPOINT_CHANGES_MIN.max(self.size_bytes / CHECKPOINT_BYTES_PER_CHANGE)
+        threshold!(CHECKPOINT_CHANGES_MIN).max(self.size_bytes / CHECKPOINT_BYTES_PER_CHANGE)
     }
 }
 
@@ -337,9 +337,9 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
 
     fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
         self.fold.next_index = log_index + 1;
-        if past.archive.take_checkpoint_request()
-            || self.fold.unsaved >= self.fold.folded.changes_per_checkpoint()
-        {
+        let is_due = self.fold.unsaved >= self.fold.folded.changes_per_checkpoint();
+        crossed!(CHECKPOINT_CHANGES_MIN if is_due);
+        if past.archive.take_checkpoint_request() || is_due {
             self.fold.save(&mut past.archive);
             let ppm = past.progress_ppm(log_index, self.point);
             past.archive.note_progress(ppm);

@@ -77,9 +77,10 @@ impl PeerLink {
     ) -> Result<Option<AppendError<TypeConfig>>, RPCError<TypeConfig>> {
         let intake = self.network.contacts.intake(self.target);
         let is_known = intake.matched >= request.prev_log_id;
-        if is_known || data_bytes(&request.entries) <= limits::PROBE_BYTES_MAX {
+        if is_known || data_bytes(&request.entries) <= threshold!(PROBE_BYTES_MAX) {
             return Ok(None);
         }
+        crossed!(PROBE_BYTES_MAX);
         let probe = AppendEntriesRequest {
             entries: Vec::new(),
             ..*request

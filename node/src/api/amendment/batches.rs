@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use huntlog_machine::limits::AMENDMENT_EVENTS_MAX;
 use huntlog_machine::past::{self, Bounds, Past};
 use huntlog_machine::{BatchResult, CommandResult, EncodedCommand, EventOutcome, Refusal};
 use huntlog_proto::v1::{self, expected_revision::Expected};
@@ -60,10 +59,10 @@ impl Amendment {
         let machine = self.partition.replica().machine();
         let hunt = find_hunt(machine.view(), &self.what_if.hunt);
         let is_quiet = hunt.is_some_and(|hunt| hunt.state_revision() == what_if.state_revision);
-        if is_quiet && what_if.event_count <= AMENDMENT_EVENTS_MAX as u64 {
-            AMENDMENT_EVENTS_MAX
+        if is_quiet && what_if.event_count <= threshold!(AMENDMENT_EVENTS_MAX) as u64 {
+            threshold!(AMENDMENT_EVENTS_MAX)
         } else {
-            limits::AMENDMENT_BATCH_EVENTS
+            threshold!(AMENDMENT_BATCH_EVENTS)
         }
     }
 
@@ -212,6 +211,7 @@ impl Amendment {
                 if accepted == amendment.event_count {
                     return Ok(Appended::All);
                 }
+                crossed!(AMENDMENT_BATCH_EVENTS);
                 Ok(Appended::Part { held_for })
             }
             // The clock's events pass the hold.

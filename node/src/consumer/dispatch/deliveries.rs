@@ -312,14 +312,15 @@ impl Dispatcher {
         // A worker has to remember what is not confirmed, so that is limited too.
         let unconfirmed = stream.received - stream.confirmed;
         let is_open =
-            worker.backoff_until_ms <= now_ms && unconfirmed < limits::UNCONFIRMED_MAX as u64;
+            worker.backoff_until_ms <= now_ms && unconfirmed < threshold!(UNCONFIRMED_MAX) as u64;
+        crossed!(UNCONFIRMED_MAX if !is_open && worker.backoff_until_ms <= now_ms);
         let mut credit = if is_open {
             stream.credit.saturating_sub(worker.in_flight)
         } else {
             0
         };
         let announces_starts = stream.announces_starts;
-        while credit > 0 && page.deliveries_bytes() < limits::READ_MESSAGE_BYTES_TARGET {
+        while credit > 0 && page.deliveries_bytes() < threshold!(READ_MESSAGE_BYTES_TARGET) {
             let Some(key) = self.worker_of(handle)?.ready.pop_front() else {
                 break;
             };
@@ -388,7 +389,7 @@ impl Dispatcher {
                 self.state.policy.key_batch as usize
             };
             while events.len() < count
-                && before - queue.bytes < limits::READ_MESSAGE_BYTES_TARGET
+                && before - queue.bytes < threshold!(READ_MESSAGE_BYTES_TARGET)
                 && let Some(queued) = queue.pop()
             {
                 events.push((queued.offset, queued.event));

@@ -73,13 +73,13 @@ impl Dispatcher {
             return None;
         }
         let has_new = self.read_to < self.end_offset
-            && self.dirty.len() < limits::PROGRESS_KEYS_MAX
+            && self.dirty.len() < threshold!(PROGRESS_KEYS_MAX)
             && self.queues.len() < self.queues_max();
         match self.first_reread() {
             Some(offset) if !has_new || self.window.rereads_in_a_row < REREADS_IN_A_ROW => {
                 self.window.rereads_in_a_row = self.window.rereads_in_a_row.saturating_add(1);
                 let narrow =
-                    (self.rereads.len() <= limits::GROUP_NARROW_KEYS_MAX).then(|| Filter {
+                    (self.rereads.len() <= threshold!(GROUP_NARROW_KEYS_MAX)).then(|| Filter {
                         hunts: self
                             .rereads
                             .iter()
@@ -87,6 +87,7 @@ impl Dispatcher {
                             .collect(),
                         ..self.state.policy.filter.clone()
                     });
+                crossed!(GROUP_NARROW_KEYS_MAX if narrow.is_none());
                 // An operator can hold a key that the filter leaves out.
                 let narrow = narrow.filter(|it| {
                     it.hunts
@@ -204,7 +205,7 @@ impl Dispatcher {
         for fetched in chunk.events {
             let is_full =
                 self.queues.len() >= queues_max && !self.queues.contains_key(&fetched.key);
-            if is_full || self.dirty.len() >= limits::PROGRESS_KEYS_MAX {
+            if is_full || self.dirty.len() >= threshold!(PROGRESS_KEYS_MAX) {
                 end_offset = fetched.offset;
                 break;
             }

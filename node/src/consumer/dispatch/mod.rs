@@ -35,7 +35,6 @@ use huntlog_machine::{LEVEL_GROUPS, Limits};
 use huntlog_proto::encoded::Events;
 use huntlog_proto::v1;
 
-use crate::limits;
 use key_queue::KeyQueue;
 pub(crate) use workers::StreamHandle;
 use workers::WorkerState;
@@ -295,7 +294,8 @@ impl Dispatcher {
             .parked_from(0)
             .filter(|(_, it)| it.replaying && can_run(&it.key))
         {
-            if self.replays.len() >= limits::GROUP_REPLAYS_MAX {
+            if self.replays.len() >= threshold!(GROUP_REPLAYS_MAX) {
+                crossed!(GROUP_REPLAYS_MAX if !self.replays.contains_key(&offset));
                 break;
             }
             let unread = || Replay {

@@ -101,11 +101,12 @@ impl Dispatcher {
                     .map(|(offset, failure)| (*offset, failure.attempt)),
             ));
         }
-        let room = limits::PROGRESS_KEYS_MAX.saturating_sub(settle.keys.len());
-        let is_whole = settle.keys.len() + optional.len() <= limits::PROGRESS_KEYS_MAX;
-        if settle.keys.len() > limits::PROGRESS_KEYS_MAX {
+        let room = threshold!(PROGRESS_KEYS_MAX).saturating_sub(settle.keys.len());
+        let is_whole = settle.keys.len() + optional.len() <= threshold!(PROGRESS_KEYS_MAX);
+        crossed!(PROGRESS_KEYS_MAX if !is_whole);
+        if settle.keys.len() > threshold!(PROGRESS_KEYS_MAX) {
             // Refused commits have left too many keys. The floor waits until all are listed.
-            settle.keys.truncate(limits::PROGRESS_KEYS_MAX);
+            settle.keys.truncate(threshold!(PROGRESS_KEYS_MAX));
             settle.floor = self.state.floor;
         }
         settle.keys.extend(optional.into_iter().take(room));
@@ -127,7 +128,8 @@ impl Dispatcher {
             ..
         } = &commit.settle;
         let moves_shards = commit.settle.moves_shards();
-        commit.is_urgent |= moves_shards || commit.queues.len() >= limits::PROGRESS_KEYS_MAX / 2;
+        commit.is_urgent |=
+            moves_shards || commit.queues.len() >= threshold!(PROGRESS_KEYS_MAX) / 2;
         commit.is_needed = moves_shards
             || earliest.is_some()
             || !keys.is_empty()
@@ -142,7 +144,7 @@ impl Dispatcher {
         settle.earliest = self.earliest;
         for replay in self.replays.values() {
             if let ReplayStage::Settled(replayed) = &replay.stage
-                && settle.replayed.len() < limits::GROUP_REPLAYS_MAX * 4
+                && settle.replayed.len() < threshold!(GROUP_REPLAYS_MAX) * 4
             {
                 settle.replayed.push(replayed.clone());
             }
@@ -157,8 +159,9 @@ impl Dispatcher {
                 Stage::Member => {}
             }
             let stream = worker.stream.as_ref();
-            commit.is_urgent |= stream
-                .is_some_and(|it| it.received - it.confirmed >= limits::UNCONFIRMED_MAX as u64 / 2);
+            commit.is_urgent |= stream.is_some_and(|it| {
+                it.received - it.confirmed >= threshold!(UNCONFIRMED_MAX) as u64 / 2
+            });
             workers.push((
                 name.clone(),
                 worker.stage,

@@ -11,7 +11,6 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::runs::runs;
 use super::tail::AppliedMark;
-use crate::limits;
 use crate::partition::replica::Replica;
 
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +71,7 @@ pub(super) async fn read_disk(
     huntlog_raft::blocking::spawn_blocking(move || {
         // Read only enough for one message. Most further entries would be discarded and read again.
         Ok((
-            read_entries(&replica, range, limits::READ_MESSAGE_BYTES_TARGET)?,
+            read_entries(&replica, range, threshold!(READ_MESSAGE_BYTES_TARGET))?,
             place,
         ))
     })
@@ -89,14 +88,16 @@ pub(super) async fn read_wanted(
     let place = replica.place_to_read().await;
     let replica = replica.clone();
     huntlog_raft::blocking::spawn_blocking(move || {
-        let (mut entries, mut bytes_left) = (Vec::new(), limits::READ_MESSAGE_BYTES_TARGET);
-        for run in runs(range, next_wanted).take(limits::READ_RUNS_MAX) {
+        let (mut entries, mut bytes_left) = (Vec::new(), threshold!(READ_MESSAGE_BYTES_TARGET));
+        let mut runs = runs(range, next_wanted);
+        for run in runs.by_ref().take(threshold!(READ_RUNS_MAX)) {
             let read = match read_entries(&replica, run.clone(), bytes_left) {
                 // The next call meets the error, after these entries are delivered.
                 Err(_) if !entries.is_empty() => break,
                 read => read?,
             };
-            let is_whole = read.len() as u64 == run.end - run.start;
+            let is_whole =
+                read.len() as u64 + u64::from(planted!(CutRunOffByOne)) >= run.end - run.start;
             let bytes = read
                 .iter()
                 .map(|entry| entry.data.len() + entry.record.len())
@@ -104,9 +105,10 @@ pub(super) async fn read_wanted(
             bytes_left = bytes_left.saturating_sub(bytes);
             entries.extend(read);
             if !is_whole || bytes_left == 0 {
-                break;
+                return Ok((entries, place));
             }
         }
+        crossed!(READ_RUNS_MAX if runs.next().is_some());
         Ok((entries, place))
     })
     .await?
@@ -120,14 +122,15 @@ fn read_entries(
     let log = replica.log();
     let entries = log.read_history(start..end, max_bytes)?;
     let end = entries.last().map_or(start, |entry| entry.id.index + 1);
-    let records = log.records(start..end, limits::RECORDS_READ_BYTES_MAX)?;
+    let records = log.records(start..end, threshold!(RECORDS_READ_BYTES_MAX))?;
     // There may be fewer records than entries only if the read hit its size limit. Otherwise a
     // record is missing.
     let bytes: usize = records.iter().map(|(_, record)| record.len()).sum();
-    if records.len() < entries.len() && bytes < limits::RECORDS_READ_BYTES_MAX {
+    if records.len() < entries.len() && bytes < threshold!(RECORDS_READ_BYTES_MAX) {
         let index = start + records.len() as u64;
         return Err(missing_record(replica, index));
     }
+    crossed!(RECORDS_READ_BYTES_MAX if records.len() < entries.len());
     entries
         .into_iter()
         .zip(records)

@@ -17,7 +17,6 @@ use tokio_util::task::AbortOnDropHandle;
 use super::disk::{ReadEntry, read_disk};
 use super::matches::{Matches, Place};
 use super::tail::{AppliedMark, TailLookup};
-use crate::limits;
 use crate::partition::replica::Replica;
 
 /// The filters of one replica's subscribers.
@@ -66,10 +65,12 @@ impl Feed {
             let is_first_in_entry = recent.places.back().is_none_or(|last| last.index < index);
             let unlisted = match bookmark {
                 Some(bookmark) => {
-                    let is_full = recent.places.len() == limits::FEED_PLACES_MAX;
+                    let is_full = recent.places.len() == threshold!(FEED_PLACES_MAX);
                     let oldest = recent.places.pop_front_if(|_| is_full);
                     recent.places.push_back(Place { index, bookmark });
-                    oldest.map(|place| place.index)
+                    crossed!(FEED_PLACES_MAX if is_full);
+                    measured!(FEED_PLACES, recent.places.len());
+                    oldest.map(|place| place.index - u64::from(planted!(FullFeedOffByOne)))
                 }
                 None => Some(index),
             };
@@ -105,9 +106,9 @@ impl Table {
             let is_concerned = |filter| {
                 replica.machine().view().next_concerned(filter, entry.index) == Some(entry.index)
             };
-            if self.by_filter.len() > limits::FEEDS_TESTED_MAX
-                || self.by_filter.keys().any(is_concerned)
-            {
+            let are_many = self.by_filter.len() > threshold!(FEEDS_TESTED_MAX);
+            crossed!(FEEDS_TESTED_MAX if are_many);
+            if are_many || self.by_filter.keys().any(is_concerned) {
                 self.match_events(entry).ok()?;
             }
             let header = RecordHeader::decode(&entry.record).ok()?;
@@ -186,7 +187,7 @@ async fn match_entries(replica: Arc<Replica>) {
             table.lock().give_up_to(end);
         }
         // This task takes no turn, since every live event would then wait behind scans.
-        if step_bytes > limits::LONG_STEP_BYTES_TARGET {
+        if step_bytes > threshold!(LONG_STEP_BYTES_TARGET) {
             step_bytes = 0;
             tokio::task::yield_now().await;
         }

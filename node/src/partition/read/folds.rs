@@ -169,11 +169,12 @@ impl Checkpoints {
         self.size_bytes += checkpoint.size_bytes;
         self.by_use.insert(self.uses, place.clone());
         self.by_place.insert(place, (checkpoint, self.uses));
-        while self.size_bytes > limits::CHECKPOINTS_BYTES_MAX
+        while self.size_bytes > threshold!(CHECKPOINTS_BYTES_MAX)
             && self.by_place.len() > limits::CHECKPOINTS_MIN
             && let Some((_, oldest)) = self.by_use.pop_first()
             && let Some((checkpoint, _)) = self.by_place.remove(&oldest)
         {
+            crossed!(CHECKPOINTS_BYTES_MAX);
             self.size_bytes -= checkpoint.size_bytes;
             dropped.push(checkpoint);
         }

@@ -91,7 +91,8 @@ impl LogCopy {
             return Ok(None);
         }
         // Blank entries have no payload, so their number needs its own limit.
-        let end = (last_index + 1).min(self.next_index + limits::BACKUP_MESSAGE_ENTRIES_MAX);
+        let end = (last_index + 1).min(self.next_index + threshold!(BACKUP_MESSAGE_ENTRIES_MAX));
+        crossed!(BACKUP_MESSAGE_ENTRIES_MAX if end <= last_index);
         let (replica, view, range) = (self.replica.clone(), view.clone(), self.next_index..end);
         let read = move || {
             let entries = replica

@@ -60,7 +60,7 @@ struct Copies {
 
 /// Players share buckets, so that a chunk's overhead does not grow with their number.
 fn bucket_of(player: &str) -> Bucket {
-    xxh3_64(player.as_bytes()) % limits::PLAYER_INDEX_BUCKETS
+    xxh3_64(player.as_bytes()) % threshold!(PLAYER_INDEX_BUCKETS)
 }
 
 impl PlayerIndexes {
@@ -209,8 +209,9 @@ impl Copies {
                 player => bucket_of(player),
             };
             if committed.event.kind.event_type() == EventType::Custom
-                && committed.offset + limits::PLAYER_INDEX_CUSTOM_OFFSETS < end_offset
+                && committed.offset + threshold!(PLAYER_INDEX_CUSTOM_OFFSETS) < end_offset
             {
+                crossed!(PLAYER_INDEX_CUSTOM_OFFSETS);
                 return None;
             }
             let start = copies.bytes.len();
@@ -243,6 +244,7 @@ impl Indexes {
         index.add(entries, copies, chunk_bytes);
         self.size_bytes += index.size_bytes - before;
         if self.size_bytes > self.size_bytes_max {
+            crossed!(PLAYER_INDEXES_BYTES_MAX);
             self.shrink_to(self.size_bytes_max - largest / 2);
         }
     }

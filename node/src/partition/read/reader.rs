@@ -217,10 +217,10 @@ impl EventReader {
         mut sink: impl FnMut(u64, &CommittedEvent<'_>) -> Flow,
     ) -> Result<bool, ReadEventsError> {
         let (mut budget, _turn) = match step {
-            Step::Short => (limits::SHORT_STEP_BYTES_MAX, None),
+            Step::Short => (threshold!(SHORT_STEP_BYTES_MAX), None),
             Step::Long => {
                 let turn = self.replica.budgets.read_pool.take_turn().await;
-                (limits::LONG_STEP_BYTES_TARGET, Some(turn))
+                (threshold!(LONG_STEP_BYTES_TARGET), Some(turn))
             }
         };
         let mut kept = self.kept.take();
@@ -238,9 +238,13 @@ impl EventReader {
         while self.skip_to_concerned(end.next_index) {
             let is_scan = !self.known.covers(self.next_index);
             if budget == 0 {
+                crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long);
                 return Ok(false);
             }
-            if is_scan && self.deliver_copies(end.next_index, &mut budget, &mut sink) {
+            if is_scan
+                && !planted!(PlayerIndexUnused)
+                && self.deliver_copies(end.next_index, &mut budget, &mut sink)
+            {
                 continue;
             }
             // Entries read from disk count against the memory budget until they are
@@ -249,6 +253,7 @@ impl EventReader {
                 TailLookup::NotYet => break,
                 TailLookup::Entry(entry) => {
                     if step == Step::Short && is_scan && entry.data.len() > budget {
+                        crossed!(SHORT_STEP_BYTES_MAX);
                         return Ok(false);
                     }
                     (vec![ReadEntry::from(&*entry)], None)
@@ -388,7 +393,7 @@ impl EventReader {
         let bytes = entry.data.len() + entry.record.len();
         // Only large entries are kept. A small one costs little to read again, and can be a
         // slice of a much larger buffer, which would then stay in memory as a whole.
-        if bytes >= limits::READ_MESSAGE_BYTES_TARGET {
+        if bytes >= threshold!(READ_MESSAGE_BYTES_TARGET) {
             let room = self.replica.room_to_keep(bytes);
             self.kept = room.map(|room| (entry, room));
         }
@@ -420,6 +425,7 @@ impl EventReader {
             |log_index, event| {
                 next_offset = event.offset + 1;
                 *budget = budget.saturating_sub(limits::STEP_ITEM_COST_BYTES);
+                crossed!(PLAYER_INDEX_BUCKETS if !self.wants_player(&event));
                 if self.wants_player(&event) && sink(log_index, event) == Flow::Full {
                     *budget = 0;
                 }
@@ -448,6 +454,7 @@ impl EventReader {
         if !self.known.covers(index)
             && let Some(players) = &self.player_index
         {
+            measured!(ENTRIES_SCANNED, 1);
             players.add_entry(entry, self.replica.tail().mark().end_offset);
         }
         if entry.data.is_empty() {
@@ -469,6 +476,7 @@ impl EventReader {
             }
             self.next_offset = event.offset + 1;
             if sink(index, event) == Flow::Full {
+                self.next_offset += u64::from(planted!(FullMessageOffByOne));
                 return Ok(Flow::Full);
             }
         }

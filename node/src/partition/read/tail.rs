@@ -81,7 +81,7 @@ impl Tail {
         window.bytes += entry.memory_bytes();
         window.entries.push_back(Arc::new(entry));
         let mut bytes: usize = windows.values().map(|window| window.bytes).sum();
-        while bytes > limits::TAIL_CACHE_BYTES {
+        while bytes > threshold!(TAIL_CACHE_BYTES) {
             // The new entry stays, however large it is.
             let largest = windows
                 .iter_mut()
@@ -90,6 +90,7 @@ impl Tail {
             let Some(freed) = largest.and_then(|(_, window)| window.drop_oldest()) else {
                 break;
             };
+            crossed!(TAIL_CACHE_BYTES);
             bytes -= freed;
         }
         drop(windows);

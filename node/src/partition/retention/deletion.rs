@@ -166,11 +166,13 @@ impl RetentionTask {
             }
             Base::Alone if self.total.is_several() => self.duplicate_newest().await,
             Base::Alone | Base::Later if is_overdue => {
-                // Each step frees its space, and a restart does not repeat it.
+                // Replay only a few segments at a time, so that space is freed early and a restart loses
+                // little work.
                 let ends = segments.iter().filter_map(|segment| segment.last_index);
                 let step_end = ends
                     .filter(|end| *end >= log.history_start())
-                    .nth(limits::RETENTION_REPLAY_SEGMENTS);
+                    .nth(threshold!(RETENTION_REPLAY_SEGMENTS));
+                crossed!(RETENTION_REPLAY_SEGMENTS if step_end.is_some_and(|end| end < last));
                 self.derive_base(&snapshots, last.min(step_end.unwrap_or(last)))
                     .await
             }

@@ -15,8 +15,6 @@ use huntlog_storage::{
     SnapshotStore,
 };
 
-use crate::limits;
-
 /// Error of a log replay that rebuilds missing records or a lost snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildRecordsError {
@@ -134,7 +132,7 @@ pub(crate) fn replay(
 ) -> Result<(), RebuildRecordsError> {
     let mut next = range.start;
     while next < range.end {
-        let entries = log.read_history(next..range.end, limits::LOG_READ_BYTES_MAX)?;
+        let entries = log.read_history(next..range.end, threshold!(LOG_READ_BYTES_MAX))?;
         if entries.is_empty() {
             return Err(ReadError::NotKept {
                 partition: log.id(),
@@ -150,7 +148,7 @@ pub(crate) fn replay(
             let record = apply(machine, &entry)?;
             bytes += record.len();
             records.push((entry, record));
-            if bytes >= limits::RECORDS_READ_BYTES_MAX {
+            if bytes >= threshold!(RECORDS_READ_BYTES_MAX) {
                 bytes = 0;
                 applied(std::mem::take(&mut records))?;
             }

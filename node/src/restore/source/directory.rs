@@ -11,7 +11,6 @@ use huntlog_storage::{LogEntry, PartitionLog, ReadOnlyStorage, SnapshotInfo, Sto
 use prost::Message as _;
 
 use super::{Chunk, Claim, Origin, SourceLog, decode};
-use crate::limits;
 use crate::restore::RestoreError;
 
 /// The data directory of a stopped node.
@@ -252,7 +251,7 @@ fn read_chunks(
         if range.is_empty() {
             return None;
         }
-        let read = log.read_history(range.clone(), limits::LOG_READ_BYTES_MAX);
+        let read = log.read_history(range.clone(), threshold!(LOG_READ_BYTES_MAX));
         let last = read.as_ref().ok().and_then(|entries| entries.last());
         range.start = last.map_or(range.end, |entry| entry.id.index + 1);
         Some(read.map_err(Into::into))

@@ -28,7 +28,7 @@ pub(crate) use writer::IndexWriter;
 
 use crate::data_version::BLOCKS_DATA_VERSION;
 use crate::error::is_full;
-use crate::limits::{BLOCK_ENTRIES, INDEX_BATCH_KEYS_MAX, MAINTENANCE_STEP_BYTES};
+use crate::limits::{BLOCK_ENTRIES, MAINTENANCE_STEP_BYTES};
 use crate::ranges::RangeSet;
 use crate::segment::Position;
 use bytes::Bytes;
@@ -217,7 +217,7 @@ impl Index {
             self.store.scan(keys, &mut |key, value| {
                 changes.remove(key);
                 bytes += value.len();
-                changes.len() < INDEX_BATCH_KEYS_MAX && bytes < MAINTENANCE_STEP_BYTES
+                changes.len() < threshold!(INDEX_BATCH_KEYS_MAX) && bytes < MAINTENANCE_STEP_BYTES
             })?;
         }
         if changes.len() == 0 {

@@ -7,7 +7,7 @@
 use super::sled_store::{disk, wait_until_unlocked};
 use super::{Changes, DIR, IndexError, KeyValue, Shrinking, SledStore};
 use crate::files::{Files, with_descriptor};
-use crate::limits::{INDEX_BATCH_KEYS_MAX, INDEX_SHRINK_BYTES_MIN, MAINTENANCE_STEP_BYTES};
+use crate::limits::{INDEX_SHRINK_BYTES_MIN, MAINTENANCE_STEP_BYTES};
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::ops::Range;
@@ -80,7 +80,8 @@ impl ShrinkingStore {
         self.scan(next_key.clone()..vec![u8::MAX], &mut |key, value| {
             changes.put(key, value);
             bytes += value.len();
-            is_last_step = changes.len() < INDEX_BATCH_KEYS_MAX && bytes < MAINTENANCE_STEP_BYTES;
+            is_last_step =
+                changes.len() < threshold!(INDEX_BATCH_KEYS_MAX) && bytes < MAINTENANCE_STEP_BYTES;
             is_last_step
         })?;
         if let Some((last_key, _)) = changes.0.last() {

@@ -2,7 +2,7 @@
 
 use super::keys::block::{self, Block, Item};
 use super::{Changes, Index, IndexError, IndexOperation, IndexUpdates, Location, keys};
-use crate::limits::{BLOCK_RECORD_BYTES_MAX, INDEX_BATCH_KEYS_MAX};
+use crate::limits::BLOCK_RECORD_BYTES_MAX;
 use crate::segment::Position;
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
@@ -162,9 +162,10 @@ impl<'a> IndexWriter<'a> {
 
     pub(crate) fn flush_if_full(&mut self) -> Result<(), IndexError> {
         let blocks = self.locations.blocks.len() + self.records.blocks.len();
-        if self.changes.len() + blocks < INDEX_BATCH_KEYS_MAX {
+        if self.changes.len() + blocks < threshold!(INDEX_BATCH_KEYS_MAX) {
             return Ok(());
         }
+        crossed!(INDEX_BATCH_KEYS_MAX);
         self.flush()
     }
 

@@ -5,7 +5,7 @@
 //! are replayed from the log. Committed ids cannot be replayed, so they never wait for a block.
 
 use crate::index::{IndexOperation, IndexUpdates};
-use crate::limits::{BLOCK_ENTRIES, INDEX_STEP_MAX, UNINDEXED_BYTES_MAX, UNINDEXED_ENTRIES_MAX};
+use crate::limits::{BLOCK_ENTRIES, UNINDEXED_BYTES_MAX, UNINDEXED_ENTRIES_MAX};
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -280,7 +280,7 @@ impl IndexQueue {
         // A step that writes blocks anyway also takes the changes that have come since.
         let limit = if state.has_due_changes() {
             state.make_all_due();
-            INDEX_STEP_MAX
+            threshold!(INDEX_STEP_MAX)
         } else {
             0
         };
@@ -310,6 +310,7 @@ impl IndexQueue {
         let first_batch = state.batches.front().map(|(number, _)| *number);
         let first_record = state.records.front().map(|record| record.number);
         let first_left = first_batch.into_iter().chain(first_record).min();
+        crossed!(INDEX_STEP_MAX if limit > 0 && first_left.is_some());
         work.through = first_left.map_or(state.numbers, |number| number - 1);
         state.urgent &= work.through < state.due_through;
         Some(work)

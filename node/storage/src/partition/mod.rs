@@ -5,7 +5,7 @@ mod records;
 
 use crate::entry::{LogEntry, Vote};
 use crate::error::{FatalError, WriteError};
-use crate::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX};
+use crate::limits::ENTRY_BYTES_MAX;
 use crate::live::{Live, Partition};
 use crate::owner::Owner;
 use crate::pipeline::Pipeline;
@@ -348,7 +348,9 @@ fn split(entries: Vec<LogEntry>) -> Vec<Vec<LogEntry>> {
     for entry in entries {
         bytes += entry.payload.len() + FRAME_HEADER_BYTES;
         match groups.last_mut() {
-            Some(group) if bytes <= BATCH_BYTES_MAX || group.is_empty() => group.push(entry),
+            Some(group) if bytes <= threshold!(BATCH_BYTES_MAX) || group.is_empty() => {
+                group.push(entry)
+            }
             _ => {
                 bytes = entry.payload.len() + FRAME_HEADER_BYTES;
                 groups.push(vec![entry]);

@@ -21,7 +21,6 @@ use super::redefinition::Redefinition;
 use super::refusal::refusals;
 use super::settings::Setting;
 use crate::hunt::{Player, Position};
-use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{Claim, Event, EventKind, Hunt, Ruling, RulingKind, Timestamp};
 pub use caveats::Caveat;
 
@@ -394,7 +393,9 @@ impl<'a> Trial<'a> {
             return;
         }
         self.amendment.event_count += 1;
-        if self.amendment.events.len() < AMENDMENT_EVENTS_MAX && !self.is_full() {
+        let has_room = self.amendment.events.len() < threshold!(AMENDMENT_EVENTS_MAX);
+        crossed!(AMENDMENT_EVENTS_MAX if !has_room);
+        if has_room && !self.is_full() {
             let kind = EventKind::Ruling(Box::new(ruling));
             self.amendment.events.push(Event {
                 hunt: self.target.id().to_owned(),

@@ -23,7 +23,8 @@ pub(super) fn entry_fill(waiting: &VecDeque<Submission>, target_bytes: usize) ->
     for submission in waiting {
         bytes += submission.command.bytes().len();
         events += u64::from(submission.command.events());
-        if count > 0 && (bytes > target_bytes || events > limits::ENTRY_EVENTS_TARGET as u64) {
+        if count > 0 && (bytes > target_bytes || events > threshold!(ENTRY_EVENTS_TARGET) as u64) {
+            crossed!(ENTRY_EVENTS_TARGET if bytes <= target_bytes);
             break;
         }
         count += 1;

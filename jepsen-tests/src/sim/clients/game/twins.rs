@@ -1,0 +1,215 @@
+//! A hunt that is amended during play, and a twin that has had the new definition from its start.
+//! Every batch has the same play for both, so they must end with the same standings (I36).
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::{Either, select};
+use huntlog_client::proto::event_outcome::Outcome;
+use huntlog_client::proto::what_if_request::Change;
+use huntlog_client::{Client, Producer, event, proto};
+use tokio::time::sleep;
+
+use super::{Shared, lists};
+use crate::past::Stop;
+use crate::sim::random::Random;
+
+pub(super) const PLAYERS: [&str; 8] = ["ada", "bo", "cy", "di", "ed", "flo", "gus", "hal"];
+const RIGHT: &str = "right";
+/// The answer that the amendment accepts or rejects.
+const DISPUTED: &str = "disputed";
+/// The most batches during an amendment. Play after that would only cost time.
+const BATCHES_DURING_AMENDMENT_MAX: u64 = 30;
+/// A call can end incomplete because of play, but not again and again.
+const AMENDMENT_CALLS_MAX: usize = 20;
+
+pub(super) struct Twins {
+    pub(super) hunt: String,
+    pub(super) twin: String,
+    /// The offset of the first event of either.
+    pub(super) start_offset: u64,
+    amended: proto::HuntDefinition,
+    producer: Producer,
+}
+
+/// Returns a hunt in which the clue `x` opens the clue `y` and the treasure `cup`.
+fn definition(accepts_disputed: [bool; 2], winners: u32) -> proto::HuntDefinition {
+    let clue = |id: &str, requires: Vec<String>, accepts_disputed: bool| {
+        let mut answers = vec![RIGHT.to_owned()];
+        answers.extend(accepts_disputed.then(|| DISPUTED.to_owned()));
+        proto::Clue {
+            id: id.to_owned(),
+            answers,
+            points: 1,
+            requires,
+            ..Default::default()
+        }
+    };
+    proto::HuntDefinition {
+        clues: vec![
+            clue("x", Vec::new(), accepts_disputed[0]),
+            clue("y", vec!["x".to_owned()], accepts_disputed[1]),
+        ],
+        treasures: vec![proto::Treasure {
+            id: "cup".to_owned(),
+            limit: winners,
+            points: 50,
+            requires: vec!["x".to_owned()],
+            ..Default::default()
+        }],
+        // The clock starts the hunt. Its events take other paths through feeds and indexes.
+        starts_at: Some(prost_types::Timestamp {
+            seconds: 1,
+            nanos: 0,
+        }),
+        ..Default::default()
+    }
+}
+
+fn draw_play(random: &mut Random) -> proto::Event {
+    let player = random.pick(&PLAYERS);
+    let answer = random.pick(&[RIGHT, DISPUTED, DISPUTED, "wrong"]);
+    match random.below(8) {
+        0..3 => event::clue_attempted("", player, "x", answer),
+        3 => event::clue_attempted("", player, "y", answer),
+        4 => event::custom("", player, "position", vec![0; 30]),
+        _ => event::treasure_claimed("", player, "cup"),
+    }
+}
+
+impl Twins {
+    pub(super) async fn create(
+        shared: &Shared,
+        client: &Client,
+        number: u64,
+        random: &mut Random,
+    ) -> Result<Self, Stop> {
+        let [hunt, twin] =
+            ["game", "twin"].map(|stem| shared.hunt_here(&format!("{stem}-{number}")));
+        let (accepted, winners) = (!random.one_in(3), *random.pick(&[1, 2, 3]));
+        let [original, amended] =
+            [accepted, !accepted].map(|accepts| definition([accepts, random.one_in(2)], winners));
+        let mut events = Vec::new();
+        for (id, definition) in [(&hunt, original), (&twin, amended.clone())] {
+            events.extend([event::hunt_created(id, definition), event::hunt_opened(id)]);
+            events.extend(PLAYERS.map(|player| event::player_registered(id, player, "")));
+        }
+        let producer = client.session("game").await?;
+        let appended = producer.append_batch(events).await?.await?;
+        let outcomes = appended.outcomes.ok_or(Stop::OutcomesDropped)?;
+        let Some(Outcome::Accepted(first)) = &outcomes[0].outcome else {
+            return Err(Stop::Violation(format!(
+                "I3: {hunt} is new, but its creation is rejected"
+            )));
+        };
+        Ok(Self {
+            hunt,
+            twin,
+            start_offset: first.offset,
+            amended,
+            producer,
+        })
+    }
+
+    /// Plays both hunts. If it `amends`, it compares them at the end.
+    pub(super) async fn play(
+        &self,
+        client: &Client,
+        amends: bool,
+        mut random: Random,
+    ) -> Result<(), Stop> {
+        self.play_batches(8 + random.below(8), 100, &mut random)
+            .await?;
+        if !amends {
+            return Ok(());
+        }
+        {
+            let amending = pin!(self.amend(client));
+            let playing = self
+                .play_batches(BATCHES_DURING_AMENDMENT_MAX, 5, &mut random)
+                .boxed();
+            match select(amending, playing).await {
+                Either::Left((amended, _)) => amended?,
+                Either::Right((played, amending)) => {
+                    played?;
+                    amending.await?;
+                }
+            }
+        }
+        // The session orders this batch after one that is still in flight.
+        self.play_batches(1, 1, &mut random).await?;
+        self.compare(client).await
+    }
+
+    async fn play_batches(
+        &self,
+        count: u64,
+        pause_ms_max: u64,
+        random: &mut Random,
+    ) -> Result<(), Stop> {
+        for _ in 0..count {
+            sleep(Duration::from_millis(random.below(pause_ms_max))).await;
+            let mut events = Vec::new();
+            for _ in 0..=random.below(8) {
+                let play = draw_play(random);
+                events.extend([&self.hunt, &self.twin].map(|hunt| proto::Event {
+                    hunt: hunt.clone(),
+                    ..play.clone()
+                }));
+            }
+            self.producer.append_batch(events).await?.await?;
+        }
+        Ok(())
+    }
+
+    async fn amend(&self, client: &Client) -> Result<(), Stop> {
+        let mut request = proto::AmendRequest {
+            what_if: Some(proto::WhatIfRequest {
+                hunt: self.hunt.clone(),
+                change: Some(Change::Definition(self.amended.clone())),
+                ..Default::default()
+            }),
+            session: "game-amends".to_owned(),
+            ..Default::default()
+        };
+        for _ in 0..AMENDMENT_CALLS_MAX {
+            let response = client.amend(request.clone(), |_| {}).await?;
+            if response.complete {
+                return Ok(());
+            }
+            request.confirmation = response.confirmation;
+        }
+        Err(Stop::Violation(format!(
+            "I36: the amendment of {} comes to no end",
+            self.hunt
+        )))
+    }
+
+    async fn compare(&self, client: &Client) -> Result<(), Stop> {
+        let standing = |player: proto::Player| {
+            let rank = player.row.map(|row| row.rank);
+            (
+                player.id,
+                rank,
+                player.signed_points,
+                player.solved_clues,
+                player.open_clues,
+                player.treasures,
+            )
+        };
+        let (amended, _) = lists::players(client, &self.hunt, 0).await?;
+        let (twin, _) = lists::players(client, &self.twin, 0).await?;
+        let mut pairs = amended
+            .into_iter()
+            .map(standing)
+            .zip(twin.into_iter().map(standing));
+        match pairs.find(|(amended, twin)| amended != twin) {
+            None => Ok(()),
+            Some((amended, twin)) => Err(Stop::Violation(format!(
+                "I36: after its amendment, {} has {amended:?}, and its twin {twin:?}",
+                self.hunt
+            ))),
+        }
+    }
+}

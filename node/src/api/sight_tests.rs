@@ -47,30 +47,38 @@ async fn started(cluster: &Cluster) -> impl AsyncFnMut(Vec<v1::Event>) {
     append
 }
 
+/// Returns the revision and the row of a scoreboard page.
+async fn one_row(
+    cluster: &Cluster,
+    skip: u64,
+    revision: u64,
+    public_view: bool,
+) -> (u64, v1::ScoreboardRow) {
+    let request = v1::GetScoreboardRequest {
+        hunt: "h".to_owned(),
+        page_size: 1,
+        skip,
+        public_view,
+        view_revision: Some(revision),
+        ..Default::default()
+    };
+    let page = cluster
+        .hunts()
+        .get_scoreboard(request)
+        .await
+        .expect("served")
+        .into_inner();
+    (
+        page.as_of.expect("set").revision,
+        page.rows.first().cloned().unwrap_or_default(),
+    )
+}
+
 #[tokio::test]
 async fn a_kept_view_has_the_old_ranks_with_the_present_names_until_it_expires() {
     let cluster = Cluster::of(Nodes::start(1).await);
     let mut append = started(&cluster).await;
-    let page = async |skip, revision, public_view| {
-        let request = v1::GetScoreboardRequest {
-            hunt: "h".to_owned(),
-            page_size: 1,
-            skip,
-            public_view,
-            view_revision: Some(revision),
-            ..Default::default()
-        };
-        let page = cluster
-            .hunts()
-            .get_scoreboard(request)
-            .await
-            .expect("served")
-            .into_inner();
-        (
-            page.as_of.expect("set").revision,
-            page.rows.first().cloned().unwrap_or_default(),
-        )
-    };
+    let page = |skip, revision, public_view| one_row(&cluster, skip, revision, public_view);
     let (first, top) = page(0, 0, false).await;
     append(vec![guessed("bo", "x"), erased("bo")]).await;
     for number in 0..2 * limits::KEPT_VIEWS_MAX {
@@ -216,22 +224,8 @@ async fn the_public_gets_only_the_types_that_it_names() {
 async fn finished_lists_make_room_before_public_ones() {
     let cluster = Cluster::of(Nodes::start(1).await);
     let mut append = started(&cluster).await;
-    let page = async |skip, revision, public_view| {
-        let request = v1::GetScoreboardRequest {
-            hunt: "h".to_owned(),
-            page_size: 1,
-            skip,
-            public_view,
-            view_revision: Some(revision),
-            ..Default::default()
-        };
-        let page = cluster
-            .hunts()
-            .get_scoreboard(request)
-            .await
-            .expect("served");
-        page.into_inner().as_of.expect("set").revision
-    };
+    let page =
+        async |skip, revision, public_view| one_row(&cluster, skip, revision, public_view).await.0;
     let public = page(0, 0, true).await;
     for _ in 0..limits::KEPT_VIEWS_MAX {
         append(vec![guessed("bo", "wrong")]).await;

@@ -79,6 +79,31 @@ pub(super) fn target_beside_cold(fastest_commit: Duration) -> usize {
         )
 }
 
+/// See [`Proposer::entry_limits`].
+fn limits_beside(
+    neighbours: Neighbours,
+    commits: CommitTimes,
+    is_small: impl Fn() -> bool,
+) -> (u32, usize) {
+    match neighbours {
+        // Waiting for a fast commit hardly delays the entry.
+        Neighbours::Idle if commits.are_fast() && is_small() => {
+            (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
+        }
+        Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
+        // The bytes in flight stay the same, so a cold partition waits no longer.
+        _ if commits.fastest >= Some(limits::SLOW_COMMIT) && is_small() => (
+            ALL_PERMITS / limits::ENTRIES_IN_FLIGHT_SLOW,
+            limits::ENTRY_BYTES_TARGET_BESIDE_COLD / 4,
+        ),
+        Neighbours::Active => (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
+        Neighbours::Cold => {
+            let commit = commits.fastest.unwrap_or_default();
+            (PERMITS_WHEN_REDUCED, target_beside_cold(commit))
+        }
+    }
+}
+
 impl Proposer {
     /// Returns the number of in-flight permits that the next entry takes, and its target size in
     /// bytes. Beside a cold partition, entries are few and small, so that a hot partition's backlog
@@ -90,23 +115,8 @@ impl Proposer {
         }
         let commits = *self.shared.commits.lock();
         let is_small = || is_small(&self.shared.queue.lock().waiting);
-        match replica.budgets.activity.neighbours_of(replica.log().id()) {
-            // Waiting for a fast commit hardly delays the entry.
-            Neighbours::Idle if commits.are_fast() && is_small() => {
-                (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET)
-            }
-            Neighbours::Idle => (1, limits::ENTRY_BYTES_TARGET),
-            // The bytes in flight stay the same, so a cold partition waits no longer.
-            _ if commits.fastest >= Some(limits::SLOW_COMMIT) && is_small() => (
-                ALL_PERMITS / limits::ENTRIES_IN_FLIGHT_SLOW,
-                limits::ENTRY_BYTES_TARGET_BESIDE_COLD / 4,
-            ),
-            Neighbours::Active => (PERMITS_WHEN_REDUCED, limits::ENTRY_BYTES_TARGET),
-            Neighbours::Cold => {
-                let commit = commits.fastest.unwrap_or_default();
-                (PERMITS_WHEN_REDUCED, target_beside_cold(commit))
-            }
-        }
+        let neighbours = replica.budgets.activity.neighbours_of(replica.log().id());
+        limits_beside(neighbours, commits, is_small)
     }
 
     /// Takes as many queued commands as fit into one entry. The result is empty if the queued
@@ -136,6 +146,24 @@ mod tests {
         tokio::time::advance(limits::FAST_COMMIT_MEMORY).await;
         commits.note(slow);
         assert!(!commits.are_fast());
+    }
+
+    #[test]
+    fn slow_commits_allow_more_small_entries_in_flight_but_no_more_bytes() {
+        let in_flight = |commit, is_small| {
+            let mut commits = CommitTimes::default();
+            commits.note(commit);
+            let (permits, bytes) = limits_beside(Neighbours::Cold, commits, || is_small);
+            let entries = (ALL_PERMITS / permits) as usize;
+            (entries, entries * bytes)
+        };
+        let (_, least_bytes) = in_flight(Duration::ZERO, true);
+        assert_eq!(in_flight(limits::SLOW_COMMIT, true), (8, least_bytes));
+        assert_eq!(in_flight(limits::SLOW_COMMIT, false).0, 2);
+        assert_eq!(
+            in_flight(limits::SLOW_COMMIT - Duration::from_micros(1), true).0,
+            2
+        );
     }
 
     #[test]

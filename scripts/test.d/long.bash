@@ -165,7 +165,10 @@ long() {
             find_with_test I10 refusal-hides-unknown a_refused_repeat_leaves
             find_with_test I36 play-between-batches-kept past::batches --test=machine
             ;;
-        seeds) scripts/soak 1000 "$seed" 2 ;;
+        seeds)
+            scripts/soak 1000 "$seed" 2 | tee "$scratch/seeds"
+            grep --quiet '^every threshold was crossed' "$scratch/seeds"
+            ;;
         matrix)
             # The workload `mixed` includes `log`, `claim` and `sessions`.
             printf '%s\n' placement membership mixed spread group |

@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::{Either, select};
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::what_if_request::Change;
-use huntlog_client::{Client, Producer, event, proto};
+use huntlog_client::{CallError, Client, Producer, event, proto};
 use tokio::time::sleep;
 
 use super::{Shared, lists};
@@ -174,7 +174,15 @@ impl Twins {
             ..Default::default()
         };
         for _ in 0..AMENDMENT_CALLS_MAX {
-            let response = client.amend(request.clone(), |_| {}).await?;
+            let response = match client.amend(request.clone(), |_| {}).await {
+                // Simulated batches take no time, so this is the leader's own check of the result.
+                Err(CallError::Refused(refusal))
+                    if refusal.reason == proto::ErrorReason::ChangeUnfinished =>
+                {
+                    return Err(Stop::Violation(format!("I36: {refusal}")));
+                }
+                response => response?,
+            };
             if response.complete {
                 return Ok(());
             }

@@ -37,6 +37,7 @@ impl PeerLink {
         if let Some(refusal) = self.probe(&first).await? {
             return Ok(stream::iter([Ok(Err(refusal))]).boxed());
         }
+        let opened_at = Stamp::now(first.vote.leader_id);
         let input = stream::iter([first]).chain(input);
         let mut client = self.client(self.purpose)?;
         let (partition, header) = (self.network.partition, self.header());
@@ -59,7 +60,7 @@ impl PeerLink {
             incoming: opened.try_flatten_stream().boxed(),
             _requests: EndRequests(abort),
             in_flight,
-            is_first: true,
+            unanswered_call: Some(opened_at),
         };
         Ok(Box::pin(stream::unfold(Some(responses), |state| async {
             let mut responses = state?;
@@ -110,7 +111,8 @@ struct Responses<'s> {
     _requests: EndRequests,
     /// The requests that were handed to the transport and have no response yet, oldest first.
     in_flight: Arc<Mutex<VecDeque<Stamp>>>,
-    is_first: bool,
+    /// The opening of the call, until its first response. The transport may never take a request.
+    unanswered_call: Option<Stamp>,
 }
 
 impl Responses<'_> {
@@ -139,7 +141,7 @@ impl Responses<'_> {
 
     fn take(&mut self, response: peer::AppendEntriesResponse) -> Appended {
         let link = self.link;
-        if std::mem::take(&mut self.is_first) {
+        if self.unanswered_call.take().is_some() {
             link.note_response(None);
         }
         let surplus = || PeerWireError::Impossible("the response matches no request".to_owned());
@@ -154,7 +156,13 @@ impl Responses<'_> {
     /// Whether a request has waited long, and the peer reports neither that bytes arrive nor that
     /// its disk is busy. Such a request is lost, and replication continues on a new stream (I32).
     fn is_stalled(&self) -> bool {
-        let waited = self.in_flight.lock().front().map(Stamp::age);
+        let oldest = self
+            .in_flight
+            .lock()
+            .front()
+            .copied()
+            .or(self.unanswered_call);
+        let waited = oldest.as_ref().map(Stamp::age);
         if planted!(SlowStreamDropped) {
             return waited > Some(2 * CHECK_INTERVAL);
         }

@@ -53,7 +53,7 @@ fn responses<'s>(
         incoming: stream::iter(Vec::from_iter(incoming.chain(status.map(Err)))).boxed(),
         _requests: EndRequests(AbortHandle::new_pair().0),
         in_flight: Arc::new(Mutex::new(sent.iter().copied().collect())),
-        is_first: true,
+        unanswered_call: Some(Stamp::now(LEADER)),
     }
 }
 
@@ -106,6 +106,24 @@ async fn a_stream_without_responses_lasts_while_the_peer_reports_progress() {
         let stalled = tokio::time::timeout(2 * limits::STALL_TIMEOUT_MIN, next).await;
         assert!(matches!(stalled, Ok(Some(Err(_)))));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_the_transport_never_takes_stalls_but_an_idle_stream_does_not() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let link = link(&dir);
+    let patience = 2 * limits::STALL_TIMEOUT_MIN;
+
+    let mut stranded = responses(&link, &[], Vec::new(), None);
+    stranded.incoming = stream::pending().boxed();
+    let ended = tokio::time::timeout(patience, stranded.next()).await;
+    assert!(matches!(ended, Ok(Some(Err(_)))));
+
+    let matched = vec![Wire::Matched(Default::default())];
+    let mut idle = responses(&link, &[Stamp::now(LEADER)], matched, None);
+    assert!(matches!(idle.next().await, Some(Ok(_))));
+    idle.incoming = stream::pending().boxed();
+    assert!(tokio::time::timeout(patience, idle.next()).await.is_err());
 }
 
 #[tokio::test]

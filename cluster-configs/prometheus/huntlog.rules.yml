@@ -50,7 +50,7 @@ groups:
           floor(clamp_min(max by (job, partition) (increase(huntlog_leader_changes_total[10m]))
           - sum by (job, partition) (increase(huntlog_leaders_balanced_total[10m]) or 0 * huntlog_leader_changes_total), 0))
 
-      # Every replica applies every event, and applies some again after a restart. The leader's
+      # Every replica counts every event, and one that catches up counts them late. The leader's
       # rate stands for the partition.
       - record: huntlog:events_accepted:rate1m
         expr: max by (job, partition) (rate(huntlog_events_accepted_total[1m]) * huntlog:leads)

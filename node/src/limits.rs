@@ -205,7 +205,7 @@ const _: () = assert!(SUBSCRIBERS_MAX < CLIENT_STREAMS_PER_CONNECTION_MAX as usi
 pub const RESETS_PENDING_MAX: usize = 16_384;
 /// Maximum number of streams that the transport itself resets in the lifetime of one
 /// connection. Normally the transport ignores the remaining frames of a refused request. If
-/// more than fifty requests are refused per second, it resets their streams instead, which
+/// thousands of requests are refused within seconds, it resets their streams instead, which
 /// counts towards this limit. A higher limit costs memory, because resets queue up for a client
 /// that reads nothing.
 pub const RESETS_OF_ERRORS_MAX: usize = 16_384;

@@ -10,6 +10,7 @@ use huntlog_client::proto::{
     append_stream_response::Result as Answer, event_outcome::Outcome,
 };
 use huntlog_jepsen::Cluster;
+use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -17,7 +18,7 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::{
-    NOT_APPLIED, assert_contains, assert_refusal, check_all_nodes, create_hunt, from_offset, get,
+LONG_TIMERS, spec_of, start_cluster, NOT_APPLIED, assert_contains, assert_refusal, check_all_nodes, create_hunt, from_offset, get,
     open, open_writer, request, resident_bytes, until, write,
 };
 
@@ -297,4 +298,30 @@ async fn an_empty_frame_after_each_request_does_not_end_the_connection() {
         }
         response.await.expect("a response");
     }
+}
+
+/// The client port removes the peers' marks from the headers, so trailers must not bring them back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trailer_does_not_make_an_append_count_as_forwarded() {
+    let cluster = start_cluster(3, LONG_TIMERS).await;
+    let follower = cluster.leader().await.expect("a leader") % 3 + 1;
+    let address = spec_of(&cluster, follower).client_address();
+    let epoch = open_writer(&mut connect(&address).await).await;
+    let append = request("writer", epoch, 1, 1).encode_to_vec();
+    let length = u32::try_from(append.len()).expect("it is small");
+    let message = [&[0][..], &length.to_be_bytes(), &append].concat();
+
+    let stream = TcpStream::connect(&address).await.expect("it listens");
+    let (mut sender, connection) = h2::client::handshake(stream).await.expect("HTTP/2");
+    tokio::spawn(connection);
+    let call = http::Request::post(format!("http://{address}/huntlog.v1.EventService/Append"));
+    let call = call.header("content-type", "application/grpc").body(());
+    let (response, mut body) = sender.send_request(call.expect("a request"), false).expect("sent");
+    body.send_data(message.into(), false).expect("sent");
+    let mut trailers = http::HeaderMap::new();
+    trailers.insert("huntlog-forwarded-by", 2.into());
+    body.send_trailers(trailers).expect("sent");
+
+    let mut response = response.await.expect("a response");
+    assert!(response.body_mut().data().await.is_some(), "{:?}", response.headers());
 }

@@ -250,6 +250,11 @@ fn metrics(exposition: &str) -> BTreeSet<String> {
     let (mut found, mut family) = (BTreeSet::new(), "");
     for line in exposition.lines() {
         if let Some(declared) = line.strip_prefix("# TYPE ") {
+            // Both declare the series `huntlog_build_info`.
+            let declared = match declared {
+                "huntlog_build_info gauge" => "huntlog_build info",
+                other => other,
+            };
             family = declared.split(' ').next().unwrap_or_default();
             found.insert(declared.to_owned());
         } else if let Some((_, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {

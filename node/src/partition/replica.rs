@@ -27,6 +27,8 @@ pub struct Replica {
     log: PartitionLog,
     clock: Arc<LogClock>,
     metrics: PartitionMetrics,
+    /// The end of the log when this replica was created. Counting earlier events would show a replay as play.
+    replay_end_index: u64,
     bytes_since_snapshot: Arc<AtomicU64>,
     /// Payload bytes that the snapshot being built covers.
     bytes_in_snapshot: AtomicU64,
@@ -72,6 +74,7 @@ impl Replica {
         Self {
             machine,
             tail,
+            replay_end_index: log.last().map_or(0, |id| id.index + 1),
             log,
             clock,
             metrics,
@@ -393,9 +396,11 @@ impl ApplyObserver for Replica {
         }
         let metrics = &self.metrics.replica;
         metrics.apply_seconds.observe(took);
-        metrics.events_accepted.inc_by(entry.accepted);
-        for reason in machine.last_rejected() {
-            self.metrics.rejected(*reason).inc();
+        if entry.index() >= self.replay_end_index {
+            metrics.events_accepted.inc_by(entry.accepted);
+            for reason in machine.last_rejected() {
+                self.metrics.rejected(*reason).inc();
+            }
         }
         self.tail.push(entry, mark_of(machine));
         if machine.last_had_topics() {

@@ -13,7 +13,7 @@ use huntlog_conditions::Condition;
 use huntlog_raft::{NodeId, PartitionId};
 use prometheus_client::{
     encoding::{EncodeLabelSet, text},
-    metrics::{counter::Counter, family::Family, info::Info},
+    metrics::{counter::Counter, family::Family},
     registry::{Registry, Unit},
 };
 
@@ -265,13 +265,16 @@ impl Metrics {
         let mut root = Registry::default();
         root.register_collector(Box::new(ProcessCollector::new()));
         let registry = root.sub_registry_with_prefix("huntlog");
-        let build = Info::new(vec![
+        // A gauge, since promtool and some collectors refuse a scrape that has the type `info`.
+        let build = Family::<_, Level>::default();
+        let labels = [
             ("version", version.to_owned()),
             ("node_id", node_id.to_string()),
             ("cluster", cluster_name.to_owned()),
-        ]);
+        ];
+        build.get_or_create(&labels).set(1);
         registry.register(
-            "build",
+            "build_info",
             "1, with the running release and the node's id",
             build,
         );

@@ -131,6 +131,12 @@ struct MethodLabels {
     method: &'static str,
 }
 
+#[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
+struct StatusLabels {
+    port: RpcPort,
+    code: &'static str,
+}
+
 /// The only value of the label `side`, by which queries for releases 0.1.0 and 0.2.0 select.
 const SIDE: &str = "server";
 
@@ -148,6 +154,8 @@ metric_set! {
     Families {
         outcomes: Family<OutcomeLabels, Counter> = "rpc",
             "Requests and streams that ended, by method and gRPC status code";
+        statuses: Family<StatusLabels, Counter> = "rpc_statuses",
+            "Requests and streams that ended, by gRPC status code; every series starts at 0";
         seconds: Family<MethodLabels, Seconds> = "rpc" in Unit::Seconds,
             "Time from a unary request's arrival to the end of its response";
         streams: Family<MethodLabels, Level> = "streams", "Open streams";
@@ -164,6 +172,16 @@ impl RpcMetrics {
         // Create the series now, so that a node without streams reports 0 instead of no value.
         let labels = MethodLabels::new(RpcPort::Client, Method::APPEND_STREAM);
         families.streams.get_or_create(&labels).set(0);
+        // Likewise, `rate` would miss the first burst of a status whose series is new.
+        for port in RpcPort::ALL {
+            for code in CODES {
+                drop(
+                    families
+                        .statuses
+                        .get_or_create(&StatusLabels { port: *port, code }),
+                );
+            }
+        }
         Self(families)
     }
 
@@ -179,11 +197,16 @@ impl RpcMetrics {
     /// number).
     pub fn observe(&self, port: RpcPort, method: Method, code: i32, elapsed: Duration) {
         let code = usize::try_from(code).ok().and_then(|code| CODES.get(code));
+        let code = *code.unwrap_or(&"UNKNOWN");
+        self.0
+            .statuses
+            .get_or_create(&StatusLabels { port, code })
+            .inc();
         let labels = OutcomeLabels {
             side: SIDE,
             port,
             method: method.0,
-            code: code.unwrap_or(&"UNKNOWN"),
+            code,
         };
         self.0.outcomes.get_or_create(&labels).inc();
         let labels = MethodLabels::new(port, method);

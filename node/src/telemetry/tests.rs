@@ -95,6 +95,11 @@ fn recorded_values_appear_in_the_exposition() {
         ("code", "RESOURCE_EXHAUSTED"),
     ];
     assert_eq!(read("huntlog_rpc_total", &rpc), 1.0);
+    assert_eq!(read("huntlog_rpc_statuses_total", &[rpc[0], rpc[2]]), 1.0);
+    assert_eq!(
+        read("huntlog_rpc_statuses_total", &[("code", "ABORTED")]),
+        0.0
+    );
     assert_eq!(
         read(
             "huntlog_build_info",

@@ -8,8 +8,8 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use super::monitored_cluster::MonitoredCluster;
-use super::prometheus::{promtool, shipped};
-use crate::support::{LONG_TIMERS, assert_contains, events_at, get, open_writer, request};
+use super::prometheus::{program, promtool, shipped};
+use crate::support::{LONG_TIMERS, assert_contains, events_at, get, metric_of, start_nodes, open_writer, request};
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
 const LABELS: &str = "cluster cluster_id code direction file_system group hash key kind le limit \
@@ -199,4 +199,31 @@ async fn a_hundred_concurrent_scrapers_get_complete_responses() {
     let (answers, status) = tokio::join!(futures::future::join_all(scrapers), cluster.status(1));
     assert!(answers.iter().all(|answer| answer.ends_with("# EOF\n")));
     assert!(status.is_some(), "clients are served meanwhile");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promtool_parses_a_scrape() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let scrape = cluster.dir().join("scrape");
+    let admin = cluster.nodes()[0].spec().admin_address();
+    fs::write(&scrape, get(&admin, "/metrics").await).expect("written");
+    let mut check = tokio::process::Command::new(program("promtool"));
+    check.args(["check", "metrics"]).stdin(fs::File::open(scrape).expect("it is there"));
+    let output = check.output().await.expect("it runs");
+    // 3 stands for advice. promtool reads the older text format, and so misses the help of counters.
+    assert!(matches!(output.status.code(), Some(0 | 3)), "{output:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_that_a_restart_replays_are_not_counted_again() {
+    let mut cluster = Cluster::start(1).await.expect("a cluster");
+    let epoch = open_writer(&mut events_at(&cluster, 1).await).await;
+    for sequence in 1..=2 {
+        cluster.node(1).kill().await.expect("killed");
+        start_nodes(&mut cluster).await;
+        let append = request("writer", epoch, sequence, 10);
+        events_at(&cluster, 1).await.append(append).await.expect("appended");
+        let counted = metric_of(cluster.node(1).spec(), "huntlog_events_accepted_total").await;
+        assert_eq!(counted, 1.0);
+    }
 }

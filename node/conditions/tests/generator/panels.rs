@@ -140,7 +140,7 @@ const NODE: &[PanelRow] = &[
     ]),
     ("Requests", &[
         graph("Calls by status", "reqps", "{{port}} {{code}}",
-            "sum by (port, code) (rate(huntlog_rpc_total{@}[~]))"),
+            "sum by (port, code) (rate(huntlog_rpc_statuses_total{@}[~]))"),
         graph("Unary calls, p99", "s", "{{port}} {{method}}",
             "histogram_quantile(0.99, sum by (port, method, le) \
              (rate(huntlog_rpc_seconds_bucket{@}[~])))"),
@@ -264,10 +264,10 @@ const HUNTS: &[PanelRow] = &[
     ]),
     ("Groups", &[
         graph("Lag in events", "short", "{{group}}, partition {{partition}}",
-            "huntlog_group_lag_events{@}")
+            "max by (group, partition) (huntlog_group_lag_events{@})")
             .runbook(GroupLagging),
         graph("Oldest event not settled", "s", "{{group}}, partition {{partition}}",
-            "huntlog_group_lag_seconds{@}")
+            "max by (group, partition) (huntlog_group_lag_seconds{@})")
             .above(GROUP_LAG_SECONDS).runbook(GroupLagging),
         graph("Deliveries done", "cps", "{{group}}",
             "sum by (group) (rate(huntlog_group_deliveries_done_total{@}[~]))"),

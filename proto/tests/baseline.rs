@@ -15,9 +15,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
-
-use crate::elements::{Kind, compiled, elements};
+use prost::Message as _;
+use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
 const ACCEPT: &str = "HUNTLOG_PROTO_BASELINE";
 
@@ -25,46 +24,81 @@ const ACCEPT: &str = "HUNTLOG_PROTO_BASELINE";
 /// each fact.
 fn facts(set: &FileDescriptorSet) -> BTreeSet<String> {
     let mut facts = BTreeSet::new();
-    for element in elements(set) {
-        let path = &element.path;
-        match element.kind {
-            Kind::File(_) | Kind::Oneof | Kind::Service => {}
-            Kind::Enum(_) => {
-                facts.insert(format!("enum {path}"));
-            }
-            Kind::EnumValue(_, number) => {
-                facts.insert(format!("value {path} = {number}"));
-            }
-            Kind::Rpc(rpc) => {
+    for file in set
+        .file
+        .iter()
+        .filter(|file| file.package().starts_with("huntlog"))
+    {
+        add_types(
+            file.package(),
+            &file.message_type,
+            &file.enum_type,
+            &mut facts,
+        );
+        for service in &file.service {
+            for rpc in &service.method {
                 let stream = |streams| if streams { "stream " } else { "" };
                 facts.insert(format!(
-                    "rpc {path} ({}{}) ({}{})",
+                    "rpc {}.{}.{} ({}{}) ({}{})",
+                    file.package(),
+                    service.name(),
+                    rpc.name(),
                     stream(rpc.client_streaming()),
                     rpc.input_type(),
                     stream(rpc.server_streaming()),
                     rpc.output_type(),
                 ));
             }
-            Kind::Message(message) => {
-                facts.insert(format!("message {path}"));
-                for field in &message.field {
-                    facts.insert(field_fact(path, message, field));
-                }
-                for range in &message.reserved_range {
-                    facts.extend(
-                        (range.start()..range.end()).map(|number| reserved_number(path, number)),
-                    );
-                }
-                for name in &message.reserved_name {
-                    facts.insert(reserved_name(path, name));
-                }
-            }
-            // Fields are listed with their message, whose descriptor has the oneofs and
-            // maps.
-            Kind::Field => {}
         }
     }
     facts
+}
+
+fn add_types(
+    scope: &str,
+    messages: &[DescriptorProto],
+    enums: &[EnumDescriptorProto],
+    facts: &mut BTreeSet<String>,
+) {
+    for enumeration in enums {
+        let path = format!("{scope}.{}", enumeration.name());
+        facts.insert(format!("enum {path}"));
+        for value in &enumeration.value {
+            facts.insert(format!(
+                "value {path}.{} = {}",
+                value.name(),
+                value.number()
+            ));
+        }
+    }
+    for message in messages {
+        // A map's entry is listed with its field.
+        if message
+            .options
+            .as_ref()
+            .is_some_and(|options| options.map_entry())
+        {
+            continue;
+        }
+        let path = format!("{scope}.{}", message.name());
+        facts.insert(format!("message {path}"));
+        facts.extend(
+            message
+                .field
+                .iter()
+                .map(|field| field_fact(&path, message, field)),
+        );
+        for range in &message.reserved_range {
+            facts.extend((range.start()..range.end()).map(|number| reserved_number(&path, number)));
+        }
+        facts.extend(
+            message
+                .reserved_name
+                .iter()
+                .map(|name| reserved_name(&path, name)),
+        );
+        add_types(&path, &message.nested_type, &message.enum_type, facts);
+    }
 }
 
 fn field_fact(path: &str, message: &DescriptorProto, field: &FieldDescriptorProto) -> String {
@@ -139,7 +173,8 @@ fn broken<'a>(before: &'a BTreeSet<String>, now: &BTreeSet<String>) -> Vec<&'a s
 #[test]
 fn the_contract_is_compatible_with_the_baseline() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("baseline.txt");
-    let now = facts(&compiled());
+    let compiled = FileDescriptorSet::decode(huntlog_proto::FILE_DESCRIPTOR_SET);
+    let now = facts(&compiled.expect("descriptors decode"));
     let text = fs::read_to_string(&file).unwrap_or_default();
     let before: BTreeSet<String> = text
         .lines()
@@ -160,7 +195,7 @@ fn the_contract_is_compatible_with_the_baseline() {
     }
     if accept == "additions" || accept == "breaking" {
         let mut lines = String::from(
-            "# The promises of the .proto files, one fact a line. Written by tests/contract/baseline.rs.\n",
+            "# The promises of the .proto files, one fact a line. Written by tests/baseline.rs.\n",
         );
         for fact in &now {
             lines.push_str(fact);

@@ -8,7 +8,7 @@ require_ci_tools() {
     local tool missing=()
     ((EUID == 0)) || missing+=(root)
     for tool in cargo-deny curl gofmt ip jq mkfs.ext4 nft node openssl promtool ps python3 shellcheck strace unshare \
-        jepsen-tests/browser/node_modules/.bin/biome "$target/python/bin/python"; do
+        jepsen-tests/browser/node_modules/.bin/{biome,buf} "$target/python/bin/python"; do
         has "$tool" || missing+=("$tool")
     done
     for tool in fmt clippy; do
@@ -24,13 +24,14 @@ lint() {
     shellcheck --external-sources scripts/{image,package,python} scripts/test.d/{fuzz-http,grpc-clients,http-clients,one-machine} \
         scripts/measure/{ageing,capacity,compact,console,failover,game-day,kafka,measure.bash,notifier,recovery,scaling,sizing} \
         cluster-configs/one-machine/copy-to-bucket client/examples/go/generate.sh
-    shellcheck --external-sources --check-sourced scripts/test scripts/test.d/{cap-lints,check-packages} .ci/{install,publish,run}
+    shellcheck --external-sources --check-sourced scripts/test scripts/test.d/{cap-lints,check-packages,lint-protos} .ci/{install,publish,run}
     # The skipped rule compares selectors that never match the same element.
     jepsen-tests/browser/node_modules/.bin/biome lint --error-on-warnings \
         --skip style/noDescendingSpecificity client/huntctl/src/console/assets client/python/examples/static \
         client/notifier/src/scoreboard/assets/scoreboard.* jepsen-tests/browser/*.js jepsen-tests/http-clients/*.{js,mts} \
         jepsen-tests/grpc-clients/*.js client/examples/typescript/main.ts
     diff client/examples/go/main.go <(gofmt client/examples/go/main.go)
+    scripts/test.d/lint-protos
     cargo deny --locked check licenses bans sources
     if timeout 60 cargo deny fetch db 2>/dev/null; then
         cargo deny --locked check --disable-fetch advisories
@@ -41,12 +42,13 @@ lint() {
 
 # Runs the crates' tests that the default leaves out, and their property tests with this run's seed.
 test_rest_of_crates() {
-    local names
+    local names harness test_targets=(--tests --lib --bin huntlog-game-day)
     skip_without_recording a_recorded_hunt_reproduces
     select_ignored --ci
     RUST_TEST_THREADS=3 test_crates --ignored "${names[@]}" "${skips[@]}"
     mapfile -t names < <(grep_rust -l 'proptest!' | xargs grep -h -A2 '#\[test\]' | grep -oP '^ +fn \K\w+')
-    test_crates "$in_process_clusters" "${names[@]}"
+    mapfile -t harness < <(grep -rhE -A3 '#\[(tokio::)?test' jepsen-tests/{src,game-day} | grep -oP '\bfn \K\w+')
+    test_crates "$in_process_clusters" "${names[@]}" "${harness[@]}"
     workspace test --no-default-features --doc --quiet
 }
 

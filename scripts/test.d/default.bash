@@ -6,8 +6,9 @@ in_process_clusters=server::tests::
 
 # test_crates ARGUMENT...: runs the tests of all crates. jemalloc is left out, since its build is long.
 # Many tests wait for timers, so even two cores have room for four.
+test_targets=(--tests)
 test_crates() {
-    workspace test --no-default-features --tests --no-fail-fast -- \
+    workspace test --no-default-features "${test_targets[@]}" --no-fail-fast -- \
         --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
 }
 
@@ -35,7 +36,7 @@ run_default() {
         ulimit -Sn 4096 2>/dev/null || true
     fi
     echo "test: building; the first build takes 9 to 12 minutes on two cores, and the tests 3 to 4 more"
-    workspace build --no-default-features --bins --tests
+    workspace build --no-default-features --bin huntlog-node --bin huntctl --tests
     took "the build"
     # --ci runs the property tests with all their cases.
     if ! PROPTEST_CASES=${PROPTEST_CASES:-32} test_crates --skip "$in_process_clusters" | tee "$scratch/results"; then
@@ -43,7 +44,7 @@ run_default() {
         exit 1
     fi
     took "running the tests"
-    # These two targets are not compiled here, so their tests are counted in the source.
-    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/tests/{cluster,runs} | grep -c .)
+    # These targets are not compiled here, so their tests are counted in the source.
+    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/{src,game-day,tests/cluster,tests/runs} | grep -c .)
     print_summary "$(total passed)" $(($(total ignored) + $(total "filtered out") + unbuilt))
 }

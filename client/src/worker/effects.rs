@@ -112,7 +112,7 @@ impl EffectWriter {
             });
             let rejected = refusal.and_then(|it| it.metadata.get("reject_reason"));
             let stale = stale.filter(|_| rejected.is_none());
-            // Rights and levels are faults of the setup, so they use up no attempt.
+            // A missing permission or feature level is not the handler's fault, so it costs no attempt.
             let is_of_setup = is(ErrorReason::Forbidden) || is(ErrorReason::FeatureLevel);
             let is_effects_fault = matches!(cause, Some(Cause::Invalid(_)))
                 || rejected.is_some()

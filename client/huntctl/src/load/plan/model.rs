@@ -99,7 +99,7 @@ pub(crate) struct Model<'a> {
     pub deployment: Deployment,
 }
 
-/// Returns the entries per second for `work`, where the leaders can write at `most` this many.
+/// Returns the entries per second for `work`. `most` is the leaders' limit, in entries per second.
 /// Workers' acknowledgements mostly share the entries of requests, and are not counted.
 pub(super) fn entries_at(work: &Terms, most: f64) -> f64 {
     // A smooth minimum: some requests share an entry before the leader reaches its limit.

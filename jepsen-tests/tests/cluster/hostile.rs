@@ -18,8 +18,9 @@ use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::support::{
-LONG_TIMERS, spec_of, start_cluster, NOT_APPLIED, assert_contains, assert_refusal, check_all_nodes, create_hunt, from_offset, get,
-    open, open_writer, request, resident_bytes, until, write,
+    LONG_TIMERS, NOT_APPLIED, assert_contains, assert_refusal, check_all_nodes, create_hunt,
+    from_offset, get, open, open_writer, request, resident_bytes, spec_of, start_cluster, until,
+    write,
 };
 
 const MIB: u64 = 1 << 20;
@@ -316,12 +317,18 @@ async fn a_trailer_does_not_make_an_append_count_as_forwarded() {
     tokio::spawn(connection);
     let call = http::Request::post(format!("http://{address}/huntlog.v1.EventService/Append"));
     let call = call.header("content-type", "application/grpc").body(());
-    let (response, mut body) = sender.send_request(call.expect("a request"), false).expect("sent");
+    let (response, mut body) = sender
+        .send_request(call.expect("a request"), false)
+        .expect("sent");
     body.send_data(message.into(), false).expect("sent");
     let mut trailers = http::HeaderMap::new();
     trailers.insert("huntlog-forwarded-by", 2.into());
     body.send_trailers(trailers).expect("sent");
 
     let mut response = response.await.expect("a response");
-    assert!(response.body_mut().data().await.is_some(), "{:?}", response.headers());
+    assert!(
+        response.body_mut().data().await.is_some(),
+        "{:?}",
+        response.headers()
+    );
 }

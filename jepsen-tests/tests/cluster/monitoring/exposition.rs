@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use super::monitored_cluster::MonitoredCluster;
 use super::prometheus::{program, promtool, shipped};
-use crate::support::{LONG_TIMERS, assert_contains, events_at, get, metric_of, start_nodes, open_writer, request};
+use crate::support::{
+    LONG_TIMERS, assert_contains, events_at, get, metric_of, open_writer, request, start_nodes,
+};
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
 const LABELS: &str = "cluster cluster_id code direction file_system group hash key kind le limit \
@@ -208,7 +210,9 @@ async fn promtool_parses_a_scrape() {
     let admin = cluster.nodes()[0].spec().admin_address();
     fs::write(&scrape, get(&admin, "/metrics").await).expect("written");
     let mut check = tokio::process::Command::new(program("promtool"));
-    check.args(["check", "metrics"]).stdin(fs::File::open(scrape).expect("it is there"));
+    check
+        .args(["check", "metrics"])
+        .stdin(fs::File::open(scrape).expect("it is there"));
     let output = check.output().await.expect("it runs");
     // 3 stands for advice. promtool reads the older text format, and so misses the help of counters.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{output:?}");
@@ -222,7 +226,11 @@ async fn events_that_a_restart_replays_are_not_counted_again() {
         cluster.node(1).kill().await.expect("killed");
         start_nodes(&mut cluster).await;
         let append = request("writer", epoch, sequence, 10);
-        events_at(&cluster, 1).await.append(append).await.expect("appended");
+        events_at(&cluster, 1)
+            .await
+            .append(append)
+            .await
+            .expect("appended");
         let counted = metric_of(cluster.node(1).spec(), "huntlog_events_accepted_total").await;
         assert_eq!(counted, 1.0);
     }

@@ -1,4 +1,3 @@
-
 use huntlog_machine::limits::{CLUES_MAX, ID_BYTES_MAX};
 use huntlog_machine::{
     Applied, Batch, Clue, Event, EventKind, HuntDefinition, answer_hash, encode_batch,

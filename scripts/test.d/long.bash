@@ -168,6 +168,7 @@ long() {
         seeds)
             scripts/soak 1000 "$seed" 2 | tee "$scratch/seeds"
             grep --quiet '^every threshold was crossed' "$scratch/seeds"
+            scripts/jepsen sim --seeds "$seed..$((seed + 9))" --jobs 2 --twice
             ;;
         matrix)
             # The workload `mixed` includes `log`, `claim` and `sessions`.

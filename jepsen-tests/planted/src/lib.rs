@@ -296,6 +296,8 @@ bugs! {
     CutRunOffByOne "cut-run-off-by-one" => "I46",
     /// A list continues after the item that did not fit into its page's bytes.
     FullPageOffByOne "full-page-off-by-one" => "I21",
+    /// A list's kept view is evicted while there is room for one more.
+    KeptViewsOffByOne "kept-views-off-by-one" => "I21",
     /// A snapshot's next chunk begins one byte late.
     SnapshotChunkOffByOne "snapshot-chunk-off-by-one" => "an error of the receiver",
     /// Readers build the index of players' events, but never use it.

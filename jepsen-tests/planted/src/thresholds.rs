@@ -16,8 +16,9 @@ macro_rules! thresholds {
 }
 
 thresholds! {
-    // The node's readers.
+    // The node's readers. The cache is asserted to hold the entries in flight, but only for speed.
     TAIL_CACHE_BYTES: [1, 4_096, 65_536],
+    ENTRIES_KEPT_BYTES_MAX: [1],
     RECORDS_READ_BYTES_MAX: [1, 200],
     READ_RUNS_MAX: [1, 2],
     READ_MESSAGE_BYTES_TARGET: [1, 500, 4_000],
@@ -34,7 +35,7 @@ thresholds! {
     RELAYED_SMALL_PAGE_BYTES_MAX: [1, 500],
     PAGE_BYTES_MAX: [1, 300],
     KEPT_VIEWS_MAX: [1, 2],
-    // The node's writes, copies and deletions.
+    // The node's writes, copies and deletions. An entry takes its first batch whatever its size.
     ENTRY_EVENTS_TARGET: [1, 2, 8],
     BACKUP_MESSAGE_ENTRIES_MAX: [1, 2, 16],
     COMPACT_ENTRIES_MAX: [1, 2, 16],
@@ -47,6 +48,9 @@ thresholds! {
     // The past, in the node and the state machine.
     AMENDMENT_BATCH_EVENTS: [1, 2, 3],
     AMENDMENT_EVENTS_MAX: [1, 2, 8],
+    // One event always fits, and a world's largest is a definition of a few clues.
+    WHAT_IF_EVENTS_BYTES_MAX: [500],
+    FOLD_READ_BYTES_MAX: [1, 500],
     CHECKPOINT_CHANGES_MIN: [1, 2, 20],
     CHECKPOINTS_BYTES_MAX: [1],
     // Raft.
@@ -61,6 +65,7 @@ thresholds! {
     BATCH_BYTES_MAX: [1, 1_000],
     INDEX_BATCH_KEYS_MAX: [1, 2],
     INDEX_STEP_MAX: [1, 2],
+    OPEN_SEGMENTS_MAX: [1, 2],
     // The Rust client.
     INITIAL_WINDOW_BATCHES: [1, 2],
     STREAM_QUEUE_REQUESTS: [1, 2],

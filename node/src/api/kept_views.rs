@@ -78,7 +78,8 @@ impl KeptViews {
         if !has_more || !changes_with_play(seen) || same.is_some() && seen.as_of.public_view {
             return;
         }
-        if same.is_some() || views.len() == threshold!(KEPT_VIEWS_MAX) {
+        let count = views.len() + usize::from(planted!(KeptViewsOffByOne));
+        if same.is_some() || count >= threshold!(KEPT_VIEWS_MAX) {
             // Public views go before others that are in use, so that spectators cannot spoil an export.
             let least_needed = views.iter().position_min_by_key(|kept| {
                 let in_use = kept.seen.upgrade().filter(|_| !kept.is_finished);

@@ -68,7 +68,7 @@ impl PageInProgress {
             Err(source) => self.damage = Some((log_index, source)),
         }
         if self.is_full() || self.damage.is_some() {
-            crossed!(READ_MESSAGE_BYTES_TARGET if self.wanted > 0);
+            crossed!(READ_MESSAGE_BYTES_TARGET if self.wanted > 0 && self.is_full());
             Flow::Full
         } else {
             Flow::More

@@ -71,7 +71,7 @@ impl Default for Budgets {
             short_steps_on_disk: permits(limits::SHORT_STEPS_ON_DISK_MAX),
             read_pool: ReadPool::default(),
             player_indexes: PlayerIndexes::new(threshold!(PLAYER_INDEXES_BYTES_MAX)),
-            entries_kept: permits(limits::ENTRIES_KEPT_BYTES_MAX),
+            entries_kept: permits(threshold!(ENTRIES_KEPT_BYTES_MAX)),
             activity: Arc::default(),
             snapshots: Arc::default(),
             folds: Arc::default(),

@@ -398,7 +398,8 @@ pub(crate) fn corrections_to_proto<'r>(
     let mut bytes = 0;
     let has_room = |event: &v1::Event| {
         bytes += event.encoded_len();
-        bytes <= limits::WHAT_IF_EVENTS_BYTES_MAX
+        crossed!(WHAT_IF_EVENTS_BYTES_MAX if bytes > threshold!(WHAT_IF_EVENTS_BYTES_MAX));
+        bytes <= threshold!(WHAT_IF_EVENTS_BYTES_MAX)
     };
     events.iter().map(convert).take_while(has_room).collect()
 }

@@ -5,7 +5,7 @@ use crate::entry::LogEntry;
 use crate::error::ReadError;
 use crate::files::{File, Files, read_up_to};
 use crate::index::{IndexError, Location};
-use crate::limits::{OPEN_SEGMENTS_MAX, READ_AHEAD_BYTES};
+use crate::limits::READ_AHEAD_BYTES;
 use crate::segment::{
     DIR, FRAME_HEADER_BYTES, Frame, FrameKind, Next, Seed, SegmentReader, decode_frame, file_name,
 };
@@ -58,7 +58,8 @@ impl SegmentFiles {
         }
         let file = self.files.open(&file_name(segment))?;
         open.push_front((segment, file.clone()));
-        open.truncate(OPEN_SEGMENTS_MAX);
+        crossed!(OPEN_SEGMENTS_MAX if open.len() > threshold!(OPEN_SEGMENTS_MAX));
+        open.truncate(threshold!(OPEN_SEGMENTS_MAX));
         Ok(file)
     }
 

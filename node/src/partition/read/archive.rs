@@ -115,7 +115,7 @@ impl Archive for LogArchive {
         let log = self.replica.log();
         let read = || {
             Ok(log
-                .records(index..wanted_end, limits::FOLD_READ_BYTES_MAX)?
+                .records(index..wanted_end, threshold!(FOLD_READ_BYTES_MAX))?
                 .into())
         };
         cut_record(
@@ -130,7 +130,8 @@ impl Archive for LogArchive {
             let entries = self
                 .replica
                 .log()
-                .read_history(index..wanted_end, limits::FOLD_READ_BYTES_MAX)?;
+                .read_history(index..wanted_end, threshold!(FOLD_READ_BYTES_MAX))?;
+            crossed!(FOLD_READ_BYTES_MAX if index + (entries.len() as u64) < wanted_end);
             let data = |entry: huntlog_storage::LogEntry| {
                 Ok((
                     entry.id.index,

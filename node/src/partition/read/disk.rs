@@ -93,7 +93,7 @@ pub(super) async fn read_wanted(
         for run in runs.by_ref().take(threshold!(READ_RUNS_MAX)) {
             let read = match read_entries(&replica, run.clone(), bytes_left) {
                 // The next call meets the error, after these entries are delivered.
-                Err(_) if !entries.is_empty() => break,
+                Err(_) if !entries.is_empty() => return Ok((entries, place)),
                 read => read?,
             };
             let is_whole =

@@ -238,7 +238,6 @@ impl EventReader {
         while self.skip_to_concerned(end.next_index) {
             let is_scan = !self.known.covers(self.next_index);
             if budget == 0 {
-                crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long);
                 return Ok(false);
             }
             if is_scan
@@ -283,7 +282,9 @@ impl EventReader {
                     self.read_bytes += limits::READ_RUN_COST_BYTES;
                     self.skip_to(entry.index);
                 }
-                budget = budget.saturating_sub(self.cost_of(&entry));
+                let cost = self.cost_of(&entry);
+                crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long && (1..=cost).contains(&budget));
+                budget = budget.saturating_sub(cost);
                 if self.deliver(&entry, &mut sink)? == Flow::Full {
                     if let Some(room) = room {
                         drop(room);
@@ -395,6 +396,7 @@ impl EventReader {
         // slice of a much larger buffer, which would then stay in memory as a whole.
         if bytes >= threshold!(READ_MESSAGE_BYTES_TARGET) {
             let room = self.replica.room_to_keep(bytes);
+            crossed!(ENTRIES_KEPT_BYTES_MAX if room.is_none());
             self.kept = room.map(|room| (entry, room));
         }
     }
@@ -451,10 +453,12 @@ impl EventReader {
     ) -> Result<Flow, ReadEventsError> {
         let index = entry.index;
         let decode = |source| ReadEventsError::Decode { index, source };
-        if !self.known.covers(index)
-            && let Some(players) = &self.player_index
-        {
-            measured!(ENTRIES_SCANNED, 1);
+        let is_scan = !self.known.covers(index);
+        measured!(
+            ENTRIES_SCANNED,
+            (is_scan && !self.players.is_empty()).into()
+        );
+        if is_scan && let Some(players) = &self.player_index {
             players.add_entry(entry, self.replica.tail().mark().end_offset);
         }
         if entry.data.is_empty() {

@@ -81,6 +81,10 @@ impl Follower {
                 | Code::DataLoss => {
                     return Err(self.violation("I46", &format!("is refused: {status}")));
                 }
+                // A broken connection has this code too, but no details.
+                Code::Internal if !status.details().is_empty() => {
+                    return Err(self.violation("I46", &format!("fails: {status}")));
+                }
                 _ => sleep(Duration::from_millis(200)).await,
             }
             node = *self.random.pick(&shared.members.lock());

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use huntlog_client::Client;
 use huntlog_client::proto::effect::Effect;
 use huntlog_client::proto::{self, CommittedEvent, ScoreboardRow};
+use huntlog_client::{Client, event};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::twins::{PLAYERS, Twins};
+use super::{Shared, judge};
 use crate::past::Stop;
 use crate::sim::random::Random;
 
@@ -39,27 +40,64 @@ impl Revisions {
 
 /// Lists the twin's standings again and again, until the log's `end` is known.
 pub(super) async fn collect(
+    shared: &Shared,
     client: &Client,
     twins: &Twins,
     end: watch::Receiver<Option<u64>>,
     mut random: Random,
-) -> Result<Vec<List>, Stop> {
+) -> Vec<List> {
     let mut lists = Vec::new();
     while end.borrow().is_none() {
         let page_size = *random.pick(&[1, 3, 7, 8]);
         // The two hunts' lists compete for the kept views.
-        let (board, (listed, revision), _) = futures::try_join!(
+        let listed = futures::try_join!(
             scoreboard(client, &twins.twin, page_size),
             players(client, &twins.twin, *random.pick(&[0, 3])),
             scoreboard(client, &twins.hunt, 4),
-        )?;
-        let mut rows: Vec<_> = listed.into_iter().filter_map(|player| player.row).collect();
-        rows.sort_by_key(|row| row.rank);
-        lists.extend(board);
-        lists.extend(revision.map(|revision| List { revision, rows }));
+        );
+        match listed {
+            Ok((board, (players, revision), _)) => {
+                let mut rows: Vec<_> = players
+                    .into_iter()
+                    .filter_map(|player| player.row)
+                    .collect();
+                rows.sort_by_key(|row| row.rank);
+                lists.extend(board);
+                lists.extend(revision.map(|revision| List { revision, rows }));
+            }
+            Err(stop) => judge(shared, &stop),
+        }
         sleep(Duration::from_millis(random.below(1_500))).await;
     }
-    Ok(lists)
+    lists
+}
+
+/// Begins `count` lists, with an event after each. Returns whether each second page shows the moment
+/// of its first.
+pub(super) async fn are_pinned(client: &Client, hunt: &str, count: usize) -> Result<bool, Stop> {
+    let revision_of_page = |skip, wanted| async move {
+        let request = proto::GetScoreboardRequest {
+            hunt: hunt.to_owned(),
+            page_size: 1,
+            skip,
+            view_revision: Some(wanted),
+            ..Default::default()
+        };
+        let page = client.scoreboard(request).await?;
+        Ok::<_, Stop>(page.as_of.unwrap_or_default().revision)
+    };
+    let (producer, mut revisions) = (client.session("game").await?, Vec::new());
+    for _ in 0..count {
+        revisions.push(revision_of_page(0, 0).await?);
+        let position = event::custom(hunt, PLAYERS[0], "position", vec![0]);
+        producer.append(position).await?.await?;
+    }
+    for revision in revisions {
+        if revision_of_page(1, revision).await? != revision {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 async fn scoreboard(client: &Client, hunt: &str, page_size: u32) -> Result<Option<List>, Stop> {
@@ -114,6 +152,17 @@ pub(super) async fn players(
 }
 
 impl List {
+    /// Whether `log` reaches this list's moment. A batch that has timed out can be applied later.
+    pub(super) fn is_within(&self, hunt: &str, log: &[CommittedEvent]) -> bool {
+        log.iter().any(|committed| {
+            committed.revision >= self.revision
+                && committed
+                    .event
+                    .as_ref()
+                    .is_some_and(|event| event.hunt == hunt)
+        })
+    }
+
     /// Compares the rows with the points that the events of `hunt` in `log` have given.
     pub(super) fn check(&self, hunt: &str, log: &[CommittedEvent]) -> Result<(), Stop> {
         let mut expected = BTreeMap::from(PLAYERS.map(|player| (player, 0)));

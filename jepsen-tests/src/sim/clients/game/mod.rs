@@ -14,11 +14,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::{BoxFuture, try_join_all};
-use huntlog_client::Client;
 use huntlog_client::proto::{CommittedEvent, ReadRequest};
+use huntlog_client::{CallError, Client};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tonic::Code;
 
 use super::{Phase, Program, Shared, earliest_kept};
 use crate::past::Stop;
@@ -67,8 +69,11 @@ impl Game {
 
         let (ending, end) = watch::channel(None);
         let playing = async {
-            twins.play(&client, self.amends, self.fork_random()).await?;
-            shared.coverage.lock().twins_compared += u64::from(self.amends);
+            // The readers are judged even if a fault ends the play.
+            match twins.play(&client, self.amends, self.fork_random()).await {
+                Ok(()) => shared.coverage.lock().twins_compared += u64::from(self.amends),
+                Err(stop) => abandon(shared, &stop),
+            }
             let log = read_log(&client, twins.start_offset).await?;
             ending.send_replace(Some(twins.start_offset + log.len() as u64));
             Ok(log)
@@ -81,14 +86,17 @@ impl Game {
                 let follower = Follower::new(selection, twins.start_offset, self.fork_random());
                 follower.run(shared, ip, node, end.clone())
             });
-        let listing = lists::collect(&client, &twins, end.clone(), self.fork_random());
+        let listing = lists::collect(shared, &client, &twins, end.clone(), self.fork_random());
         let (log, followers, lists) =
-            futures::try_join!(playing, try_join_all(following), listing)?;
+            futures::try_join!(playing, try_join_all(following), listing.map(Ok))?;
 
         for follower in followers {
             shared.coverage.lock().filtered_events += follower.check(&log)?;
         }
-        for list in lists {
+        for list in lists
+            .iter()
+            .filter(|list| list.is_within(&twins.twin, &log))
+        {
             list.check(&twins.twin, &log)?;
             shared.coverage.lock().paged_lists += 1;
         }
@@ -116,8 +124,20 @@ async fn read_log(client: &Client, from_offset: u64) -> Result<Vec<CommittedEven
     Ok(log)
 }
 
+fn abandon(shared: &Shared, stop: &Stop) {
+    shared.coverage.lock().games_abandoned += 1;
+    judge(shared, stop);
+}
+
 fn judge(shared: &Shared, stop: &Stop) {
     match stop {
+        Stop::Call(CallError::Refused(refusal))
+            if matches!(refusal.code, Code::InvalidArgument | Code::Internal) =>
+        {
+            shared.violation(format!(
+                "I10: a valid call of the game is refused: {refusal}"
+            ));
+        }
         Stop::Call(error) if earliest_kept(error).is_some() => shared.note_given_up(error),
         _ => super::historian::judge(shared, stop),
     }
@@ -136,8 +156,7 @@ impl Program for Game {
                 self.disk.lock().is_busy = true;
                 self.disk.lock().rounds += 1;
                 if let Err(stop) = self.round(&shared, ip).await {
-                    shared.coverage.lock().games_abandoned += 1;
-                    judge(&shared, &stop);
+                    abandon(&shared, &stop);
                 }
             }
         })

@@ -1,5 +1,5 @@
-//! Counts the entries that reads of one player's guesses scan (I11). The count is of all nodes, so
-//! this client runs after all others have ended.
+//! Counts the entries that reads of one player's guesses scan (I11), and requires that lists keep their
+//! views (I21). Other clients would add to the count and evict views, so this one runs after them.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use futures::future::BoxFuture;
 use huntlog_client::Client;
 use huntlog_client::proto::{EventType, Filter, ReadRequest};
 use huntlog_planted::meters::ENTRIES_SCANNED;
-use huntlog_planted::thresholds::PLAYER_INDEXES_BYTES_MAX;
+use huntlog_planted::thresholds::{KEPT_VIEWS_MAX, PLAYER_INDEXES_BYTES_MAX};
 
 use super::twins::PLAYERS;
-use super::{Game, Phase, Program, Shared, judge};
+use super::{Game, Phase, Program, Shared, judge, lists};
 use crate::past::Stop;
 
 pub(in crate::sim) struct WorkProbe {
@@ -83,7 +83,16 @@ impl WorkProbe {
             )));
         }
         shared.coverage.lock().scans_judged += 1;
-        Ok(())
+
+        // A change of leader can take a relayed page to another node, but not each time.
+        for _ in 0..3 {
+            if lists::are_pinned(&client, &hunt, KEPT_VIEWS_MAX.or(2)).await? {
+                return Ok(());
+            }
+        }
+        Err(Stop::Violation(format!(
+            "I21: the pages of {hunt} mix moments, although the node has room for their views"
+        )))
     }
 }
 

@@ -437,13 +437,10 @@ pub(crate) const SHORT_STEPS_ON_DISK_MAX: usize = 8;
 /// The number of subscribers' filters up to which each is tested against the state's indexes, to
 /// save decoding an entry that concerns none.
 pub(crate) const FEEDS_TESTED_MAX: usize = 16;
-/// Size at which a node's indexes of players' events drop their oldest events.
+/// Size at which a node's indexes of players' events drop their least recently used events.
 pub(crate) const PLAYER_INDEXES_BYTES_MAX: usize = 256 * MIB;
 /// Time after which a chunk of those indexes is dropped if no reader has used it.
 pub(crate) const PLAYER_INDEX_UNUSED_MAX: Duration = Duration::from_mins(15);
-/// The number of a partition's newest events among which custom events are indexed too. Their copies
-/// would about fill the budget.
-pub(crate) const PLAYER_INDEX_CUSTOM_OFFSETS: u64 = 2_000_000;
 /// The number of full chunks that fit into that budget.
 pub(crate) const PLAYER_INDEX_CHUNKS: usize = 16;
 /// The number of lists into which a chunk sorts the players' events.

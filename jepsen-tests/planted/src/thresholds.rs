@@ -29,7 +29,6 @@ thresholds! {
     FEEDS_TESTED_MAX: [1, 2],
     PLAYER_INDEXES_BYTES_MAX: [1, 8_192, 32_768],
     PLAYER_INDEX_BUCKETS: [1, 2],
-    PLAYER_INDEX_CUSTOM_OFFSETS: [1, 50],
     // Twice the largest message, which is the least that the node's assertion allows.
     SUBSCRIBER_BUFFERS_BYTES_MAX: [4_608 << 10],
     RELAYED_SMALL_PAGE_BYTES_MAX: [1, 500],

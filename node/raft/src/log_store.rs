@@ -21,7 +21,6 @@ use super::entry::{decode_payload, encode_payload};
 use super::types::{
     Entry, EntryData, LeaderId, LogId, Payload, TypeConfig, Vote, plain_log_id, raft_log_id,
 };
-use crate::limits;
 
 /// One partition's log, as openraft sees it.
 #[derive(Clone)]

@@ -11,7 +11,6 @@ use huntlog_machine::limits::SHARDS;
 
 use super::workers::{Stage, WorkerState};
 use super::{Dispatcher, ReplayStage};
-use crate::limits;
 
 /// A commit in flight, with what follows from it once it is in the log.
 pub(in crate::consumer) struct ProgressCommit {

@@ -467,21 +467,56 @@ async fn positions_displace_the_guesses_only_once_nobody_reads_those() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_recent_positions_are_indexed() {
-    for (excess, is_indexed) in [(0, true), (1, false)] {
-        let game = played(usize::MAX);
-        // The first position has offset 10.
-        let end_offset = 10 + limits::PLAYER_INDEX_CUSTOM_OFFSETS + excess;
-        game.disk.replica.tail().reset(AppliedMark {
-            end_offset,
-            ..game.end()
-        });
-        game.read(&positions_of("bo"), 0).await;
-        assert_eq!(
-            game.read(&positions_of("ada"), 0).await == (101, 0),
-            is_indexed
-        );
+async fn a_read_of_the_whole_history_leaves_a_full_index_alone() {
+    let game = played(8_000);
+    let whole = game.read_guesses("bo").await.1;
+    for _ in 0..2 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        assert!(game.read_guesses("bo").await.1 < whole);
     }
+}
+
+/// The streams take turns, and the break is three times as large as the index.
+#[tokio::test(start_paused = true)]
+async fn streams_share_their_scan_after_a_break_that_exceeds_the_index() {
+    const STREAMS: usize = 32;
+    const INDEX_BYTES: usize = 16 * limits::READ_MESSAGE_BYTES_TARGET;
+    const POSITION_BYTES: usize = 8_000;
+    let mut game = Game::new(INDEX_BYTES);
+    let player = |number| format!("p{}", number % STREAMS);
+    let positions = 3 * INDEX_BYTES / POSITION_BYTES;
+    for number in 0..positions {
+        game.append(vec![vec![event(
+            "north",
+            &player(number),
+            position(POSITION_BYTES),
+        )]]);
+    }
+    game.disk.replica.tail().reset(game.end());
+
+    let mut behind = std::collections::VecDeque::new();
+    for number in 0..STREAMS {
+        let mut reader = game.reader(&positions_of(&player(number)), 0).await;
+        reader.subscribe();
+        behind.push_back(reader);
+    }
+    let (mut delivered, mut scanned_bytes) = (0, 0);
+    while let Some(mut reader) = behind.pop_front() {
+        settle().await;
+        let count = |_: u64, _: &CommittedEvent<'_>| {
+            delivered += 1;
+            Flow::More
+        };
+        let step = reader.next_chunk(game.end(), Step::Long, count);
+        if step.await.expect("readable") {
+            scanned_bytes += reader.read_bytes();
+        } else {
+            behind.push_back(reader);
+        }
+    }
+    assert_eq!(delivered, positions);
+    let scans = scanned_bytes / (positions * POSITION_BYTES);
+    assert!(scans <= STREAMS / 4, "{scans} scans");
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
-use huntlog_machine::EventType;
 use huntlog_machine::committed::{self, CommittedEvent, Filter};
 use huntlog_raft::PartitionId;
 use itertools::Itertools as _;
@@ -102,6 +101,7 @@ impl PlayerIndexes {
             all: self.clone(),
             keys,
             buckets,
+            is_subscribed: false,
         }
     }
 
@@ -128,6 +128,7 @@ pub(super) struct PlayerIndex {
     all: PlayerIndexes,
     keys: Vec<Key>,
     buckets: BTreeSet<Bucket>,
+    pub(super) is_subscribed: bool,
 }
 
 impl PlayerIndex {
@@ -162,11 +163,11 @@ impl PlayerIndex {
         Some(end_index)
     }
 
-    /// Adds `entry` to the indexes that lack it. The log ends at `end_offset`.
-    pub(super) fn add_entry(&self, entry: &ReadEntry, end_offset: u64) {
+    /// Adds `entry` to the indexes that lack it.
+    pub(super) fn add_entry(&self, entry: &ReadEntry) {
         for key in &self.keys {
-            if self.lacks(key, entry.index)
-                && let Some(copies) = Copies::of(entry, key, end_offset)
+            if self.is_to_add(key, entry.index)
+                && let Some(copies) = Copies::of(entry, key)
             {
                 self.all
                     .0
@@ -179,7 +180,7 @@ impl PlayerIndex {
     /// Notes that no player has a matching event in `entries`.
     pub(super) fn add_gap(&self, entries: Range<u64>) {
         for key in &self.keys {
-            if self.lacks(key, entries.end - 1) {
+            if self.is_to_add(key, entries.end - 1) {
                 self.all
                     .0
                     .write()
@@ -188,15 +189,18 @@ impl PlayerIndex {
         }
     }
 
-    fn lacks(&self, key: &Key, log_index: u64) -> bool {
-        self.all.0.read().chunk_with(key, log_index).is_none()
+    /// Subscribers add even what displaces newer events. After a long break, thousands resume from the
+    /// same place, and they never catch up if each scans alone.
+    fn is_to_add(&self, key: &Key, log_index: u64) -> bool {
+        let all = self.all.0.read();
+        all.chunk_with(key, log_index).is_none()
+            && (self.is_subscribed || !all.is_too_old(key, log_index))
     }
 }
 
 impl Copies {
-    /// Returns `None` if an event is the clock's, or an old custom event: a scan of all positions would
-    /// displace what others use. Also `None` for damage, which the reader's scan then reports.
-    fn of(entry: &ReadEntry, key: &Key, end_offset: u64) -> Option<Self> {
+    /// Returns `None` if an event is the clock's. Also `None` for damage, which the reader's scan then reports.
+    fn of(entry: &ReadEntry, key: &Key) -> Option<Self> {
         let mut copies = Self::default();
         if entry.data.is_empty() {
             return Some(copies);
@@ -208,12 +212,6 @@ impl Copies {
                 "" => continue,
                 player => bucket_of(player),
             };
-            if committed.event.kind.event_type() == EventType::Custom
-                && committed.offset + threshold!(PLAYER_INDEX_CUSTOM_OFFSETS) < end_offset
-            {
-                crossed!(PLAYER_INDEX_CUSTOM_OFFSETS);
-                return None;
-            }
             let start = copies.bytes.len();
             events.put_copy(entry.index, &committed, &mut copies.bytes)?;
             copies.events.push((bucket, start..copies.bytes.len()));
@@ -233,13 +231,28 @@ impl Indexes {
         (log_index < chunk.end_index).then_some(chunk)
     }
 
+    /// Whether the entry lies before all of a large index, and the budget is full. Its copies would
+    /// displace newer ones of the same index, which the reader then has to copy again.
+    fn is_too_old(&self, key: &Key, log_index: u64) -> bool {
+        let is_full = self.size_bytes > self.size_bytes_max - 2 * self.chunk_bytes_max();
+        is_full
+            && self.by_key.get(key).is_some_and(|index| {
+                index.size_bytes > self.size_bytes_max / 3
+                    && index.chunks.range(..=log_index).next().is_none()
+            })
+    }
+
+    fn chunk_bytes_max(&self) -> usize {
+        self.size_bytes_max / limits::PLAYER_INDEX_CHUNKS
+    }
+
     fn add(&mut self, key: &Key, entries: Range<u64>, copies: &Copies) {
+        let largest = self.chunk_bytes_max();
         let (before, index) = match self.by_key.get_mut(key) {
             Some(index) => (index.size_bytes, index),
             None => (0, self.by_key.entry(key.clone()).or_insert(Index::new(key))),
         };
         // A small index has small chunks, so that it too can lose only its oldest events.
-        let largest = self.size_bytes_max / limits::PLAYER_INDEX_CHUNKS;
         let chunk_bytes = (index.size_bytes / 3).clamp(largest / 16, largest);
         index.add(entries, copies, chunk_bytes);
         self.size_bytes += index.size_bytes - before;
@@ -249,8 +262,8 @@ impl Indexes {
         }
     }
 
-    /// Drops the oldest events of the indexes that have been unused for longest. Among those in use the
-    /// largest goes first, so that positions do not displace guesses.
+    /// Drops the least recently used chunks of the indexes that have been unused for longest. Among the
+    /// indexes in use the largest goes first, so that positions do not displace guesses.
     fn shrink_to(&mut self, size_bytes: usize) {
         let rank = |(key, index): (&Key, &Index)| {
             let unused = index
@@ -266,9 +279,8 @@ impl Indexes {
         {
             let index = self.by_key.get_mut(&key).expect("it is listed");
             let freed = index
-                .chunks
-                .pop_first()
-                .map_or(index.size_bytes, |(_, oldest)| oldest.size_bytes());
+                .pop_least_used()
+                .map_or(index.size_bytes, |chunk| chunk.size_bytes());
             self.size_bytes -= freed;
             index.size_bytes -= freed;
             if index.size_bytes == 0 {
@@ -286,6 +298,12 @@ impl Index {
             chunks: BTreeMap::new(),
             size_bytes: INDEX_BYTES * key.filter.hunts.len().max(1),
         }
+    }
+
+    fn pop_least_used(&mut self) -> Option<Chunk> {
+        let chunks = self.chunks.iter();
+        let (&first, _) = chunks.min_by_key(|(_, chunk)| *chunk.last_used.lock())?;
+        self.chunks.remove(&first)
     }
 
     /// Covers `entries`, the last of which has `copies`. Begins a new chunk once one has `chunk_bytes`.

@@ -166,6 +166,9 @@ impl EventReader {
         if self.players.is_empty() && filter.is_of_topics() && subscription.is_shared() {
             self.use_index();
         }
+        if let Some(index) = &mut self.player_index {
+            index.is_subscribed = true;
+        }
         self.subscription = Some(subscription);
     }
 
@@ -459,7 +462,7 @@ impl EventReader {
             (is_scan && !self.players.is_empty()).into()
         );
         if is_scan && let Some(players) = &self.player_index {
-            players.add_entry(entry, self.replica.tail().mark().end_offset);
+            players.add_entry(entry);
         }
         if entry.data.is_empty() {
             return Ok(Flow::More);

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use crate::limits;
 use huntlog_raft::{AppliedEntry, PartitionId};
 
 /// Progress of this node in applying the log.
@@ -38,7 +37,7 @@ pub struct Tail {
     mark: watch::Sender<AppliedMark>,
 }
 
-/// The windows of a node's partitions, which hold [`limits::TAIL_CACHE_BYTES`] together.
+/// The windows of a node's partitions, which hold [`crate::limits::TAIL_CACHE_BYTES`] together.
 #[derive(Clone, Default)]
 pub(in crate::partition) struct Tails(Arc<RwLock<BTreeMap<PartitionId, Window>>>);
 
@@ -167,7 +166,7 @@ mod tests {
                     node_id: NodeId(1),
                     index,
                 },
-                data: vec![0; limits::TAIL_CACHE_BYTES / 10].into(),
+                data: vec![0; crate::limits::TAIL_CACHE_BYTES / 10].into(),
                 record: bytes::Bytes::new(),
                 first_offset: 0,
                 accepted: 0,

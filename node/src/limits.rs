@@ -443,6 +443,8 @@ pub(crate) const PLAYER_INDEXES_BYTES_MAX: usize = 256 * MIB;
 pub(crate) const PLAYER_INDEX_UNUSED_MAX: Duration = Duration::from_mins(15);
 /// The number of full chunks that fit into that budget.
 pub(crate) const PLAYER_INDEX_CHUNKS: usize = 16;
+/// The number of chunks after which a subscriber lets the others follow, before it extends the index.
+pub(crate) const PLAYER_INDEX_LEAD_CHUNKS: usize = PLAYER_INDEX_CHUNKS / 4;
 /// The number of lists into which a chunk sorts the players' events.
 pub(crate) const PLAYER_INDEX_BUCKETS: u64 = 16_384;
 /// The most hunts in a filter that each use an index of their own. A longer list has one index.

@@ -476,7 +476,7 @@ async fn a_read_of_the_whole_history_leaves_a_full_index_alone() {
     }
 }
 
-/// The streams take turns, and the break is three times as large as the index.
+/// The streams take turns, and the break is three times as large as the index, which is full.
 #[tokio::test(start_paused = true)]
 async fn streams_share_their_scan_after_a_break_that_exceeds_the_index() {
     const STREAMS: usize = 32;
@@ -493,6 +493,7 @@ async fn streams_share_their_scan_after_a_break_that_exceeds_the_index() {
         )]]);
     }
     game.disk.replica.tail().reset(game.end());
+    game.read(&positions_of("ada"), 0).await;
 
     let mut behind = std::collections::VecDeque::new();
     for number in 0..STREAMS {
@@ -516,7 +517,7 @@ async fn streams_share_their_scan_after_a_break_that_exceeds_the_index() {
     }
     assert_eq!(delivered, positions);
     let scans = scanned_bytes / (positions * POSITION_BYTES);
-    assert!(scans <= STREAMS / 4, "{scans} scans");
+    assert!(scans <= 1, "{scans} scans");
 }
 
 #[tokio::test(start_paused = true)]

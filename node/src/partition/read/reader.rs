@@ -238,6 +238,7 @@ impl EventReader {
             }
             sink(index, &event)
         };
+        let mut chunks_passed = 0;
         while self.skip_to_concerned(end.next_index) {
             let is_scan = !self.known.covers(self.next_index);
             if budget == 0 {
@@ -247,7 +248,15 @@ impl EventReader {
                 && !planted!(PlayerIndexUnused)
                 && self.deliver_copies(end.next_index, &mut budget, &mut sink)
             {
+                chunks_passed += 1;
                 continue;
+            }
+            // Streams that resume together stay close, or the first would evict what the last need.
+            if is_scan
+                && self.subscription.is_some()
+                && chunks_passed >= limits::PLAYER_INDEX_LEAD_CHUNKS
+            {
+                return Ok(false);
             }
             // Entries read from disk count against the memory budget until they are
             // delivered.

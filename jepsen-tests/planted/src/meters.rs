@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// The entries that readers of players' events have scanned, because no index or feed covered them.
+/// Readers of custom events do not count, since the eraser's group is one until the world ends.
 pub static ENTRIES_SCANNED: Meter = Meter::new();
 /// The pages that wait for one stream's client.
 pub static PAGES_QUEUED: Meter = Meter::new();

@@ -125,6 +125,19 @@ fn replace_cluster(
     Ok((partitions, to_time_ms))
 }
 
+/// Whether each partition's last batch has a later stamp than the earlier events of all partitions.
+/// That fails if wrong clocks have put only some partitions' time ahead.
+fn are_last_batches_newest(partitions: &[Vec<CommittedEvent>]) -> bool {
+    let stamp = |event: &CommittedEvent| event.committed_at.as_ref().map(super::clients::millis);
+    let earlier = partitions.iter().filter_map(|events| {
+        let last_index = events.last()?.log_index;
+        events.iter().rfind(|event| event.log_index < last_index)
+    });
+    let newest_earlier = earlier.filter_map(stamp).max();
+    let mut lasts = partitions.iter().filter_map(|events| events.last());
+    lasts.all(|last| stamp(last) > newest_earlier)
+}
+
 struct Clients {
     recovery: Arc<Recovery>,
     limits: huntlog_machine::Limits,
@@ -152,10 +165,14 @@ impl Clients {
             recovery.append(producer, partition).await?;
         }
         let before = recovery.read(&client).await?;
-        let backup = recovery.backup(self.random.one_in(2));
+        let is_stale = self.random.one_in(2);
+        let backup = recovery.backup(is_stale);
+        // A stale copy counts as complete up to the newest stamp of any partition, as the manual says.
+        let can_tell_time = !is_stale || are_last_batches_newest(&before);
         for _ in 0..2 {
             let (reply, restored) = oneshot::channel();
-            let request = (backup.clone(), self.draw_time(&before[0]), reply);
+            let to_time_ms = self.draw_time(&before[0]).filter(|_| can_tell_time);
+            let request = (backup.clone(), to_time_ms, reply);
             self.requests
                 .send(request)
                 .map_err(|_| "the world has ended")?;

@@ -468,7 +468,7 @@ impl EventReader {
         let is_scan = !self.known.covers(index);
         measured!(
             ENTRIES_SCANNED,
-            (is_scan && !self.players.is_empty()).into()
+            (is_scan && !self.players.is_empty() && self.filter.is_of_topics()).into()
         );
         if is_scan && let Some(players) = &self.player_index {
             players.add_entry(entry);

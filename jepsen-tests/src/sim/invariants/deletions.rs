@@ -8,22 +8,9 @@ use huntlog_node::config::RetentionConfig;
 use huntlog_raft::entry_data;
 use huntlog_storage::{ClosedSegment, LogEntry, PartitionId, Storage};
 
+use super::stamped_entry::Entry;
 use super::true_stamps::TrueTimes;
 use super::{old_enough, oldest_first};
-
-/// A committed entry that has a stamp.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Entry {
-    pub(super) partition: PartitionId,
-    pub(super) index: u64,
-    pub(super) stamp_ms: u64,
-    pub(super) true_ms: u64,
-    pub(super) bytes: u64,
-    pub(super) segment: u64,
-    /// The size of the log from the start of the entry's segment on.
-    pub(super) bytes_to_end: u64,
-    pub(super) is_in_open_segment: bool,
-}
 
 #[derive(Default)]
 pub(in crate::sim) struct Deletions {

@@ -25,6 +25,7 @@ mod remembered;
 mod replicated;
 mod retained;
 mod same_state;
+mod stamped_entry;
 mod true_stamps;
 
 pub(super) use bounded::{bounded, streams_bounded};

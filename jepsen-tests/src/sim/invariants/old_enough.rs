@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::deletions::Entry;
+use super::stamped_entry::Entry;
 use super::true_stamps::STAMP_SKEW_MS;
 
 /// Returns whether a limit of `max_age_ms`, or of 0 for none, lets `entry` go at the true time `now_ms`.

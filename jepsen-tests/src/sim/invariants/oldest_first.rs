@@ -1,6 +1,6 @@
 //! I47: retention by size keeps the newest entries by true time.
 
-use super::deletions::Entry;
+use super::stamped_entry::Entry;
 
 /// The error of a stamp that one wrong clock can cause.
 const STAMP_ERROR_MS: u64 = 1_100;

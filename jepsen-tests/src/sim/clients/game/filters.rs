@@ -4,7 +4,8 @@ use huntlog_client::proto::effect::Effect;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::{CommittedEvent, EffectType, EventType, Filter};
 
-use super::twins::{PLAYERS, Twins};
+use super::PLAYERS;
+use super::twins::Twins;
 use crate::sim::random::Random;
 
 #[derive(Debug, Clone)]

@@ -10,8 +10,7 @@ use huntlog_client::{Client, event};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::twins::{PLAYERS, Twins};
-use super::{Shared, judge};
+use super::{PLAYERS, Shared, judge};
 use crate::past::Stop;
 use crate::sim::random::Random;
 
@@ -42,7 +41,7 @@ impl Revisions {
 pub(super) async fn collect(
     shared: &Shared,
     client: &Client,
-    twins: &Twins,
+    [hunt, twin]: [&str; 2],
     end: watch::Receiver<Option<u64>>,
     mut random: Random,
 ) -> Vec<List> {
@@ -51,9 +50,9 @@ pub(super) async fn collect(
         let page_size = *random.pick(&[1, 3, 7, 8]);
         // The two hunts' lists compete for the kept views.
         let listed = futures::try_join!(
-            scoreboard(client, &twins.twin, page_size),
-            players(client, &twins.twin, *random.pick(&[0, 3])),
-            scoreboard(client, &twins.hunt, 4),
+            scoreboard(client, twin, page_size),
+            players(client, twin, *random.pick(&[0, 3])),
+            scoreboard(client, hunt, 4),
         );
         match listed {
             Ok((board, (players, revision), _)) => {

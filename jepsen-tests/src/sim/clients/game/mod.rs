@@ -32,6 +32,7 @@ pub(in crate::sim) use work::WorkProbe;
 /// A timeout that outlasts most faults, so that most rounds come to their checks.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const FOLLOWERS: usize = 6;
+const PLAYERS: [&str; 8] = ["ada", "bo", "cy", "di", "ed", "flo", "gus", "hal"];
 
 pub(in crate::sim) struct Game {
     /// Whether every node can amend. An earlier release cannot.
@@ -86,7 +87,8 @@ impl Game {
                 let follower = Follower::new(selection, twins.start_offset, self.fork_random());
                 follower.run(shared, ip, node, end.clone())
             });
-        let listing = lists::collect(shared, &client, &twins, end.clone(), self.fork_random());
+        let hunts = [twins.hunt.as_str(), twins.twin.as_str()];
+        let listing = lists::collect(shared, &client, hunts, end.clone(), self.fork_random());
         let (log, followers, lists) =
             futures::try_join!(playing, try_join_all(following), listing.map(Ok))?;
 

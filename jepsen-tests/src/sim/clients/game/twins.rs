@@ -11,11 +11,10 @@ use huntlog_client::proto::what_if_request::Change;
 use huntlog_client::{CallError, Client, Producer, event, proto};
 use tokio::time::sleep;
 
-use super::{Shared, lists};
+use super::{PLAYERS, Shared, lists};
 use crate::past::Stop;
 use crate::sim::random::Random;
 
-pub(super) const PLAYERS: [&str; 8] = ["ada", "bo", "cy", "di", "ed", "flo", "gus", "hal"];
 const RIGHT: &str = "right";
 /// The answer that the amendment accepts or rejects.
 const DISPUTED: &str = "disputed";
@@ -67,15 +66,35 @@ fn definition(accepts_disputed: [bool; 2], winners: u32) -> proto::HuntDefinitio
     }
 }
 
-fn draw_play(random: &mut Random) -> proto::Event {
-    let player = random.pick(&PLAYERS);
-    let answer = random.pick(&[RIGHT, DISPUTED, DISPUTED, "wrong"]);
-    match random.below(8) {
-        0..3 => event::clue_attempted("", player, "x", answer),
-        3 => event::clue_attempted("", player, "y", answer),
-        4 => event::custom("", player, "position", vec![0; 30]),
-        _ => event::treasure_claimed("", player, "cup"),
-    }
+/// Draws a few guesses, positions and claims. Half of the players seldom give the disputed answer, so
+/// that the amendment leaves them alone.
+fn draw_play(random: &mut Random) -> Vec<proto::Event> {
+    let count = 1 + random.below(8);
+    let draw = |_| {
+        let player = random.pick(&PLAYERS);
+        let usual = if PLAYERS[..4].contains(player) {
+            DISPUTED
+        } else {
+            RIGHT
+        };
+        let answer = random.pick(&[usual, usual, usual, RIGHT, DISPUTED, "wrong"]);
+        match random.below(8) {
+            0..3 => event::clue_attempted("", player, "x", answer),
+            3 => event::clue_attempted("", player, "y", answer),
+            4 => event::custom("", player, "position", vec![0; 30]),
+            _ => event::treasure_claimed("", player, "cup"),
+        }
+    };
+    (0..count).map(draw).collect()
+}
+
+/// Adds a claim of every player, since an amendment frees a place only between two of its batches.
+fn draw_play_and_claims(random: &mut Random) -> Vec<proto::Event> {
+    let mut play = draw_play(random);
+    let mut claims = PLAYERS.map(|player| event::treasure_claimed("", player, "cup"));
+    claims.rotate_left(usize::try_from(random.below(8)).expect("small"));
+    play.extend(claims);
+    play
 }
 
 impl Twins {
@@ -119,7 +138,7 @@ impl Twins {
         amends: bool,
         mut random: Random,
     ) -> Result<(), Stop> {
-        self.play_batches(8 + random.below(8), 100, &mut random)
+        self.play_batches(8 + random.below(8), 100, draw_play, &mut random)
             .await?;
         if !amends {
             return Ok(());
@@ -127,7 +146,12 @@ impl Twins {
         {
             let amending = pin!(self.amend(client));
             let playing = self
-                .play_batches(BATCHES_DURING_AMENDMENT_MAX, 5, &mut random)
+                .play_batches(
+                    BATCHES_DURING_AMENDMENT_MAX,
+                    2,
+                    draw_play_and_claims,
+                    &mut random,
+                )
                 .boxed();
             match select(amending, playing).await {
                 Either::Left((amended, _)) => amended?,
@@ -138,7 +162,7 @@ impl Twins {
             }
         }
         // The session orders this batch after one that is still in flight.
-        self.play_batches(1, 1, &mut random).await?;
+        self.play_batches(1, 1, draw_play, &mut random).await?;
         self.compare(client).await
     }
 
@@ -146,13 +170,13 @@ impl Twins {
         &self,
         count: u64,
         pause_ms_max: u64,
+        draw: fn(&mut Random) -> Vec<proto::Event>,
         random: &mut Random,
     ) -> Result<(), Stop> {
         for _ in 0..count {
             sleep(Duration::from_millis(random.below(pause_ms_max))).await;
             let mut events = Vec::new();
-            for _ in 0..=random.below(8) {
-                let play = draw_play(random);
+            for play in draw(random) {
                 events.extend([&self.hunt, &self.twin].map(|hunt| proto::Event {
                     hunt: hunt.clone(),
                     ..play.clone()

@@ -11,8 +11,7 @@ use huntlog_client::proto::{EventType, Filter, ReadRequest};
 use huntlog_planted::meters::ENTRIES_SCANNED;
 use huntlog_planted::thresholds::{KEPT_VIEWS_MAX, PLAYER_INDEXES_BYTES_MAX};
 
-use super::twins::PLAYERS;
-use super::{Game, Phase, Program, Shared, judge, lists};
+use super::{Game, PLAYERS, Phase, Program, Shared, judge, lists};
 use crate::past::Stop;
 
 pub(in crate::sim) struct WorkProbe {

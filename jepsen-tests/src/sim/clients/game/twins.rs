@@ -77,7 +77,7 @@ fn draw_play(random: &mut Random) -> Vec<proto::Event> {
         } else {
             RIGHT
         };
-        let answer = random.pick(&[usual, usual, usual, RIGHT, DISPUTED, "wrong"]);
+        let answer = *random.pick(&[usual, usual, usual, RIGHT, DISPUTED, "wrong"]);
         match random.below(8) {
             0..3 => event::clue_attempted("", player, "x", answer),
             3 => event::clue_attempted("", player, "y", answer),

@@ -30,6 +30,9 @@ pub(crate) struct Options {
     /// In `history`: the positions that a player sends before each guess.
     #[arg(long, default_value_t = 0)]
     positions_per_guess: usize,
+    /// In `newest`: the millions of guesses in the hunt at the end.
+    #[arg(long, default_value = "2")]
+    millions: NonZeroUsize,
     /// The length of each measurement.
     #[arg(long, default_value = "3")]
     seconds: NonZeroU64,
@@ -41,6 +44,8 @@ enum Scenario {
     Streams,
     /// One player's events among those of all.
     History,
+    /// One player's guesses among the newest million, while the hunt grows.
+    Newest,
     /// A page of the scoreboard, over HTTP and gRPC.
     Scoreboard,
     /// How many streams the node holds, if every player asks for one.
@@ -69,6 +74,7 @@ pub(crate) async fn run(huntctl: &Path, options: &Options) -> Result<()> {
                 bench().await?.streams(Transport::Sse, count).await?;
             }
             Scenario::History => bench().await?.history(options.positions_per_guess).await?,
+            Scenario::Newest => bench().await?.newest(options.millions.get()).await?,
             Scenario::Scoreboard => bench().await?.scoreboard().await?,
             Scenario::Spectators => {
                 bench().await?.spectators(Transport::Grpc).await?;
@@ -227,6 +233,31 @@ impl Bench {
                 };
                 self.measure(&format!("{expected} {kind}, {which}"), span, idle, read)
                     .await?;
+            }
+        }
+        println!("{:<44}{:>9} MB", "peak memory", self.node.peak_memory_mb()?);
+        Ok(())
+    }
+
+    /// Every million is read once, so that the index fills. The first and the last are measured.
+    async fn newest(&self, millions: usize) -> Result<()> {
+        let each = 1_000_000_usize.div_ceil(self.players);
+        let mut connection = self.connect().await?;
+        for million in 1..=millions {
+            let from_offset = hunt::append(&self.producer, hunt::position(0)).await?;
+            let guesses = (0..each * self.players).map(|number| number % self.players);
+            hunt::append_all(&self.producer, guesses.map(hunt::wrong_guess)).await?;
+            let mut read = async || {
+                let query = hunt::guesses_query(rand::random_range(0..self.players));
+                let count = connection.count_events_from(&query, from_offset).await?;
+                ensure!(count == each, "{query} has {count} events, not {each}");
+                Ok(())
+            };
+            read().await?;
+            if million == 1 || million == millions {
+                let label = format!("{each} newest guesses, after {million} million");
+                let idle = self.idle_share().await?;
+                self.measure(&label, self.span, idle, read).await?;
             }
         }
         println!("{:<44}{:>9} MB", "peak memory", self.node.peak_memory_mb()?);

@@ -208,7 +208,9 @@ async fn promtool_parses_a_scrape() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let scrape = cluster.dir().join("scrape");
     let admin = cluster.nodes()[0].spec().admin_address();
-    fs::write(&scrape, get(&admin, "/metrics").await).expect("written");
+    let response = get(&admin, "/metrics").await;
+    let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+    fs::write(&scrape, body).expect("written");
     let mut check = tokio::process::Command::new(program("promtool"));
     check
         .args(["check", "metrics"])

@@ -242,11 +242,11 @@ impl Bench {
     /// Every million is read once, so that the index fills. The first and the last are measured.
     async fn newest(&self, millions: usize) -> Result<()> {
         let each = 1_000_000_usize.div_ceil(self.players);
-        let mut connection = self.connect().await?;
         for million in 1..=millions {
             let from_offset = hunt::append(&self.producer, hunt::position(0)).await?;
             let guesses = (0..each * self.players).map(|number| number % self.players);
             hunt::append_all(&self.producer, guesses.map(hunt::wrong_guess)).await?;
+            let mut connection = self.connect().await?;
             let mut read = async || {
                 let query = hunt::guesses_query(rand::random_range(0..self.players));
                 let count = connection.count_events_from(&query, from_offset).await?;

@@ -864,6 +864,8 @@ pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
 // An amendment's batch takes its events from those that a what-if lists.
 const _: () = assert!(AMENDMENT_BATCH_EVENTS <= AMENDMENT_EVENTS_MAX);
+// The list holds at least one event, even the largest definition, so every batch makes progress.
+const _: () = assert!(DEFINITION_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= WHAT_IF_EVENTS_BYTES_MAX);
 // A what-if's events fit into a batch, and its response into a message. A listed outcome has two ids
 // and the beginning of an answer. The matrix has at most 28 by 28 outcomes of each kind of event.
 const _: () = {

@@ -48,8 +48,10 @@ pub(super) struct KeyQueue {
     /// Events below this offset are delivered one by one, because they failed together.
     pub(super) alone_to: u64,
     pub(super) in_flight: Option<InFlightDelivery>,
-    /// The failure of the event at this offset, until it is in the log.
+    /// The failure of the event at this offset, until it is confirmed.
     pub(super) failure: Option<(u64, Failure)>,
+    /// The offset and the attempt of a failure that is in the log, but not yet confirmed.
+    pub(super) written_failure: Option<(u64, u32)>,
     /// The offset and the attempts of the last failure in the log, and its retry time by the clock.
     pub(super) retry: ((u64, u32), u64),
     /// The number of times in a row that the key's handler was unavailable.

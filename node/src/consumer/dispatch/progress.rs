@@ -66,8 +66,11 @@ impl Dispatcher {
             let attempts = listed
                 .filter(|it| it.next_offset == next_offset)
                 .map_or(0, |it| it.attempts);
-            let failure = queue.failure.as_ref().map(|(_, failure)| failure);
-            let failure = failure
+            let failure = queue
+                .failure
+                .as_ref()
+                .filter(|(offset, it)| queue.written_failure != Some((*offset, it.attempt)))
+                .map(|(_, failure)| failure)
                 .filter(|it| [attempts.saturating_add(1), Failure::UNCOUNTED].contains(&it.attempt))
                 .cloned();
             let differs = match listed {
@@ -228,6 +231,14 @@ impl Dispatcher {
     /// everything that it reported.
     pub(in crate::consumer) fn end_commit(&mut self, commit: ProgressCommit, is_applied: bool) {
         let Some(workers) = commit.workers.filter(|_| is_applied) else {
+            // The state does not show an uncounted failure, so its queue has to remember it.
+            for written in commit.settle.keys.iter().filter(|_| is_applied) {
+                if let Some(failure) = &written.failure
+                    && let Some(queue) = self.queues.get_mut(&written.key)
+                {
+                    queue.written_failure = Some((written.next_offset, failure.attempt));
+                }
+            }
             // Rescheduling drops what the state has now, so the next commit has room for the rest.
             for (key, _) in &commit.queues {
                 self.mark_dirty(key);
@@ -284,6 +295,7 @@ impl Dispatcher {
         queue
             .failure
             .take_if(|(offset, failure)| Some((*offset, failure.attempt)) == reported);
+        queue.written_failure = None;
         if reported.is_some() {
             // A wait without a further attempt cannot be told from the one before.
             queue.retry = Default::default();

@@ -386,6 +386,25 @@ fn failures_that_overflow_one_report_are_all_written() {
 }
 
 #[test]
+fn unavailable_keys_that_overflow_one_report_are_confirmed_and_tried_again() {
+    use Step::{Deliver, ProgressCommit, Read, Wait};
+    let mut world = World::new(&Vec::from_iter(STUCK + 1..9_000), 1, usize::MAX);
+    world.steps(&[vec![ProgressCommit], vec![Read; 1_200]].concat().repeat(3));
+    while world.unconfirmed.len() <= crate::limits::PROGRESS_KEYS_MAX {
+        world.steps(&[Wait, Deliver]);
+        for _ in 0..3 {
+            let (delay_ms, reason) = (Some(1), String::new());
+            world.settle(0, Outcome::Unavailable { delay_ms, reason });
+        }
+    }
+    world.steps(&[ProgressCommit, ProgressCommit, Wait, Deliver]);
+    assert_eq!((world.unconfirmed.len(), world.in_flight.len()), (0, 3));
+    let state = state_of(&world.machine);
+    let waiting = state.keys(None).filter(|(_, key)| key.reason.is_some());
+    assert_eq!(waiting.count() as u64, world.confirmed);
+}
+
+#[test]
 fn a_retry_comes_in_time_although_the_clock_is_an_hour_behind_the_log() {
     use Step::{Deliver, End, ProgressCommit, Read, Wait};
     let mut world = World::new(&[POISON], 1, usize::MAX);

@@ -3,6 +3,7 @@
 //! One commit is in flight at a time, and later changes merge into the next. A delivery that starts
 //! and ends between two commits is never written: only the floor moves.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use huntlog_machine::LEVEL_GROUP_CONTROLS;
@@ -108,6 +109,8 @@ impl Dispatcher {
         crossed!(PROGRESS_KEYS_MAX if !is_whole);
         if settle.keys.len() > threshold!(PROGRESS_KEYS_MAX) {
             // Refused commits have left too many keys. The floor waits until all are listed.
+            // A key at the old floor would not be listed, so the others go first.
+            settle.keys.sort_by_key(|it| Reverse(it.next_offset));
             settle.keys.truncate(threshold!(PROGRESS_KEYS_MAX));
             settle.floor = self.state.floor;
         }
@@ -274,12 +277,12 @@ impl Dispatcher {
         }
         self.earliest
             .take_if(|earliest| Some(*earliest) == commit.settle.earliest);
-        if !commit.settle.replayed.is_empty() {
-            commit
-                .settle
-                .replayed
-                .iter()
-                .for_each(|replayed| _ = self.replays.remove(&replayed.offset));
+        for replayed in &commit.settle.replayed {
+            self.replays.remove(&replayed.offset);
+        }
+        // A failure can have held a key, whose replays would keep their places for ever.
+        let is_held = |key: &Key| self.state.key(key).is_some_and(|listed| listed.held);
+        if !commit.settle.replayed.is_empty() || self.replays.values().any(|it| is_held(&it.key)) {
             self.admit_replays();
         }
         for (key, failure) in commit.queues {

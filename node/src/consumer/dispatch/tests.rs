@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use huntlog_machine::groups::{ConsumerGroup, GroupChange, GroupCommand, Key, Policy};
+use huntlog_machine::groups::{
+    ConsumerGroup, Control, GroupChange, GroupCommand, Key, OnExhausted, Policy, Selection,
+};
 use huntlog_machine::{
     Batch, Clue, EncodedCommand, EntryBuilder, Event, EventKind, HuntDefinition, LATEST_LEVEL,
     Limits, LogId, Machine, answer_hash, encode_batch, encode_group_command, encode_open_session,
@@ -274,7 +276,8 @@ impl World {
         for _ in self.confirmed..page.confirmed {
             let (receipt, outcome) = self.unconfirmed.remove(0);
             let is_logged = state_of(&self.machine).next_offset(&receipt.key) > receipt.last_offset;
-            assert_eq!(is_logged, outcome == Outcome::Done, "I17");
+            let is_passed = matches!(outcome, Outcome::Done | Outcome::Failed { park: true, .. });
+            assert_eq!(is_logged, is_passed, "I17");
             self.confirmed += 1;
         }
         for delivery in page.deliveries {
@@ -402,6 +405,36 @@ fn unavailable_keys_that_overflow_one_report_are_confirmed_and_tried_again() {
     let state = state_of(&world.machine);
     let waiting = state.keys(None).filter(|(_, key)| key.reason.is_some());
     assert_eq!(waiting.count() as u64, world.confirmed);
+}
+
+#[test]
+fn replays_of_a_key_that_becomes_held_make_room_for_other_replays() {
+    use Step::{Deliver, End, ProgressCommit, Read};
+    let replays_max = crate::limits::GROUP_REPLAYS_MAX;
+    let keys = [vec![2; replays_max + 1], vec![3]].concat();
+    let mut world = World::new(&keys, 1, usize::MAX);
+    world.parks = true;
+    world.steps(&[vec![ProgressCommit], vec![Read; 10], vec![Deliver, End(1)]].concat());
+    world.steps(&[End(0), ProgressCommit, Read, Deliver].repeat(replays_max));
+    assert_eq!(state_of(&world.machine).parked_count(), replays_max + 1);
+
+    let policy = Policy {
+        max_deliveries: 1,
+        on_exhausted: OnExhausted::HoldKey,
+        ..Policy::clone(&state_of(&world.machine).policy)
+    };
+    apply(&mut world.machine, 1, &change(GroupChange::Update(policy)));
+    let control = Control::Replay(Selection::default());
+    let replay = change(GroupChange::Control {
+        request: 0,
+        control,
+    });
+    apply(&mut world.machine, 1, &replay);
+    (world.parks, world.fails) = (false, true);
+    world.steps(&[End(0), ProgressCommit, Read, Deliver]);
+    assert!(state_of(&world.machine).key(&key(2)).expect("listed").held);
+    let in_flight = world.in_flight.iter().map(|it| (it.key.clone(), it.replay));
+    assert_eq!(in_flight.collect::<Vec<_>>(), [(key(3), true)]);
 }
 
 #[test]

@@ -65,14 +65,19 @@ impl Watchdog {
         command.stdout(Stdio::null()).stderr(Stdio::null());
         inherit_only_stdio(&mut command)?;
         let mut watchdog = Command::from(command).spawn()?;
+        let socket = Arc::new(near);
+        let open = Arc::downgrade(&socket);
         tokio::spawn(async move {
             let _ = watchdog.wait().await;
-            output::warn(&[
-                "the watchdog process has exited, so commands would keep running if this worker were killed".to_owned(),
-            ]);
+            // A worker that stops closes the socket, and thereby ends the watchdog itself.
+            if open.strong_count() > 0 {
+                output::warn(&[
+                    "the watchdog process has exited, so commands would keep running if this worker were killed".to_owned(),
+                ]);
+            }
         });
         Ok(Self {
-            socket: Arc::new(near),
+            socket,
             numbers: AtomicU32::new(0),
         })
     }

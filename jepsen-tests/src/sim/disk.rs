@@ -59,8 +59,6 @@ struct State {
     deletions: Deletions,
     /// The true time since which the disk has been working without a break; `None` while it is idle.
     busy_since_ms: Option<u64>,
-    /// The newest entry whose stamp was looked at, by partition.
-    stamps_searched: BTreeMap<PartitionId, LogId>,
     /// The entries that this node has appended as a leader, since they were last taken.
     new_entries: Vec<NewEntry>,
 }
@@ -76,17 +74,19 @@ fn membership_in(entry: &LogEntry) -> Option<Membership> {
     Membership::decode(entry.payload.strip_prefix(&[MEMBERSHIP_TAG])?).ok()
 }
 
-/// Returns the cached entries of `log` after the one in `searched`, newest first, and moves that on.
+/// Returns the entries of `log` after the one in `searched`, newest first, and moves that on.
 fn appended_since(
     log: &PartitionLog,
     searched: &mut BTreeMap<PartitionId, LogId>,
 ) -> impl Iterator<Item = LogEntry> {
     let last = log.last();
     let before = last.and_then(|last| searched.insert(log.id(), last));
-    let cached = |index| log.read_cached(index..index + 1)?.pop();
     let indexes = 0..last.map_or(0, |last| last.index + 1);
-    let entries = indexes.rev().map_while(cached);
-    entries.take_while(move |entry| Some(entry.id) > before)
+    // A snapshot writes all that is queued, so a small cache can have dropped even the newest entry.
+    indexes
+        .rev()
+        .take_while(move |index| log.id_at(*index) > before)
+        .map_while(|index| log.read(index..index + 1, usize::MAX).ok()?.pop())
 }
 
 impl State {
@@ -105,26 +105,6 @@ impl State {
                 })
             });
             self.memberships.extend(found);
-        }
-    }
-
-    /// Records the entries that `node` has appended as a leader since the last call.
-    fn note_stamps(&mut self, storage: &Storage, node: NodeId) {
-        let now_ms = true_time_ms();
-        // A stamped entry can have waited for Raft, while Raft waited for the disk.
-        let earliest_ms = self.busy_since_ms.unwrap_or(now_ms);
-        for partition in storage.partitions() {
-            let log = storage.partition(partition);
-            let own = appended_since(&log, &mut self.stamps_searched)
-                .filter(|entry| entry.id.node_id == node);
-            self.new_entries.extend(own.filter_map(|entry| {
-                Some(NewEntry {
-                    partition,
-                    index: entry.id.index,
-                    stamp_ms: stamp_of(&entry)?,
-                    stamped_ms: earliest_ms..=now_ms,
-                })
-            }));
         }
     }
 
@@ -265,7 +245,6 @@ impl Disk {
                 memberships: Vec::new(),
                 deletions: Deletions::default(),
                 busy_since_ms: None,
-                stamps_searched: BTreeMap::new(),
                 new_entries: Vec::new(),
             })),
         }
@@ -461,15 +440,9 @@ impl Disk {
             counts.torn_tails += u64::from(report.cut.is_some());
             counts.frames_rewritten += report.frames_rewritten as u64;
         }
-        {
-            let mut state = self.state.lock();
-            let last_of = |id| Some((id, storage.partition(id).last()?));
-            let partitions = storage.partitions().into_iter();
-            state.stamps_searched = partitions.filter_map(last_of).collect();
-            (state.is_awaited, state.busy_since_ms) = (false, None);
-        }
+        self.state.lock().is_awaited = false;
         self.resize(&storage);
-        tokio::spawn(drive(storage.clone(), self.clone(), node, work));
+        tokio::spawn(drive(storage.clone(), self.clone(), work));
         tokio::spawn(watch_stamps(storage.clone(), self.clone(), node, appended));
         Ok((storage, report))
     }
@@ -486,7 +459,7 @@ fn offline_options() -> Options {
 
 /// Runs the storage's work step by step. If work is queued, it sleeps before the step to
 /// simulate disk latency.
-async fn drive(storage: Storage, disk: Disk, node: NodeId, work: Arc<Notify>) {
+async fn drive(storage: Storage, disk: Disk, work: Arc<Notify>) {
     let state = &disk.state;
     loop {
         let idle_from_ms = true_time_ms();
@@ -512,8 +485,6 @@ async fn drive(storage: Storage, disk: Disk, node: NodeId, work: Arc<Notify>) {
             }
             state.lock().note_segments(&storage);
             state.lock().note_memberships(&storage);
-            // The step can drop an entry from a small cache before `watch_stamps` has seen it.
-            state.lock().note_stamps(&storage, node);
             let has_worked = storage.step();
             disk.resize(&storage);
             if !has_worked {
@@ -525,9 +496,30 @@ async fn drive(storage: Storage, disk: Disk, node: NodeId, work: Arc<Notify>) {
 
 /// Records the entries that `node` appends as a leader, at once even if its disk is slow.
 async fn watch_stamps(storage: Storage, disk: Disk, node: NodeId, appended: Arc<Notify>) {
+    let last_of = |id| Some((id, storage.partition(id).last()?));
+    let mut searched = storage
+        .partitions()
+        .into_iter()
+        .filter_map(last_of)
+        .collect();
+    disk.state.lock().busy_since_ms = None;
     loop {
         appended.notified().await;
-        disk.state.lock().note_stamps(&storage, node);
+        let (mut state, now_ms) = (disk.state.lock(), true_time_ms());
+        // A stamped entry can have waited for Raft, while Raft waited for the disk.
+        let earliest_ms = state.busy_since_ms.unwrap_or(now_ms);
+        for partition in storage.partitions() {
+            let log = storage.partition(partition);
+            let own = appended_since(&log, &mut searched).filter(|entry| entry.id.node_id == node);
+            state.new_entries.extend(own.filter_map(|entry| {
+                Some(NewEntry {
+                    partition,
+                    index: entry.id.index,
+                    stamp_ms: stamp_of(&entry)?,
+                    stamped_ms: earliest_ms..=now_ms,
+                })
+            }));
+        }
     }
 }
 

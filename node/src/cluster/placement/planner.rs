@@ -409,6 +409,11 @@ impl Choice<'_> {
         };
         let obstacle = |from: &NodeId| survey.history_obstacle(partition, to, *from);
         let by_history = match from {
+            // If a voter stays after all, the target of its move takes the place of `from` instead.
+            Some(from) if self.holders.contains(&from) && holds => obstacle(&from).or_else(|| {
+                let mut targets = self.hosts.difference(&self.holders);
+                targets.find_map(|target| survey.history_obstacle(partition, *target, from))
+            }),
             Some(from) if self.holders.contains(&from) => obstacle(&from),
             Some(_) => (&self.holders - &self.hosts).iter().find_map(obstacle),
             None if holds => None,

@@ -71,7 +71,9 @@ impl Model {
 
     fn plan(&mut self) -> Vec<Decision> {
         let decisions = self.0.plan();
-        assert_eq!(self.0.plan(), [], "the decisions do not cease");
+        let mut further = self.0.plan();
+        further.truncate(8);
+        assert_eq!(further, [], "the decisions do not cease");
         decisions
     }
 
@@ -220,6 +222,17 @@ fn a_dead_voter_is_replaced_while_a_move_waits_for_it() {
     model.set(4, Standing::Dead);
     assert_eq!(model.settle(), [Reason::Retarget]);
     assert_eq!(model.counts(), [0, 1, 1, 0, 1]);
+}
+
+#[test]
+fn a_move_is_not_turned_to_a_dead_voter_whose_retention_its_target_lacks() {
+    let mut model = Model::new(&[""; 4], Layout::new(1));
+    model.retain(2, 0, GIB);
+    model.retain(4, 0, GIB);
+    model.row(2).leaving = true;
+    model.set(3, Standing::Dead);
+    model.plan();
+    assert_eq!(model.hosts(0), [1, 3, 4]);
 }
 
 #[test]
@@ -547,5 +560,44 @@ proptest! {
         for (one, other) in rows.values().flat_map(|one| rows.values().map(move |other| (one, other))) {
             prop_assert!(one.zone != other.zone || one.partitions.len() <= other.partitions.len() + 1);
         }
+    }
+}
+
+/// Returns the state of a node: its standing, whether it is leaving, its retention in GiB, and the
+/// start of its history.
+fn any_node() -> impl Strategy<Value = (Standing, bool, u64, u64)> {
+    use Standing::{Dead, Drained, Full, Missing, Ready, Silent, Stalled, Starting};
+    let troubled = vec![
+        Starting, Drained, Full, Silent, Stalled, Missing, Dead, Dead,
+    ];
+    let standing = prop_oneof![2 => Just(Ready), 1 => prop::sample::select(troubled)];
+    (standing, prop::bool::weighted(0.25), 0..3_u64, 0..2_u64)
+}
+
+proptest! {
+    /// I28: a planner that undoes its own decisions would never let a move finish.
+    #[test]
+    fn decisions_cease_whatever_goes_wrong_during_a_move(
+        nodes in prop::collection::vec(any_node(), 6),
+        zones in prop::collection::vec(prop::sample::select(&["", "", "a", "b"][..]), 6),
+        is_moving: bool,
+        is_promoted: bool,
+    ) {
+        let mut model = Model::new(&zones, Layout::new(2));
+        if is_moving {
+            model.row(4).partitions = std::mem::take(&mut model.row(1).partitions);
+        }
+        if is_moving && is_promoted {
+            for voters in model.0.voters.values_mut() {
+                voters.insert(NodeId(4));
+            }
+        }
+        for (id, (standing, is_leaving, gibibytes, offset)) in (1..).zip(nodes) {
+            model.set(id, standing);
+            model.row(id).leaving = is_leaving;
+            model.retain(id, 0, gibibytes * GIB);
+            model.history(id, 1).stored_offset = Some(offset);
+        }
+        model.settle();
     }
 }

@@ -22,7 +22,8 @@ use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
-    consistency_from_proto, find_hunt, listed_outcomes, timestamp_of_ms, what_if_to_proto,
+    consistency_from_proto, find_hunt, listed_outcomes, timestamp_of_ms, timestamp_to_proto,
+    what_if_to_proto,
 };
 
 pub(super) type Queried<T> = Result<T, QueryError>;
@@ -175,7 +176,9 @@ pub(super) fn compare(
         let mut comparison = match kept.take() {
             Some(comparison) => comparison,
             None => match past.begin_comparison(end, fold.hunt(), &asked) {
-                Err(PastError::NotKept { .. }) if is_made_already(request, &asked, fold.hunt()) => {
+                Err(PastError::NotKept { .. })
+                    if repeats_later_end(request, fold.hunt(), end.time_ms) =>
+                {
                     let response = v1::WhatIfResponse {
                         as_of: Some(as_of_fold(present, past, &fold, point, moment)),
                         state_revision: fold.hunt().state_revision(),
@@ -204,16 +207,21 @@ pub(super) fn compare(
 
 const UNCHECKED_CAVEAT: &str = "the hunt has this definition already; its standings were not checked, since this node no longer has its history";
 
-/// Returns whether a request asks for a change that the hunt has. One that asks for no change wants
-/// the standings checked.
-fn is_made_already(request: &v1::WhatIfRequest, asked: &past::Question, hunt: &Hunt) -> bool {
-    let no_change = v1::what_if_request::Change::Changes(v1::Changes::default());
-    request
-        .change
-        .as_ref()
-        .is_some_and(|change| *change != no_change)
-        && asked.named.is_empty()
-        && hunt.definition().differences(&asked.definition).is_empty()
+/// Returns whether a request asks only for an end that the hunt has, and that is still ahead. Other
+/// changes can precede their corrections, so only a replay can tell that they are complete.
+fn repeats_later_end(request: &v1::WhatIfRequest, hunt: &Hunt, time_ms: u64) -> bool {
+    let Some(end) = hunt
+        .definition()
+        .ends_at
+        .filter(|end| end.due_ms() > time_ms)
+    else {
+        return false;
+    };
+    let same_end = v1::Changes {
+        ends_at: Some(timestamp_to_proto(end)),
+        ..Default::default()
+    };
+    request.change == Some(v1::what_if_request::Change::Changes(same_end))
 }
 
 pub(super) fn question_of(

@@ -59,7 +59,7 @@ pub(crate) use placement::{
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
 pub use session::{check_keyed, open_session_command, open_session_response, session_id};
-pub(crate) use time::duration_to_proto;
+pub(crate) use time::{duration_to_proto, timestamp_to_proto};
 pub use time::{time_to_accept, timestamp_of_ms};
 pub use views::{
     clue_stats_to_proto, frozen_hunt_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto,

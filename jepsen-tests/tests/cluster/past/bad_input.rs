@@ -135,6 +135,20 @@ async fn after_retention_the_earliest_moment_is_a_snapshot() {
     assert_eq!(repeated.done_saying("were not checked")["appended"], 0);
     let repair = run(&played.cluster, "hunt amend h --yes").await;
     repair.refused("since the hunt's creation");
+
+    // A whole definition comes before its corrections, so its amendment may be unfinished.
+    let mut present = definition();
+    present.ends_at = Some("2126-01-01T00:00:00Z".parse().expect("a time"));
+    let repeated = proto::AmendRequest {
+        what_if: Some(proto::WhatIfRequest {
+            hunt: "h".to_owned(),
+            change: Some(proto::what_if_request::Change::Definition(present)),
+            ..Default::default()
+        }),
+        session: "repeats".to_owned(),
+        ..Default::default()
+    };
+    refusal(client.amend(repeated, |_| {}).await, "OUT_OF_RANGE");
 }
 
 /// Makes a hunt with more state than a fold may have, and asks for its past.

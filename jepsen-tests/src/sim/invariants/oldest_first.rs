@@ -44,7 +44,11 @@ pub(super) fn caught_up(
         return Ok(());
     };
     let spare_bytes = first.bytes_to_end - needed.bytes_to_end;
-    if spare_bytes <= max_bytes / 10 + 2 * segment_bytes {
+    let tolerance = max_bytes / 10 + 2 * segment_bytes;
+    // The spare bytes include all of the segment in which the limit falls, and so can exceed the
+    // tolerance although the log does not. `bytes_to_end` counts the open segment as full.
+    let is_log_tolerated = first.bytes_to_end <= max_bytes + tolerance + segment_bytes;
+    if spare_bytes <= tolerance || is_log_tolerated {
         return Ok(());
     }
     Err(format!(
@@ -79,7 +83,7 @@ mod tests {
             stamp_ms,
             true_ms,
             bytes: 400,
-            segment: 2_000 - bytes_to_end,
+            segment: 3_000 - bytes_to_end,
             bytes_to_end,
             ..Entry::default()
         }
@@ -103,10 +107,18 @@ mod tests {
 
     #[test]
     fn older_segments_must_follow_a_deleted_entry() {
-        for (bytes_to_end, is_valid) in [(1_300, true), (1_301, false)] {
+        for (bytes_to_end, is_valid) in [(1_400, true), (1_401, false)] {
             let entries = [
                 entry(10_000, 10_000, bytes_to_end),
                 entry(10_000, 10_000, 1_000),
+            ];
+            assert_eq!(caught_up(&entries, 50_000, (1_000, 100)).is_ok(), is_valid);
+        }
+        // A young entry keeps the log above its limit. Only the bytes before it count.
+        for (bytes_to_end, is_valid) in [(2_300, true), (2_301, false)] {
+            let entries = [
+                entry(10_000, 10_000, bytes_to_end),
+                entry(50_000, 50_000, 2_000),
             ];
             assert_eq!(caught_up(&entries, 50_000, (1_000, 100)).is_ok(), is_valid);
         }

@@ -89,6 +89,7 @@ fn peers_of(partition: &Partition, raft_group: &Members) -> Peers {
         responding,
         caught_up: caught_up.copied().collect(),
         present,
+        irreplaceable: BTreeSet::new(),
     }
 }
 
@@ -124,16 +125,41 @@ impl ClusterState {
                 cluster = confirmed;
             }
         }
-        let (goal, peers) = (
+        let (goal, mut peers) = (
             Goal::of(id, raft_group, &cluster),
             peers_of(partition, raft_group),
         );
-        let Some(change) = goal
+        let Some(mut change) = goal
             .next_change(&peers)
             .filter(|it| Some(it) == due.as_ref())
         else {
             return Ok(Step::Waiting);
         };
+        // The planner has checked the history by older reports, and before the copy (I34).
+        if cluster.is_placed() {
+            let survey = self.survey(&cluster).for_leader(id, &raft_group.voters);
+            let outgoing = raft_group.voters.difference(&goal.voters).copied();
+            peers.irreplaceable = outgoing
+                .filter(|voter| survey.demotion_obstacle(id, *voter).is_some())
+                .collect();
+            let Some(possible) = goal.next_change(&peers) else {
+                return Ok(Step::Refused);
+            };
+            change = possible;
+            let source = survey.source(id, peers.own);
+            let is_safe = match change {
+                MembersChange::Add(..) if source != peers.own => {
+                    return hand_to(partition, &(&[source].into() & &peers.caught_up)).await;
+                }
+                MembersChange::Promote(node) => {
+                    reporting.contains(&node) && survey.promotion_obstacle(id, node).is_none()
+                }
+                _ => true,
+            };
+            if !is_safe {
+                return Ok(Step::Refused);
+            }
+        }
         let (step, node) = match change {
             MembersChange::Add(node, _) => ("add a learner", node),
             MembersChange::Promote(node) => ("promote", node),
@@ -141,24 +167,6 @@ impl ClusterState {
             MembersChange::Remove { id, .. } => ("drop", id),
             MembersChange::Update(_) => unreachable!("no step updates entries"),
         };
-        // The planner has checked the history by older reports, and before the copy (I34).
-        if cluster.is_placed() {
-            let survey = self.survey(&cluster).for_leader(id, &raft_group.voters);
-            let source = survey.source(id, peers.own);
-            let is_safe = match change {
-                MembersChange::Add(..) if source != peers.own => {
-                    return hand_to(partition, &(&[source].into() & &peers.caught_up)).await;
-                }
-                MembersChange::Promote(_) => {
-                    reporting.contains(&node) && survey.promotion_obstacle(id, node).is_none()
-                }
-                MembersChange::Demote(_) => survey.demotion_obstacle(id, node).is_none(),
-                _ => true,
-            };
-            if !is_safe {
-                return Ok(Step::Refused);
-            }
-        }
         // The next leader takes this node out.
         if node == peers.own {
             return hand_to(partition, &(&goal.voters & &peers.present)).await;

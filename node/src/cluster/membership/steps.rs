@@ -21,6 +21,8 @@ pub(super) struct Peers {
     pub present: BTreeSet<NodeId>,
     /// Those of them that lack few entries.
     pub caught_up: BTreeSet<NodeId>,
+    /// The voters whose history none of the staying voters has.
+    pub irreplaceable: BTreeSet<NodeId>,
 }
 
 /// A Raft group, and the members that it should have.
@@ -100,6 +102,7 @@ impl<'a> Goal<'a> {
         let all_stay = !is_placed || (voters & &self.voters).is_subset(&peers.present);
         let leaving = voters.difference(&self.voters).copied();
         let leaving = leaving
+            .filter(|id| !peers.irreplaceable.contains(id))
             .filter(|id| has_spare && (all_stay || !peers.present.contains(id)) && can_toggle(id))
             .min_by_key(|id| (peers.present.contains(id), *id == peers.own));
         leaving

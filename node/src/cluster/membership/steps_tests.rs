@@ -37,16 +37,24 @@ fn placed(hosts: &[u64]) -> Members {
     cluster
 }
 
-/// Returns the step of node 2. Of the nodes that respond, the `lagging` ones have not caught up.
-fn step(cluster: &Members, raft_group: &Members, responding: &[u64], lagging: &[u64]) -> String {
+/// Returns the view of node 2. Of the nodes that respond, the `lagging` ones have not caught up.
+fn peers(responding: &[u64], lagging: &[u64]) -> Peers {
     let present = &set(responding) - &set(lagging);
-    let peers = Peers {
+    Peers {
         own: NodeId(2),
         responding: set(responding),
         caught_up: present.clone(),
         present,
-    };
-    match Goal::of(ID, raft_group, cluster).next_change(&peers) {
+        irreplaceable: BTreeSet::new(),
+    }
+}
+
+fn step(cluster: &Members, raft_group: &Members, responding: &[u64], lagging: &[u64]) -> String {
+    describe(Goal::of(ID, raft_group, cluster).next_change(&peers(responding, lagging)))
+}
+
+fn describe(change: Option<MembersChange>) -> String {
+    match change {
         Some(MembersChange::Add(id, _)) => format!("add {id}"),
         Some(MembersChange::Promote(id)) => format!("promote {id}"),
         Some(MembersChange::Demote(id)) => format!("demote {id}"),
@@ -76,6 +84,22 @@ fn a_move_keeps_a_responding_voter_while_a_staying_one_is_silent() {
     let (cluster, raft_group) = (placed(&[2, 3, 4]), members(ALL, &[], &[]));
     assert_eq!(step(&cluster, &raft_group, &[1, 2, 4], &[]), "wait");
     assert_eq!(step(&cluster, &raft_group, &[2, 3, 4], &[]), "demote 1");
+}
+
+#[test]
+fn a_voter_that_must_keep_its_history_holds_up_no_other_step() {
+    let cluster = placed(&[3, 4]);
+    let step = |voters, learners, irreplaceable| {
+        let peers = Peers {
+            irreplaceable: set(irreplaceable),
+            ..peers(ALL, &[])
+        };
+        describe(Goal::of(ID, &members(voters, learners, &[]), &cluster).next_change(&peers))
+    };
+    assert_eq!(step(&[1, 2, 3], &[4], &[]), "demote 1");
+    assert_eq!(step(&[1, 2, 3], &[4], &[1]), "demote 2");
+    assert_eq!(step(&[1, 2, 3], &[4], &[1, 2]), "promote 4");
+    assert_eq!(step(&[1, 3, 4], &[], &[1]), "wait");
 }
 
 #[test]

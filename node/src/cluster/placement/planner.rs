@@ -248,6 +248,9 @@ impl Choice<'_> {
         if let Some(target) = targets.iter().find(must_stop) {
             return Some(Outcome::Change(Some(*target), back));
         }
+        if let Some(voter) = self.irreplaceable_outgoing() {
+            return Some(Outcome::Change(None, Some(voter)));
+        }
         let has_failed = |id: &&NodeId| match self.standing(**id) {
             // The old voter stays until all others respond, so a move can also fail after the copy.
             Standing::Missing => back.is_some() && targets.is_empty(),
@@ -457,6 +460,17 @@ impl Choice<'_> {
     fn best_outgoing(&self) -> Option<NodeId> {
         let outgoing = self.holders.difference(&self.hosts).copied();
         outgoing.min_by_key(|id| self.standing(*id))
+    }
+
+    /// Returns a voter that is to go, although no host has its history. That happens if the host that
+    /// had the history is replaced first. The voter has to become a host again, or nothing would move it.
+    fn irreplaceable_outgoing(&self) -> Option<NodeId> {
+        let is_known = |id: &NodeId| self.holders.contains(id) && self.survey.nodes[id].responds;
+        if !self.hosts.iter().all(is_known) {
+            return None;
+        }
+        let mut outgoing = self.holders.difference(&self.hosts).copied();
+        outgoing.find(|id| (self.survey.demotion_obstacle(self.partition, *id)).is_some())
     }
 
     fn can_stay(&self, node: NodeId) -> bool {

@@ -77,6 +77,17 @@ impl Model {
         decisions
     }
 
+    /// Returns why an old voter of `partition` cannot go, although it waits for no other node.
+    fn stuck_voter(&self, partition: PartitionId) -> Option<String> {
+        let (hosts, voters) = (self.0.table.hosts(partition), self.0.voters_of(partition));
+        let is_ready = |id: &NodeId| voters.contains(id) && self.0.nodes[id].responds;
+        if !self.0.has_quorum(partition) || !hosts.iter().all(is_ready) {
+            return None;
+        }
+        let mut outgoing = voters.difference(&hosts);
+        outgoing.find_map(|id| self.0.demotion_obstacle(partition, *id))
+    }
+
     /// Plans and moves until nothing is left, and returns the reasons.
     fn settle(&mut self) -> Vec<Reason> {
         let mut reasons = Vec::new();
@@ -233,6 +244,25 @@ fn a_move_is_not_turned_to_a_dead_voter_whose_retention_its_target_lacks() {
     model.set(3, Standing::Dead);
     model.plan();
     assert_eq!(model.hosts(0), [1, 3, 4]);
+}
+
+#[test]
+fn an_old_voter_moves_again_if_its_successor_is_replaced_by_a_shorter_retention() {
+    let mut model = Model::new(&[""; 6], Layout::new(1));
+    for id in [2, 3, 4] {
+        model.retain(id, 0, GIB);
+    }
+    // Node 5 has taken the place of node 1, and node 4 that of node 3. Both old nodes still vote.
+    model.row(1).leaving = true;
+    model.row(5).partitions = std::mem::take(&mut model.row(1).partitions);
+    model.row(4).partitions = std::mem::take(&mut model.row(3).partitions);
+    let voters = (1..=5).map(NodeId).collect();
+    model.0.voters.insert(PartitionId(0), voters);
+    model.set(5, Standing::Silent);
+    assert_eq!(model.plan(), []);
+    model.set(5, Standing::Dead);
+    model.plan();
+    assert!(model.hosts(0).contains(&6), "{:?}", model.hosts(0));
 }
 
 #[test]
@@ -575,28 +605,31 @@ fn any_node() -> impl Strategy<Value = (Standing, bool, u64, u64)> {
 }
 
 proptest! {
-    /// I28: a planner that undoes its own decisions would never let a move finish.
+    /// I28: a move would never finish if the planner undid its own decisions, or forgot an old voter
+    /// that has to stay.
     #[test]
     fn decisions_cease_whatever_goes_wrong_during_a_move(
         nodes in prop::collection::vec(any_node(), 6),
         zones in prop::collection::vec(prop::sample::select(&["", "", "a", "b"][..]), 6),
-        is_moving: bool,
-        is_promoted: bool,
+        moves in 0..=2_u64,
+        promotions in 0..=2_u64,
     ) {
         let mut model = Model::new(&zones, Layout::new(2));
-        if is_moving {
-            model.row(4).partitions = std::mem::take(&mut model.row(1).partitions);
+        for id in 1..=moves {
+            model.row(id + 3).partitions = std::mem::take(&mut model.row(id).partitions);
         }
-        if is_moving && is_promoted {
-            for voters in model.0.voters.values_mut() {
-                voters.insert(NodeId(4));
-            }
+        for voters in model.0.voters.values_mut() {
+            voters.extend((1..=moves.min(promotions)).map(|id| NodeId(id + 3)));
         }
         for (id, (standing, is_leaving, gibibytes, offset)) in (1..).zip(nodes) {
             model.set(id, standing);
             model.row(id).leaving = is_leaving;
             model.retain(id, 0, gibibytes * GIB);
             model.history(id, 1).stored_offset = Some(offset);
+        }
+        model.plan();
+        for partition in model.0.partitions() {
+            prop_assert_eq!(model.stuck_voter(partition), None);
         }
         model.settle();
     }

@@ -119,8 +119,10 @@ impl Survey {
         from: NodeId,
     ) -> Option<String> {
         let voters = self.voters_of(partition);
-        // A voter that stays is better than one that does not respond, whatever it keeps.
-        let is_kept = voters.contains(&to) && !self.nodes[&from].responds;
+        // A voter that stays is better than one that is missing, whatever it keeps.
+        let old = &self.nodes[&from];
+        let is_missing = !old.responds && old.state.standing >= Standing::Missing;
+        let is_kept = voters.contains(&to) && is_missing;
         if is_kept || planted!(MoveIgnoresHistory) {
             return None;
         }

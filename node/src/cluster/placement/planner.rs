@@ -278,9 +278,15 @@ impl Choice<'_> {
                 *id,
             ))
         });
-        let outcome = |id| match survey.demotion_obstacle(partition, id) {
-            Some(cause) if self.holders.contains(&id) => Outcome::Blocked(cause),
-            _ => Outcome::Change(Some(id), None),
+        let obstacle = |voter: &NodeId| survey.demotion_obstacle(partition, *voter);
+        let outcome = |id| {
+            let cause = if self.holders.contains(&id) {
+                obstacle(&id)
+            } else {
+                // The target of a move is to keep the history of the voter that it replaces.
+                self.holders.difference(&self.hosts).find_map(obstacle)
+            };
+            cause.map_or(Outcome::Change(Some(id), None), Outcome::Blocked)
         };
         best(hosts.into_iter().map(outcome)).unwrap_or(Outcome::Wait)
     }
@@ -469,8 +475,9 @@ impl Choice<'_> {
         if !self.hosts.iter().all(is_known) {
             return None;
         }
-        let mut outgoing = self.holders.difference(&self.hosts).copied();
-        outgoing.find(|id| (self.survey.demotion_obstacle(self.partition, *id)).is_some())
+        let outgoing = self.holders.difference(&self.hosts).copied();
+        let mut working = outgoing.filter(|id| self.standing(*id) < Standing::Silent);
+        working.find(|id| (self.survey.demotion_obstacle(self.partition, *id)).is_some())
     }
 
     fn can_stay(&self, node: NodeId) -> bool {

@@ -84,7 +84,8 @@ impl Model {
         if !self.0.has_quorum(partition) || !hosts.iter().all(is_ready) {
             return None;
         }
-        let mut outgoing = voters.difference(&hosts);
+        let works = |id: &&NodeId| self.0.standing(partition, **id) < Standing::Silent;
+        let mut outgoing = voters.difference(&hosts).filter(works);
         outgoing.find_map(|id| self.0.demotion_obstacle(partition, *id))
     }
 
@@ -263,6 +264,31 @@ fn an_old_voter_moves_again_if_its_successor_is_replaced_by_a_shorter_retention(
     model.set(5, Standing::Dead);
     model.plan();
     assert!(model.hosts(0).contains(&6), "{:?}", model.hosts(0));
+}
+
+#[test]
+fn a_restart_does_not_cost_an_old_voter_the_history_that_it_alone_has() {
+    let mut model = Model::new(&[""; 4], Layout::new(1));
+    model.retain(2, 0, GIB);
+    model.retain(3, 0, GIB);
+    model.row(4).partitions = std::mem::take(&mut model.row(1).partitions);
+    for (standing, stays) in [(Standing::Silent, true), (Standing::Missing, false)] {
+        model.set(1, standing);
+        let obstacle = model.0.demotion_obstacle(PartitionId(0), NodeId(1));
+        assert_eq!(obstacle.is_some(), stays, "{standing:?}");
+    }
+}
+
+#[test]
+fn fewer_replicas_move_to_a_new_node_if_no_old_one_has_the_history_of_another() {
+    let mut model = Model::new(&[""; 4], Layout::new(1));
+    for id in 1..=3 {
+        model.retain(id, 10 - id, id * GIB);
+    }
+    model.0.table.replicas = 2;
+    model.row(1).leaving = true;
+    model.settle();
+    assert!(matches!(model.hosts(0)[..], [2 | 3, 4]));
 }
 
 #[test]
@@ -593,15 +619,16 @@ proptest! {
     }
 }
 
-/// Returns the state of a node: its standing, whether it is leaving, its retention in GiB, and the
-/// start of its history.
-fn any_node() -> impl Strategy<Value = (Standing, bool, u64, u64)> {
+/// Returns the state of a node: its standing, whether it responds although it is stalled, whether it
+/// is leaving, its retention in seconds and GiB, and the start of its history.
+fn any_node() -> impl Strategy<Value = (Standing, bool, bool, (u64, u64), u64)> {
     use Standing::{Dead, Drained, Full, Missing, Ready, Silent, Stalled, Starting};
     let troubled = vec![
         Starting, Drained, Full, Silent, Stalled, Missing, Dead, Dead,
     ];
     let standing = prop_oneof![2 => Just(Ready), 1 => prop::sample::select(troubled)];
-    (standing, prop::bool::weighted(0.25), 0..3_u64, 0..2_u64)
+    let (is_leaving, retention) = (prop::bool::weighted(0.25), (0..2_u64, 0..3_u64));
+    (standing, any::<bool>(), is_leaving, retention, 0..2_u64)
 }
 
 proptest! {
@@ -613,6 +640,7 @@ proptest! {
         zones in prop::collection::vec(prop::sample::select(&["", "", "a", "b"][..]), 6),
         moves in 0..=2_u64,
         promotions in 0..=2_u64,
+        replicas in prop::sample::select(&[1, 2, 3, 3, 3, 4][..]),
     ) {
         let mut model = Model::new(&zones, Layout::new(2));
         for id in 1..=moves {
@@ -621,10 +649,14 @@ proptest! {
         for voters in model.0.voters.values_mut() {
             voters.extend((1..=moves.min(promotions)).map(|id| NodeId(id + 3)));
         }
-        for (id, (standing, is_leaving, gibibytes, offset)) in (1..).zip(nodes) {
+        model.0.table.replicas = replicas;
+        for (id, (standing, responds, is_leaving, retention, offset)) in (1..).zip(nodes) {
             model.set(id, standing);
+            if matches!(standing, Standing::Stalled | Standing::Dead) {
+                model.node(id).responds = responds;
+            }
             model.row(id).leaving = is_leaving;
-            model.retain(id, 0, gibibytes * GIB);
+            model.retain(id, retention.0, retention.1 * GIB);
             model.history(id, 1).stored_offset = Some(offset);
         }
         model.plan();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use huntlog_machine::past::{self, Bounds, Comparison, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS, View};
+use huntlog_machine::{Hunt, HuntState, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS, View};
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, Peers, blocking};
 use tokio::runtime::Handle;
@@ -221,7 +221,9 @@ fn repeats_later_end(request: &v1::WhatIfRequest, hunt: &Hunt, time_ms: u64) -> 
         ends_at: Some(timestamp_to_proto(end)),
         ..Default::default()
     };
-    request.change == Some(v1::what_if_request::Change::Changes(same_end))
+    // A finished hunt gets a new end as a whole definition.
+    hunt.state() < HuntState::Finished
+        && request.change == Some(v1::what_if_request::Change::Changes(same_end))
 }
 
 pub(super) fn question_of(

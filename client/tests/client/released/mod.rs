@@ -13,6 +13,7 @@ mod v0_10;
 mod v0_11;
 mod v0_12;
 mod v0_13;
+mod v0_14;
 mod v0_2;
 mod v0_3;
 mod v0_4;

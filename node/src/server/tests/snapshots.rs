@@ -109,6 +109,29 @@ pub(super) async fn purge(nodes: &Nodes, id: NodeId) {
         .expect("the log is purged");
 }
 
+/// I29: a purge that never ended would stop the partition's retention.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_that_waits_for_a_silent_follower_ends_after_a_change_of_leader() {
+    let mut nodes = Nodes::start(3).await;
+    let (leader, followers) = (nodes.partition(nodes.leader()), nodes.followers());
+    nodes.stop(followers[0]).await;
+    let peer_address = (address(followers[0], &nodes.dir), 7651);
+    let _silent = std::net::TcpListener::bind(peer_address).expect("the port is free");
+    // Meanwhile the leader connects again, and begins to wait for a response.
+    tokio::time::sleep(huntlog_raft::limits::PEER_RECONNECT_PAUSE * 2).await;
+    Producer::open(&nodes).await;
+    let taken = leader.take_snapshot(TIMEOUT).await.expect("taken");
+
+    let successors = [followers[1]].into();
+    let (purged, transferred) = tokio::join!(
+        tokio::time::timeout(TIMEOUT, leader.raft().purge(taken.log_index)),
+        leader.lead().transfer(&successors),
+    );
+    transferred.expect("it leads");
+    purged.expect("in time").expect("Raft runs");
+    nodes.stop_all().await;
+}
+
 pub(super) fn client(id: NodeId, nodes: &Nodes) -> EventServiceClient<tonic::transport::Channel> {
     let address = address(id, &nodes.dir);
     let endpoint = Endpoint::from_shared(format!("http://{address}:7650"));

@@ -134,10 +134,7 @@ impl PartitionWorker {
                     Some(Ok(response)) => self.take_response(response),
                     Some(Err(refusal)) => self.lose_line(refusal)?,
                     None if self.stream.is_none() => {}
-                    None if self.has_asked_to_leave => {
-                        self.confirm(self.unconfirmed.len());
-                        return Ok(());
-                    }
+                    None if self.has_asked_to_leave => return Ok(()),
                     None => self.lose_line(transport_refusal("the node closed the stream"))?,
                 },
                 _ = stopping.changed() => {}
@@ -567,8 +564,9 @@ impl PartitionWorker {
             self.appends
                 .spawn(async move { writer.append(batch).await });
         }
-        let leave = self.is_leaving() && !self.has_asked_to_leave;
-        if leave {
+        // A node reports nothing to a worker that has asked to leave, not even a refusal.
+        let leave = self.is_leaving() && self.unconfirmed.is_empty() && !self.has_asked_to_leave;
+        if self.is_leaving() {
             self.deadline
                 .get_or_insert(Instant::now() + self.shared.client.timeout());
         }

@@ -9,3 +9,4 @@ mod reading;
 mod released;
 mod setup;
 mod silence;
+mod working;

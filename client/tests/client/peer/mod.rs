@@ -2,6 +2,7 @@
 //! process, on real sockets and over one shared state. Each node has a runtime of its own,
 //! so that killing the node breaks its connections as SIGKILL does.
 
+mod group;
 mod hunt;
 mod service;
 pub(crate) mod state;
@@ -11,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use huntlog_client::proto::admin_service_server::AdminServiceServer;
 use huntlog_client::proto::event_service_server::EventServiceServer;
+use huntlog_client::proto::group_service_server::GroupServiceServer;
 use huntlog_client::proto::hunt_service_server::HuntServiceServer;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::runtime::Runtime;
@@ -112,6 +114,7 @@ impl Peers {
             Server::builder()
                 .add_service(EventServiceServer::new(service.clone()))
                 .add_service(HuntServiceServer::new(service.clone()))
+                .add_service(GroupServiceServer::new(group::RefusingGroup))
                 .add_service(AdminServiceServer::new(service))
                 .serve_with_incoming(incoming)
                 .await

@@ -98,8 +98,6 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * KIB;
 pub const SNAPSHOT_INSTALLS_MAX: usize = 1;
 /// The silence after which a snapshot stream is aborted.
 pub const SNAPSHOT_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The wait before a purge that openraft has postponed is checked again.
-pub(crate) const PURGE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for a stopping node to apply the entries that Raft has given to its state machine.
 /// The rest is applied at the next start.

@@ -375,18 +375,8 @@ impl RaftGroup {
             .purge_log(index)
             .await
             .map_err(stopped)?;
-        loop {
-            let purged = self.wait(|metrics| metrics.purged.is_some_and(|id| id.index >= index));
-            if let Ok(result) = tokio::time::timeout(limits::PURGE_RETRY_INTERVAL, purged).await {
-                return result;
-            }
-            // A leader postpones the purge while it sends those entries. If it steps down meanwhile,
-            // openraft tries again only after a newer snapshot, which an idle partition may never take.
-            let metrics = self.raft.metrics().borrow_watched().clone();
-            if metrics.state != ServerState::Leader && metrics.last_applied > metrics.snapshot {
-                self.take_snapshot().await?;
-            }
-        }
+        self.wait(|metrics| metrics.purged.is_some_and(|id| id.index >= index))
+            .await
     }
 
     async fn wait(

@@ -236,11 +236,13 @@ impl Choice<'_> {
     /// Ends a move that cannot finish, or replaces a node that it waits for in vain.
     fn retarget(&self) -> Option<Outcome> {
         let (targets, back) = (&self.hosts - &self.holders, self.best_outgoing());
+        let mut outgoing = self.holders.difference(&self.hosts);
+        let can_go_back = back.is_some() && outgoing.all(|id| self.can_stay(*id));
         let must_stop = |id: &&NodeId| {
             let standing = self.survey.nodes[id].state.standing;
             standing == Standing::Full
                 || standing >= Standing::Stalled
-                || self.is_leaving(**id) && back.is_some_and(|id| self.can_stay(id))
+                || self.is_leaving(**id) && can_go_back
                 || matches!(self.survey.room(self.partition, **id), Verdict::Unable(_))
                 || (self.survey.promotion_obstacle(self.partition, **id)).is_some()
         };
@@ -476,8 +478,8 @@ impl Choice<'_> {
             return None;
         }
         let outgoing = self.holders.difference(&self.hosts).copied();
-        let mut working = outgoing.filter(|id| self.standing(*id) < Standing::Silent);
-        working.find(|id| (self.survey.demotion_obstacle(self.partition, *id)).is_some())
+        let mut responding = outgoing.filter(|id| self.survey.nodes[id].responds);
+        responding.find(|id| (self.survey.demotion_obstacle(self.partition, *id)).is_some())
     }
 
     fn can_stay(&self, node: NodeId) -> bool {

@@ -84,8 +84,8 @@ impl Model {
         if !self.0.has_quorum(partition) || !hosts.iter().all(is_ready) {
             return None;
         }
-        let works = |id: &&NodeId| self.0.standing(partition, **id) < Standing::Silent;
-        let mut outgoing = voters.difference(&hosts).filter(works);
+        let responds = |id: &&NodeId| self.0.nodes[id].responds;
+        let mut outgoing = voters.difference(&hosts).filter(responds);
         outgoing.find_map(|id| self.0.demotion_obstacle(partition, *id))
     }
 

@@ -48,6 +48,8 @@ pub(crate) use read::{
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
+#[cfg(test)]
+pub(crate) use retention::purge_through;
 pub(crate) use retention::{
     RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, advance_watermark, apply_stored,
     fill_records, replay_stored, snapshot_fault, verify_snapshot,

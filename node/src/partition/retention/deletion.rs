@@ -32,11 +32,10 @@ use super::dormant_tail::copy_dormant_tail;
 use super::policy::{Base, Due, Retention, next_base};
 use super::rebuild_records;
 use super::rebuild_snapshot::derive_snapshot;
-use super::snapshots::snapshot_through;
+use super::snapshots::{purge_through, try_snapshot};
 use super::stamps::read_stamp;
 use super::steady_time::SteadyTime;
 use crate::limits;
-use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use crate::partition::{PartitionTotal, time_in_words, wall_clock_ms};
 use crate::telemetry::Attempts;
@@ -264,16 +263,9 @@ impl RetentionTask {
         self.replica.tail().mark().next_index.checked_sub(1)
     }
 
-    /// Takes a snapshot, unless the last one has failed: the snapshot task retries that.
     async fn take_snapshot(&self) -> Result<(), RoundError> {
-        let failed = self.replica.snapshot_failure().borrow().is_some();
-        let Some(index) = self.applied_index().filter(|_| !failed) else {
-            return Ok(());
-        };
-        match snapshot_through(&self.raft, &self.replica, index).await {
-            Ok(()) | Err(AdminError::Snapshot(_)) => Ok(()),
-            Err(_) => Err(RoundError::Ending),
-        }
+        let taken = try_snapshot(&self.raft, &self.replica).await;
+        taken.map_err(|_| RoundError::Ending)
     }
 
     /// Duplicates the newest snapshot, so that the next round can choose it as the base.
@@ -343,8 +335,7 @@ impl RetentionTask {
     async fn give_up(&self, base: u64) -> Result<(), RoundError> {
         let log = self.replica.log();
         if log.last_purged().map(|id| id.index) < Some(base) {
-            self.raft
-                .purge(base)
+            purge_through(&self.raft, &self.replica, base)
                 .await
                 .map_err(|_| RoundError::Ending)?;
         }

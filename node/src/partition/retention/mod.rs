@@ -23,6 +23,8 @@ pub(crate) use rebuild_records::{
 };
 pub(super) use rebuild_records::{fill_missing_records, set_damaged_snapshots_aside};
 pub(super) use rebuild_snapshot::rebuild_snapshot;
+#[cfg(test)]
+pub(crate) use snapshots::purge_through;
 pub(crate) use snapshots::{SnapshotEvery, SnapshotTaken};
 pub(super) use snapshots::{take_snapshot, take_snapshots};
 pub(super) use unloadable_snapshots::set_unloadable_snapshots_aside;

@@ -13,6 +13,8 @@ use crate::telemetry::Attempts;
 
 /// Interval at which the size of the log is compared with the snapshot policy.
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a purge that openraft has postponed is checked.
+const PURGE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Policy for snapshots. One is taken once either limit is reached, if there are new
 /// entries.
@@ -88,8 +90,43 @@ pub(in crate::partition) async fn take_snapshot(
     })
 }
 
+/// Takes a snapshot, unless the last one has failed: [`take_snapshots`] retries that.
+pub(super) async fn try_snapshot(raft: &RaftGroup, replica: &Replica) -> Result<(), AdminError> {
+    let failed = replica.snapshot_failure().borrow().is_some();
+    let applied = replica.tail().mark().next_index.checked_sub(1);
+    let Some(index) = applied.filter(|_| !failed) else {
+        return Ok(());
+    };
+    match snapshot_through(raft, replica, index).await {
+        Err(AdminError::Snapshot(_)) => Ok(()),
+        result => result,
+    }
+}
+
+/// Purges the log through `index`, which a snapshot covers.
+pub(crate) async fn purge_through(
+    raft: &RaftGroup,
+    replica: &Replica,
+    index: u64,
+) -> Result<(), AdminError> {
+    let mut purged = pin!(raft.purge(index));
+    loop {
+        if let Ok(result) = tokio::time::timeout(PURGE_CHECK_INTERVAL, &mut purged).await {
+            return Ok(result?);
+        }
+        // A leader postpones the purge while it sends those entries. If it steps down meanwhile,
+        // openraft tries again only after a newer snapshot, which an idle partition may never take.
+        let progress = raft.progress();
+        let is_leader = progress.members.is_some();
+        let applied = replica.tail().mark().next_index.checked_sub(1);
+        if !is_leader && applied > progress.snapshot_log_index {
+            try_snapshot(raft, replica).await?;
+        }
+    }
+}
+
 /// Takes a snapshot that covers log index `index`, or waits for one that does.
-pub(super) async fn snapshot_through(
+async fn snapshot_through(
     raft: &RaftGroup,
     replica: &Replica,
     index: u64,

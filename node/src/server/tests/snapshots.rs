@@ -123,8 +123,9 @@ async fn a_purge_that_waits_for_a_silent_follower_ends_after_a_change_of_leader(
     let taken = leader.take_snapshot(TIMEOUT).await.expect("taken");
 
     let successors = [followers[1]].into();
+    let purge = crate::partition::purge_through(leader.raft(), leader.replica(), taken.log_index);
     let (purged, transferred) = tokio::join!(
-        tokio::time::timeout(TIMEOUT, leader.raft().purge(taken.log_index)),
+        tokio::time::timeout(TIMEOUT, purge),
         leader.lead().transfer(&successors),
     );
     transferred.expect("it leads");

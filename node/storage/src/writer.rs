@@ -276,8 +276,8 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs one batch from the queue, completes its operations, and passes the
-    /// resulting index changes to `synced`; `false` if nothing was queued. After an error
+    /// Writes and syncs one batch from the queue, passes the resulting index changes to
+    /// `synced`, and completes its operations; `false` if nothing was queued. After an error
     /// the batch is at the front of the queue again.
     pub(crate) fn step(
         &self,
@@ -332,16 +332,17 @@ impl Writer {
                 released |= matches!(kind, FrameKind::Release { .. });
             }
         }
+        // A truncation removes records too, so it must be queued for the index before its caller
+        // can save the records of new entries.
+        synced(UnindexedBatch {
+            updates,
+            stamp,
+            bytes,
+        });
         for operation in operations {
             operation.finish(Ok(()));
         }
         self.queue.release(bytes);
-        let batch = UnindexedBatch {
-            updates,
-            stamp,
-            bytes,
-        };
-        synced(batch);
 
         self.has_released.fetch_or(released, Ordering::Relaxed);
         self.remove_released();

@@ -295,7 +295,11 @@ impl IndexQueue {
             work.bytes += next.bytes;
             work.batches.push(next);
         }
-        let count = state.records.len().min(limit);
+        // No record may overtake a batch, because a truncation in that batch would remove it.
+        let first_batch = state.batches.front().map(|(number, _)| *number);
+        let count = (state.records.iter().take(limit))
+            .take_while(|record| first_batch.is_none_or(|batch| record.number < batch))
+            .count();
         let taken: Vec<PendingRecord> = state.records.drain(..count).collect();
         for pending in taken {
             work.bytes += pending.bytes;
@@ -307,7 +311,6 @@ impl IndexQueue {
                 work.records.push((pending, record));
             }
         }
-        let first_batch = state.batches.front().map(|(number, _)| *number);
         let first_record = state.records.front().map(|record| record.number);
         let first_left = first_batch.into_iter().chain(first_record).min();
         crossed!(INDEX_STEP_MAX if limit > 0 && first_left.is_some());

@@ -93,6 +93,42 @@ fn entries_that_arrive_one_by_one_are_written_in_few_batches() {
     assert_holds(&open(&files, &index), 0..1_280);
 }
 
+/// The changes that are held back for many partitions take the indexer several steps.
+#[test]
+fn a_truncation_behind_a_backlog_spares_the_record_of_a_later_entry() {
+    for partitions in [1, 64] {
+        let storage = open(&SimFiles::new(1), &SimIndex::new());
+        storage.raise_data_version(BLOCKS, "0.12.0").unwrap();
+        for partition in (0..partitions).map(PartitionId) {
+            append(&storage, &storage.partition(partition), entries(1, 0..200));
+        }
+        let log = storage.partition(PARTITION);
+        log.truncate_after(Some(id(1, 99)), Box::new(drop));
+        storage.step();
+        log.append(entries(2, 100..101), Box::new(drop));
+        log.put_records(vec![(100, record(100))]).unwrap();
+        while storage.step() {}
+        assert_eq!(log.record(100).unwrap(), Some(record(100)));
+    }
+}
+
+/// Raft continues on another thread as soon as the truncation completes, and so does the indexer.
+#[test]
+fn a_truncation_spares_a_record_that_is_indexed_right_after_its_completion() {
+    let storage = open(&SimFiles::new(1), &SimIndex::new());
+    let log = storage.partition(PARTITION);
+    append(&storage, &log, entries(1, 0..200));
+    let applier = log.clone();
+    let apply = move |_| {
+        applier.put_records(vec![(100, record(100))]).unwrap();
+        applier.sync_records().unwrap();
+    };
+    log.truncate_after(Some(id(1, 99)), Box::new(apply));
+    while storage.step() {}
+    append(&storage, &log, entries(2, 100..101));
+    assert_eq!(log.record(100).unwrap(), Some(record(100)));
+}
+
 /// The storage cannot derive a record, so each one here has been carried over.
 #[test]
 fn a_power_cut_at_any_step_of_the_conversion_loses_no_record() {

@@ -181,11 +181,15 @@ impl Remains {
         Some((last.term, last.node_id.0, last.index))
     }
 
-    /// Returns the index of the partition's last entry, or of a dropped replica's if that is higher.
+    /// Returns the last log index with which the replica would start, or that of a dropped replica
+    /// if that is higher.
     pub(super) fn last_index(&self, partition: u32) -> Option<u64> {
         let dropped = self.storage.compacted(PartitionId(partition)).dropped;
         let last = self.last_entry(partition).map(|(.., index)| index);
-        last.max(dropped.map(|id| id.index))
+        // A received snapshot is synced before the purge that follows it, and a start repeats the purge.
+        let snapshot = self.storage.snapshots().newest(PartitionId(partition));
+        last.max(snapshot.map(|info| info.log_id.index))
+            .max(dropped.map(|id| id.index))
     }
 
     pub(super) fn is_compacted(&self) -> bool {

@@ -127,6 +127,24 @@ fn entries(indexes: RangeInclusive<u64>, commit: Option<u64>) -> peer::AppendEnt
     append_to_proto(&request, None, PARTITION)
 }
 
+/// Writes a snapshot of the blank entries through `index`.
+fn blank_snapshot(sender: &Storage, index: u64) -> (SnapshotMeta, SnapshotFile) {
+    let mut machine = Machine::new(PARTITION, Limits::default());
+    for id in (0..=index).map(log_id) {
+        machine.apply_blank(plain_log_id(&id)).expect("in order");
+    }
+    let meta = SnapshotMeta {
+        last_log_id: Some(log_id(index)),
+        ..SnapshotMeta::default()
+    };
+    let (store, id) = (sender.snapshots(), plain_log_id(&log_id(index)));
+    let writer = store.create(PARTITION, id, encode_meta(&meta, 1));
+    let mut writer = writer.expect("created");
+    machine.view().write_to(&mut writer).expect("written");
+    let file = SnapshotFile::from_store(store, writer.finish().expect("synced"));
+    (meta, file)
+}
+
 impl Node {
     async fn start() -> Self {
         Self::start_in(TempDir::new().expect("a directory")).await
@@ -201,19 +219,7 @@ impl Node {
     async fn install(&self, term: u64, index: u64) -> Result<(), tonic::Status> {
         let dir = TempDir::new().expect("a directory");
         let (sender, _) = Storage::open(dir.path(), Options::default()).expect("a fresh directory");
-        let mut machine = Machine::new(PARTITION, Limits::default());
-        for id in (0..=index).map(log_id) {
-            machine.apply_blank(plain_log_id(&id)).expect("in order");
-        }
-        let meta = SnapshotMeta {
-            last_log_id: Some(log_id(index)),
-            ..SnapshotMeta::default()
-        };
-        let (store, id) = (sender.snapshots(), plain_log_id(&log_id(index)));
-        let writer = store.create(PARTITION, id, encode_meta(&meta, 1));
-        let mut writer = writer.expect("created");
-        machine.view().write_to(&mut writer).expect("written");
-        let file = SnapshotFile::from_store(store, writer.finish().expect("synced"));
+        let (meta, file) = blank_snapshot(&sender, index);
         let start = peer::SnapshotStart {
             vote: Some(vote_to_proto(&Vote::new_committed(term, LEADER))),
             meta: Some(snapshot_meta_to_proto(&meta)),
@@ -284,6 +290,34 @@ impl Node {
         };
         timeout(TIMEOUT, applied).await.expect("it is applied");
     }
+}
+
+/// A node reports a received snapshot as synced before the purge of its log is. The power fails
+/// between the two.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_ends_before_a_received_snapshot_starts_after_the_snapshot() {
+    let (sender_dir, dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (sender, _) = Storage::open(sender_dir.path(), Options::default()).unwrap();
+    let (storage, _) = Storage::open(dir.path(), Options::default()).unwrap();
+    let log = storage.partition(PARTITION);
+    let blank = |index| huntlog_storage::LogEntry {
+        id: plain_log_id(&log_id(index)),
+        payload: crate::entry::encode_payload(&Payload::Blank),
+    };
+    log.append((0..=12).map(blank).collect(), Box::new(drop));
+    log.wait_durable(12).unwrap();
+    let (_, file) = blank_snapshot(&sender, 68);
+    let receiver = storage.snapshots().receive(PARTITION, file.size_bytes());
+    let mut receiver = receiver.unwrap();
+    for chunk in chunks(file).collect::<Vec<_>>().await {
+        receiver.write(&chunk).unwrap();
+    }
+    receiver.finish().unwrap().publish().unwrap();
+    storage.close().unwrap();
+
+    let node = Node::start_in(dir).await;
+    assert!(!node.votes(67, false).await);
+    assert!(node.votes(68, false).await);
 }
 
 /// The voters 1, 2 and 3 have moved to other nodes while node 3 was cut off, and nodes 1 and 2 have

@@ -160,8 +160,7 @@ pub(crate) enum HuntCommand {
         #[command(flatten)]
         at: AtArgument,
     },
-    /// Change a hunt's rules, and correct its scores after confirmation. The change is applied
-    /// whole, or refused whole.
+    /// Change a hunt's rules, and correct its scores after confirmation.
     Amend(AmendArguments),
     /// Freeze the public's view of the hunt, including the scoreboard.
     Freeze { hunt: String },

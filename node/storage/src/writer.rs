@@ -309,10 +309,10 @@ impl Writer {
 
         *self.queue.writing_since.lock() = Some(Instant::now());
         let written = self.engine.lock().write(&frames);
-        *self.queue.writing_since.lock() = None;
         let (updates, stats) = match written {
             Ok(written) => written,
             Err(error) => {
+                *self.queue.writing_since.lock() = None;
                 self.queue.put_back(operations);
                 return Err(error);
             }
@@ -339,6 +339,8 @@ impl Writer {
             stamp,
             bytes,
         });
+        // A wait for room in the index's queue counts as part of the write.
+        *self.queue.writing_since.lock() = None;
         for operation in operations {
             operation.finish(Ok(()));
         }

@@ -35,7 +35,9 @@ impl PartitionLog {
             .queue
             .push_records(self.partition.id, &records);
         let mut live = self.partition.live.write();
-        for (index, _) in &records {
+        // Retention may have released an entry since the caller read it.
+        let kept_start = live.state.kept_start();
+        for (index, _) in records.iter().filter(|(index, _)| *index >= kept_start) {
             live.claims.insert(*index..index + 1);
         }
         drop(live);

@@ -129,6 +129,18 @@ fn a_truncation_spares_a_record_that_is_indexed_right_after_its_completion() {
     assert_eq!(log.record(100).unwrap(), Some(record(100)));
 }
 
+/// A reader rewrites an oversized record, and retention can delete its entry meanwhile.
+#[test]
+fn a_record_that_is_saved_after_its_release_is_not_kept() {
+    let storage = open(&SimFiles::new(1), &SimIndex::new());
+    let log = storage.partition(PARTITION);
+    fill(&storage, 0..200);
+    release(&storage, 150);
+    log.put_records(vec![(100, record(100))]).unwrap();
+    while storage.step() {}
+    assert_eq!(log.record(100).unwrap(), None);
+}
+
 /// The storage cannot derive a record, so each one here has been carried over.
 #[test]
 fn a_power_cut_at_any_step_of_the_conversion_loses_no_record() {

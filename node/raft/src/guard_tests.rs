@@ -299,6 +299,14 @@ async fn a_log_that_ends_before_a_received_snapshot_starts_after_the_snapshot() 
     let (sender_dir, dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     let (sender, _) = Storage::open(sender_dir.path(), Options::default()).unwrap();
     let (storage, _) = Storage::open(dir.path(), Options::default()).unwrap();
+    let identity = huntlog_storage::Identity {
+        cluster_id: "cluster".to_owned(),
+        cluster_name: "test".to_owned(),
+        node_id: OWN,
+        node_uuid: "node".to_owned(),
+        members: Default::default(),
+    };
+    storage.save_identity(&identity).unwrap();
     let log = storage.partition(PARTITION);
     let blank = |index| huntlog_storage::LogEntry {
         id: plain_log_id(&log_id(index)),

@@ -35,6 +35,7 @@ use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::{purge_through, try_snapshot};
 use super::stamps::read_stamp;
 use super::steady_time::SteadyTime;
+use super::watermark::expired_end;
 use crate::limits;
 use crate::partition::replica::Replica;
 use crate::partition::{PartitionTotal, time_in_words, wall_clock_ms};
@@ -303,7 +304,7 @@ impl RetentionTask {
         kept_start: u64,
         now_ms: u64,
     ) -> Result<(Vec<ClosedSegment>, Due), RoundError> {
-        let replica = self.replica.clone();
+        let (replica, storage) = (self.replica.clone(), self.storage.clone());
         let (retention, shared) = (self.retention, self.total.is_several());
         let found = huntlog_raft::blocking::spawn_blocking(move || {
             let log = replica.log();
@@ -313,7 +314,7 @@ impl RetentionTask {
                 .into_iter()
                 .skip_while(|segment| segment.last_index < Some(kept_start))
                 .collect();
-            let expired = replica.budgets.expired.lock().get(&log.id()).copied();
+            let expired = expired_end(&storage, &replica.budgets.expired.lock(), log.id());
             let mut by_age =
                 retention.due_by_age(&kept, now_ms, |index| log_time_at(&replica, index));
             if shared && retention.max_bytes.is_some() {

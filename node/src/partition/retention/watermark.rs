@@ -32,6 +32,19 @@ const RANKED_SEGMENTS: u64 = 100;
 /// watermark. Nothing has expired in a partition that is missing.
 pub(in crate::partition) type ExpiredEntries = Arc<Mutex<BTreeMap<PartitionId, u64>>>;
 
+/// Returns the log index below which the entries of `id` have expired, given the result of the last round.
+pub(super) fn expired_end(
+    storage: &Storage,
+    expired: &BTreeMap<PartitionId, u64>,
+    id: PartitionId,
+) -> Option<u64> {
+    // One partition is always in order. No round may record that, since another can arrive at any time.
+    if storage.partitions() == [id] || planted!(SegmentOrderTakenForAge) {
+        return Some(u64::MAX);
+    }
+    expired.get(&id).copied()
+}
+
 /// Tells the partitions periodically which of their entries have expired.
 pub(crate) async fn advance_watermark(
     storage: Storage,
@@ -115,10 +128,7 @@ impl Search {
         self.stamps.values_mut().for_each(Stamps::forget_deleted);
         let partitions = self.storage.partitions();
         let mut found = Found::default();
-        // One partition is always in order.
-        if partitions.len() == 1 || planted!(SegmentOrderTakenForAge) {
-            let expired = partitions.into_iter().map(|id| (id, u64::MAX));
-            found.expired = expired.collect();
+        if partitions.len() == 1 {
             return Ok(found);
         }
 

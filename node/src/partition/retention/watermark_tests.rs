@@ -8,7 +8,7 @@ use huntlog_storage::{LogEntry, LogId, NodeId, Options, PartitionId, SimFiles, S
 use proptest::prelude::*;
 
 use super::policy::Retention;
-use super::watermark::Search;
+use super::watermark::{Found, Search, expired_end};
 use crate::limits;
 use crate::server::tests::opening;
 
@@ -77,20 +77,26 @@ impl Log {
 
     /// Deletes all that has expired, and returns the reported excess.
     fn delete(&mut self) -> u64 {
-        let found = self
-            .search
-            .run(Some(self.clocks_ms), &self.ahead, self.now)
-            .expect("readable");
+        let found = self.find();
+        self.delete_found(&found);
+        found.excess_bytes
+    }
+
+    fn find(&mut self) -> Found {
+        let found = self.search.run(Some(self.clocks_ms), &self.ahead, self.now);
+        found.expect("readable")
+    }
+
+    fn delete_found(&self, found: &Found) {
         let retention = Retention {
             max_age: None,
             max_bytes: Some(self.max_bytes),
         };
-        for (id, expired) in found.expired {
+        for id in self.storage.partitions() {
             let log = self.storage.partition(id);
             let (closed, open_bytes) = log.segments();
-            let last = retention
-                .due_by_size(&closed, open_bytes, Some(expired))
-                .last;
+            let expired = expired_end(&self.storage, &found.expired, id);
+            let last = retention.due_by_size(&closed, open_bytes, expired).last;
             let end = last.map_or(0, |last| last + 1);
             if end > log.history_start() {
                 log.purge(log.id_at(end - 1).expect("kept"), Box::new(drop));
@@ -98,7 +104,6 @@ impl Log {
             }
         }
         while self.storage.step() {}
-        found.excess_bytes
     }
 
     fn stamps(&self, kept: bool) -> Vec<u64> {
@@ -154,6 +159,19 @@ fn an_old_replica_that_arrives_displaces_no_newer_entries() {
     log.write_all(0, 2_000..2_200);
     assert_eq!(log.delete(), 0);
     assert!(log.bytes() <= MAX_BYTES + 2 * LARGEST_SEGMENT_BYTES);
+}
+
+#[test]
+fn a_second_partition_that_arrives_between_two_rounds_displaces_no_newer_entries() {
+    let mut log = Log::new();
+    log.write_all(0, 1_000..1_200);
+    log.delete();
+    let kept = log.stamps(true);
+    assert!(!kept.contains(&1_000));
+    let found = log.find();
+    log.write_all(1, 1..100);
+    log.delete_found(&found);
+    assert!(log.stamps(true).contains(kept.iter().min().unwrap()));
 }
 
 #[test]

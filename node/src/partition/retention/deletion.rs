@@ -314,6 +314,7 @@ impl RetentionTask {
                 .into_iter()
                 .skip_while(|segment| segment.last_index < Some(kept_start))
                 .collect();
+            // This comes after the segments, so that it knows of every partition that has written to them.
             let expired = expired_end(&storage, &replica.budgets.expired.lock(), log.id());
             let mut by_age =
                 retention.due_by_age(&kept, now_ms, |index| log_time_at(&replica, index));

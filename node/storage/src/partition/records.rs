@@ -10,7 +10,7 @@ use std::ops::Range;
 
 impl PartitionLog {
     /// Saves one derived record for each applied entry. The log indexes must be consecutive and
-    /// ascending. A record may be empty.
+    /// ascending. A record may be empty. The record of a released entry is not kept.
     ///
     /// The records are readable at once and durable after [`Self::sync_records`]; they
     /// overwrite existing ones. Blocks only while more than

@@ -9,6 +9,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use crate::failure::{EXIT_UNKNOWN, Failure};
 use crate::output::print_message;
 
+/// The time that an interrupted command gets to print the outcomes of its last writes.
+const TIME_FOR_OUTPUT: Duration = Duration::from_secs(5);
+
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -45,8 +48,9 @@ pub(crate) async fn interruptible(
 }
 
 /// Returns a flag that the first Ctrl-C or SIGTERM sets, so that a command can wait for its writes
-/// in flight. A further Ctrl-C ends the process, even if the command is blocked on its output.
-pub(crate) fn flag_of_first_signal() -> Result<Arc<AtomicBool>, Failure> {
+/// in flight, which end within `timeout`. The command may be blocked on its output, so the process
+/// ends soon after that time, or at a further Ctrl-C.
+pub(crate) fn flag_of_first_signal(timeout: Duration) -> Result<Arc<AtomicBool>, Failure> {
     let mut signals = Signals::listen()?;
     let is_interrupted = Arc::new(AtomicBool::new(false));
     let flag = is_interrupted.clone();
@@ -57,7 +61,8 @@ pub(crate) fn flag_of_first_signal() -> Result<Arc<AtomicBool>, Failure> {
         let say = |message| tokio::task::spawn_blocking(move || print_message(message));
         say("waiting for the events in flight; press Ctrl-C again to stop at once");
         // Programs such as `timeout` send SIGTERM twice, so only Ctrl-C counts.
-        signals.interrupt.recv().await;
+        let patience = timeout.saturating_add(TIME_FOR_OUTPUT);
+        let _ = tokio::time::timeout(patience, signals.interrupt.recv()).await;
         let said = say("interrupted: events without a printed outcome may or may not be applied");
         let _ = tokio::time::timeout(Duration::from_secs(1), said).await;
         std::process::exit(EXIT_UNKNOWN.into());

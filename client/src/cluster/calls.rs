@@ -9,7 +9,7 @@ use futures::TryFutureExt as _;
 use huntlog_proto::resolver;
 use huntlog_proto::v1::ErrorReason;
 use tokio::time::Instant;
-use tonic::{Response, Status};
+use tonic::{Code, Response, Status};
 
 use super::{Attempt, Cluster};
 use crate::error::{CallError, Disposition, Refusal};
@@ -143,7 +143,7 @@ impl Cluster {
             }
 
             // Give up if the failure is final, or if no time is left.
-            if !is_sent {
+            if !is_sent || refusal.code == Code::Unimplemented {
                 refusal.disposition = Disposition::NotApplied;
             }
             *is_in_doubt &= !planted!(CallForgetsUnknown);

@@ -25,7 +25,7 @@ pub(super) async fn append(
 ) -> Result<(), Failure> {
     let producer = open(client, session, &events[0].hunt).await?;
     let count = client.layout().await?.total();
-    let is_interrupted = flag_of_first_signal()?;
+    let is_interrupted = flag_of_first_signal(client.timeout())?;
     let (total, mut events) = (events.len(), events.into_iter());
     // No event from `resume` on is applied, or ever will be.
     let (mut sent, mut resume, mut first_failed) = (0, 0, total);

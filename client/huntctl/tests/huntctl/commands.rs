@@ -653,6 +653,35 @@ async fn a_second_signal_ends_a_file_at_once() {
 }
 
 #[tokio::test]
+async fn one_sigterm_ends_a_file_whose_output_is_blocked() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    let (_reader, mut writer) = std::io::pipe().expect("a pipe");
+    rustix::io::ioctl_fionbio(&writer, true).expect("a pipe");
+    while writer.write(b"x").is_ok() {}
+    rustix::io::ioctl_fionbio(&writer, false).expect("a pipe");
+    let arguments = ["event", "append", "--file", &file, "--timeout", "3s"];
+    let mut command = command(&peers, &arguments);
+    command.stdout(writer).stderr(Stdio::piped());
+    let child = command.spawn().expect("it starts");
+    peers.until(|state| state.log.len() > 1).await;
+    let pid = Pid::from_raw(child.id().expect("it runs").cast_signed()).expect("not 0");
+    kill_process(pid, Signal::TERM).expect("it runs");
+    let ending = tokio::time::timeout(std::time::Duration::from_mins(1), child.wait_with_output());
+    let output = ending.await.expect("it does not hang").expect("it ends");
+    assert_says(&output, "without a printed outcome");
+    assert_eq!(code(&output), 4);
+}
+
+#[tokio::test]
+async fn a_write_that_the_node_does_not_know_is_refused() {
+    let peers = Peers::start(1);
+    let output = huntctl(&peers, &["group", "create", "prizes"]).await;
+    assert_says(&output, "create_group");
+    assert_eq!(code(&output), 3);
+}
+
+#[tokio::test]
 async fn no_line_overtakes_one_that_times_out() {
     let (peers, space) = (Peers::start(1), Workspace::new());
     let file = event_file(&peers, &space, 1).await;

@@ -19,6 +19,18 @@ require_ci_tools() {
     ((${#missing[@]} == 0)) || lacks "these for the system tests: ${missing[*]}. On Debian, .ci/install installs the tools."
 }
 
+# The linter has to report a breach of each of its own rules, and of buf's.
+find_proto_faults() {
+    local findings words
+    cp -r proto "$scratch/proto"
+    echo 'syntax = "proto2"; package huntlog.v1; message bad { optional string from = 1; }' \
+        >"$scratch/proto/proto/huntlog/v1/bad.proto"
+    findings=$(scripts/test.d/lint-protos "$scratch/proto" 2>&1) || true
+    for words in "use proto3" "keyword of Python" "should be PascalCase" "should have a non-empty comment"; do
+        [[ $findings == *"$words"* ]] || { echo "test: lint-protos did not report \"$words\"" >&2; return 1; }
+    done
+}
+
 lint() {
     cargo fmt --all --check
     shellcheck --external-sources scripts/{image,package,python} scripts/test.d/{fuzz-http,grpc-clients,http-clients,one-machine} \
@@ -32,6 +44,7 @@ lint() {
         jepsen-tests/grpc-clients/*.js client/examples/typescript/main.ts
     diff client/examples/go/main.go <(gofmt client/examples/go/main.go)
     scripts/test.d/lint-protos
+    find_proto_faults
     cargo deny --locked check licenses bans sources
     if timeout 60 cargo deny fetch db 2>/dev/null; then
         cargo deny --locked check --disable-fetch advisories

@@ -132,11 +132,13 @@ row() {
     fi
 }
 
+own_version() { grep -m 1 -oP '^version = "\K[^"]+' Cargo.toml; }
+
 # Prints the version, the commit and the hardware.
 origin() {
     local cpu
     cpu=$(grep -m 1 'model name' /proc/cpuinfo | cut -d : -f 2- | xargs) || true
-    echo "Version $(grep -m 1 -oP '^version = "\K[^"]+' Cargo.toml), commit $(git rev-parse --short HEAD), $(date +%F); $(nproc) cores ($cpu), Linux $(uname -r)."
+    echo "Version $(own_version), commit $(git rev-parse --short HEAD), $(date +%F); $(nproc) cores ($cpu), Linux $(uname -r)."
 }
 
 table() {

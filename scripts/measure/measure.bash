@@ -71,6 +71,9 @@ new_cluster() {
     cluster=(--endpoints 127.0.0.1:17650)
 }
 
+# Deleting gigabytes can stall a virtual machine up to 15 s later. One such stall would decide a p99.
+pause_after_deletion() { sleep 20; }
+
 # spawn PORT ARGUMENT...: starts a benchmark named `owner` in the background, and waits for its
 # cluster. Other benchmarks use that cluster until `release`.
 spawn() {

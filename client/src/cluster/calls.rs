@@ -117,7 +117,7 @@ impl Cluster {
                 },
                 Some(Err(mut refusal)) => {
                     // A transport error does not name the address, which may be the mistake.
-                    if !refusal.has_reason() && refusal.code == tonic::Code::Unavailable {
+                    if !refusal.has_reason() && refusal.code == Code::Unavailable {
                         refusal.message = format!("{address}: {}", refusal.message);
                     }
                     refusal

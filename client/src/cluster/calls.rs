@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn a_silent_node_does_not_hide_the_refusal_of_a_live_one() {
-        let refusal = |reason, message| own_refusal(tonic::Code::Unavailable, reason, message);
+        let refusal = |reason, message| own_refusal(Code::Unavailable, reason, message);
         let silence = refusal(ErrorReason::LeadershipLost, "node 3 is silent");
         for last in [silence.clone(), transport_refusal("a timeout")] {
             let mut earlier = EarlierFailures::default();

@@ -60,8 +60,8 @@ pub(crate) fn flag_of_first_signal(timeout: Duration) -> Result<Arc<AtomicBool>,
         // A full pipe blocks a write, and must not keep this task from the next signal.
         let say = |message| tokio::task::spawn_blocking(move || print_message(message));
         say("waiting for the events in flight; press Ctrl-C again to stop at once");
-        // Programs such as `timeout` send SIGTERM twice, so only Ctrl-C counts.
         let patience = timeout.saturating_add(TIME_FOR_OUTPUT);
+        // Programs such as `timeout` send SIGTERM twice, so only Ctrl-C counts.
         let _ = tokio::time::timeout(patience, signals.interrupt.recv()).await;
         let said = say("interrupted: events without a printed outcome may or may not be applied");
         let _ = tokio::time::timeout(Duration::from_secs(1), said).await;

@@ -53,15 +53,20 @@ lint() {
     fi
 }
 
+# list_tests ARGUMENT...: prints the names of the tests in these crates and targets.
+list_tests() { workspace test --no-default-features --quiet "$@" -- --list | sed -n 's/: test$//p' | sort; }
+
 # Runs the crates' tests that the default leaves out, and their property tests with this run's seed.
 test_rest_of_crates() {
-    local names harness test_targets=(--tests --lib --bin huntlog-game-day)
+    local names unbuilt test_targets=(--tests --lib --bin huntlog-game-day)
     skip_without_recording a_recorded_hunt_reproduces
     select_ignored --ci
     RUST_TEST_THREADS=3 test_crates --ignored "${names[@]}" "${skips[@]}"
     mapfile -t names < <(grep_rust -l 'proptest!' | xargs grep -h -A2 '#\[test\]' | grep -oP '^ +fn \K\w+')
-    mapfile -t harness < <(grep -rhE -A3 '#\[(tokio::)?test' jepsen-tests/{src,game-day} | grep -oP '\bfn \K\w+')
-    test_crates "$in_process_clusters" "${names[@]}" "${harness[@]}"
+    list_tests "${test_targets[@]}" >"$scratch/all"
+    list_tests --tests --exclude huntlog-node >"$scratch/default"
+    mapfile -t unbuilt < <(comm -23 "$scratch/all" "$scratch/default")
+    test_crates "${names[@]}" "${unbuilt[@]}"
     workspace test --no-default-features --doc --quiet
 }
 

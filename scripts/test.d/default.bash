@@ -1,10 +1,7 @@
 # shellcheck shell=bash
 # `scripts/test`: the tests that need only Rust and a C compiler. Their seeds are fixed.
 
-# These tests of the node's crate run whole clusters in real time, so they count as system tests.
-in_process_clusters=server::tests::
-
-# test_crates ARGUMENT...: runs the tests of all crates. jemalloc is left out, since its build is long.
+# test_crates ARGUMENT...: runs the tests of $crates. jemalloc is left out, since its build is long.
 # Many tests wait for timers, so even two cores have room for four.
 test_targets=(--tests)
 test_crates() {
@@ -12,7 +9,7 @@ test_crates() {
         --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
 }
 
-# total WORD: adds up the tests that have `passed`, or are `ignored` or `filtered out`.
+# total WORD: adds up the tests that have `passed`, or are `ignored`.
 total() {
     local count sum=0
     while read -r count; do
@@ -28,7 +25,7 @@ print_summary() {
 }
 
 run_default() {
-    local unbuilt
+    local unbuilt crates=(--workspace)
     if [[ $(uname) != Linux ]]; then
         echo "skipped: the harness with its leader kill and simulation, which needs Linux; scripts/demo kills a leader"
         crates+=(--exclude huntlog-jepsen --exclude huntlog-game-day)
@@ -36,15 +33,19 @@ run_default() {
         ulimit -Sn 4096 2>/dev/null || true
     fi
     echo "test: building; the first build takes 9 to 12 minutes on two cores, and the tests 3 to 4 more"
-    workspace build --no-default-features --bin huntlog-node --bin huntctl --tests
+    # With a test among the targets, the binaries get the features of the tests, and share their build.
+    workspace build --no-default-features --bin huntlog-node --bin huntctl --test huntctl
+    # The node's own tests would compile the largest crate a second time, so they are left to --ci.
+    crates+=(--exclude huntlog-node)
+    workspace build --no-default-features --tests
     took "the build"
     # --ci runs the property tests with all their cases.
-    if ! PROPTEST_CASES=${PROPTEST_CASES:-32} test_crates --skip "$in_process_clusters" | tee "$scratch/results"; then
+    if ! PROPTEST_CASES=${PROPTEST_CASES:-32} test_crates | tee "$scratch/results"; then
         echo "test: FAILED; $(total passed) passed, and the failures are listed above" >&2
         exit 1
     fi
     took "running the tests"
     # These targets are not compiled here, so their tests are counted in the source.
-    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/{src,game-day,tests/cluster,tests/runs} | grep -c .)
-    print_summary "$(total passed)" $(($(total ignored) + $(total "filtered out") + unbuilt))
+    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' node/{src,tests} jepsen-tests/{src,game-day,tests/cluster,tests/runs} | grep -c .)
+    print_summary "$(total passed)" $(($(total ignored) + unbuilt))
 }

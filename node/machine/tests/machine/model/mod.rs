@@ -158,6 +158,7 @@ proptest! {
 
 /// The random logs would prove little if they covered only a few of the possible outcomes.
 #[test]
+#[ignore = "slow: scripts/test --ci"]
 fn the_random_logs_reach_every_decision() {
     let mut runner = TestRunner::deterministic();
     let mut reached = BTreeSet::new();

@@ -325,6 +325,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow: scripts/test --ci"]
 fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
     let (mut runner, mut covered) = (TestRunner::deterministic(), Covered::default());
     for _ in 0..300 {

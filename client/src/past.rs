@@ -3,19 +3,24 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use futures::TryFutureExt as _;
 use huntlog_proto::v1;
-use tonic::{Status, Streaming};
+use tokio::time::Instant;
+use tonic::Streaming;
 
-use crate::Client;
 use crate::cluster::{Attempt, Repeat};
-use crate::error::{CallError, Disposition};
-use crate::status::{is_transient, refusal_of_status};
+use crate::error::{CallError, Disposition, Refusal};
+use crate::status::{is_transient, refusal_of_status, transport_refusal};
+use crate::{Client, limits};
 
 /// The number of times that a stream of a replay begins again after it has broken.
 const RESTARTS_MAX: u32 = 8;
 
 /// The highest feature level that has added kinds of events.
 const EVENTS_LEVEL: u32 = 12;
+
+/// The stream of a replay, and the address of the node that sends it.
+type Replay<M> = (Streaming<M>, Arc<str>);
 
 impl Client {
     /// Lets this client and its clones call `observer` with the percentage that a long replay has
@@ -36,11 +41,10 @@ impl Client {
         let client = self.at(self.likely_partition(&request.hunt).await?);
         let (mut frames, mut restarts) = (Vec::new(), 0);
         loop {
-            let opening = client.ask(
-                Repeat::Read,
-                request.clone(),
-                rpc!(hunts.get_scoreboard_history),
-            );
+            let opening = client.ask(Repeat::Read, request.clone(), async |attempt, request| {
+                let response = attempt.hunts().get_scoreboard_history(request).await?;
+                Ok(response.map(|stream| (stream, attempt.address)))
+            });
             let receive = |message: v1::GetScoreboardHistoryResponse| {
                 // Even a short history sends its first frame alone.
                 if !frames.is_empty() {
@@ -48,9 +52,10 @@ impl Client {
                 }
                 frames.extend(message.frames);
             };
-            match read_all(opening.await?, receive).await {
+            let replay = opening.await?;
+            match self.read_all(client.partition(), replay, receive).await {
                 Ok(()) => return Ok(frames),
-                Err(status) => self.before_restart(&status, &mut restarts).await?,
+                Err(refusal) => self.before_restart(refusal, &mut restarts).await?,
             }
             frames.clear();
         }
@@ -80,7 +85,10 @@ impl Client {
         };
         let send = |attempt: Attempt| {
             let request = attempt.request(request.clone());
-            async move { attempt.amendments().amend(request).await }
+            async move {
+                let response = attempt.amendments().amend(request).await?;
+                Ok(response.map(|stream| (stream, attempt.address)))
+            }
         };
         let mut is_in_doubt = false;
         loop {
@@ -91,34 +99,54 @@ impl Client {
                 &mut is_in_doubt,
                 &send,
             );
-            let stream = opening.await?;
+            let replay = opening.await?;
             let appended_before = last.appended;
             let receive = |report| {
                 last = report;
                 last.appended += appended_before;
                 observe(&last);
             };
-            let status = match read_all(stream, receive).await {
+            let refusal = match self.read_all(partition, replay, receive).await {
                 Ok(()) if last.what_if.is_some() => return Ok(last),
-                Ok(()) => Status::unavailable("the leader has stopped"),
-                Err(status) => status,
+                Ok(()) => transport_refusal("the leader has stopped"),
+                Err(refusal) => refusal,
             };
             if last.appended > appended_before {
                 restarts = 0;
             }
-            let is_unknown = refusal_of_status(&status).disposition == Disposition::Unknown;
+            let is_unknown = refusal.disposition == Disposition::Unknown;
             is_in_doubt |= repeat != Repeat::Read && is_unknown;
             self.cluster
                 .has_unknown_attempt
                 .fetch_or(is_in_doubt, Relaxed);
-            let waited = self.before_restart(&status, &mut restarts).await;
+            let waited = self.before_restart(refusal, &mut restarts).await;
             waited.map_err(|error| error.with_doubt(is_in_doubt))?;
         }
     }
 
+    /// Reads a replay without a deadline, since it can wait long for its turn. The keepalive alone
+    /// would miss a hung or dead node behind a proxy that answers pings.
+    async fn read_all<M>(
+        &self,
+        partition: u32,
+        (mut stream, address): Replay<M>,
+        mut receive: impl FnMut(M),
+    ) -> Result<(), Refusal> {
+        loop {
+            let due = Instant::now() + limits::PROGRESS_INTERVAL;
+            let next = stream
+                .message()
+                .map_err(|status| refusal_of_status(&status));
+            let next = self.cluster.unless_replaced(partition, &address, due, next);
+            match next.await? {
+                Some(message) => receive(message),
+                None => return Ok(()),
+            }
+        }
+    }
+
     /// Waits until a broken stream may begin again, or returns its error.
-    async fn before_restart(&self, status: &Status, restarts: &mut u32) -> Result<(), CallError> {
-        let refusal = refusal_of_status(status);
+    async fn before_restart(&self, refusal: Refusal, restarts: &mut u32) -> Result<(), CallError> {
         *restarts += 1;
         if !is_transient(&refusal) {
             return Err(CallError::Refused(Arc::new(refusal)));
@@ -152,14 +180,6 @@ impl Client {
             .ask(Repeat::Read, request, rpc!(hunts.what_if))
             .await
     }
-}
-
-/// Reads a stream without a deadline. The connection's keepalive ends it if the node falls silent.
-async fn read_all<M>(mut stream: Streaming<M>, mut receive: impl FnMut(M)) -> Result<(), Status> {
-    while let Some(message) = stream.message().await? {
-        receive(message);
-    }
-    Ok(())
 }
 
 /// Refuses the response of a release before 0.6.0 to a request with a moment: it is the present.

@@ -27,7 +27,7 @@ pub(crate) type Channels = Mutex<HashMap<Arc<str>, (Channel, Arc<Activity>, u64)
 /// One attempt of a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Attempt {
-    pub(super) address: Arc<str>,
+    pub(crate) address: Arc<str>,
     channel: Channel,
     pub(crate) activity: Arc<Activity>,
     timeout: Duration,

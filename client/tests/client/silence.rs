@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use huntlog_client::{ByteStream, Client, ClientOptions, Dialer, Start, event, proto};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use crate::peer::Peers;
 use crate::peer::state::{State, refuse};
@@ -49,12 +50,34 @@ async fn keyed_appends_reads_and_subscriptions_leave_a_hung_leader() {
     let (appended, listed, followed) = tokio::join!(
         writer.append_keyed("k", note()),
         reader.hunts(proto::ListHuntsRequest::default()),
-        tokio::time::timeout(options().timeout, subscription.next()),
+        timeout(options().timeout, subscription.next()),
     );
     assert_eq!(appended.expect("repeated").attempts, 2);
     listed.expect("repeated");
     assert_eq!(followed.expect("moved").expect("an event").offset, 0);
     assert_eq!(peers.state().log.len(), 1);
+}
+
+#[tokio::test]
+async fn amendments_and_histories_leave_a_leader_that_hangs_after_their_first_message() {
+    let peers = Peers::start(3);
+    let (writer, reader) = tokio::join!(introduced_client(&peers), introduced_client(&peers));
+    peers.change(replace_hung_leader);
+    let request = proto::AmendRequest {
+        confirmation: vec![1].into(),
+        ..Default::default()
+    };
+    let (amended, frames) = tokio::join!(
+        timeout(options().timeout, writer.amend(request, |_| {})),
+        timeout(
+            options().timeout,
+            reader.scoreboard_history(Default::default())
+        ),
+    );
+    let amended = amended.expect("moved").expect("repeated");
+    assert!(amended.complete);
+    assert_eq!(amended.appended, 2, "one event at each leader");
+    assert_eq!(frames.expect("moved").expect("repeated").len(), 2);
 }
 
 #[tokio::test]

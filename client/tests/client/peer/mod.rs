@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use huntlog_client::proto::admin_service_server::AdminServiceServer;
+use huntlog_client::proto::amendment_service_server::AmendmentServiceServer;
 use huntlog_client::proto::event_service_server::EventServiceServer;
 use huntlog_client::proto::group_service_server::GroupServiceServer;
 use huntlog_client::proto::hunt_service_server::HuntServiceServer;
@@ -113,6 +114,7 @@ impl Peers {
             let service = Service { shared, index };
             Server::builder()
                 .add_service(EventServiceServer::new(service.clone()))
+                .add_service(AmendmentServiceServer::new(service.clone()))
                 .add_service(HuntServiceServer::new(service.clone()))
                 .add_service(GroupServiceServer::new(group::RefusingGroup))
                 .add_service(AdminServiceServer::new(service))

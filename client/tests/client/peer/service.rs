@@ -102,6 +102,16 @@ impl Service {
         self.wait(|state| state.hung != Some(self.index)).await;
     }
 
+    /// Streams two messages. A hung node sends only the first.
+    fn replay<T: Send + 'static>(&self, first: T, last: T) -> Response<Answers<T>> {
+        let service = self.clone();
+        let rest = futures::stream::once(async move {
+            service.hang().await;
+            last
+        });
+        Response::new(Box::pin(tokio_stream::once(first).chain(rest).map(Ok)))
+    }
+
     async fn wait(&self, ready: impl Fn(&mut super::State) -> bool) {
         let mut changes = self.shared.changed.subscribe();
         while !ready(&mut self.shared.state()) {
@@ -416,6 +426,27 @@ impl proto::event_service_server::EventService for Service {
 }
 
 #[tonic::async_trait]
+impl proto::amendment_service_server::AmendmentService for Service {
+    type AmendStream = Answers<proto::AmendResponse>;
+
+    async fn amend(
+        &self,
+        _: Request<proto::AmendRequest>,
+    ) -> Result<Response<Self::AmendStream>, Status> {
+        let first = proto::AmendResponse {
+            appended: 1,
+            ..Default::default()
+        };
+        let last = proto::AmendResponse {
+            what_if: Some(proto::WhatIfResponse::default()),
+            complete: true,
+            ..first.clone()
+        };
+        Ok(self.replay(first, last))
+    }
+}
+
+#[tonic::async_trait]
 impl proto::hunt_service_server::HuntService for Service {
     type GetScoreboardHistoryStream = Answers<proto::GetScoreboardHistoryResponse>;
 
@@ -423,7 +454,11 @@ impl proto::hunt_service_server::HuntService for Service {
         &self,
         _: Request<proto::GetScoreboardHistoryRequest>,
     ) -> Result<Response<Self::GetScoreboardHistoryStream>, Status> {
-        Err(Status::unimplemented("the peer keeps no past"))
+        let message = proto::GetScoreboardHistoryResponse {
+            frames: vec![proto::ScoreboardFrame::default()],
+            ..Default::default()
+        };
+        Ok(self.replay(message.clone(), message))
     }
 
     async fn what_if(

@@ -107,7 +107,7 @@ pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
 /// The minimum interval between new connections to an endpoint whose node refuses to serve.
 pub(crate) const REDIAL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The interval at which a node reports the progress of an idle subscription, or of a replay.
+/// The interval at which a node reports the progress of an idle subscription.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time for which an unreachable node is avoided while another can be tried. It doubles

@@ -133,7 +133,7 @@ impl Client {
         mut receive: impl FnMut(M),
     ) -> Result<(), Refusal> {
         loop {
-            let due = Instant::now() + limits::PROGRESS_INTERVAL;
+            let due = Instant::now() + limits::STREAM_SILENCE_MIN;
             let next = stream
                 .message()
                 .map_err(|status| refusal_of_status(&status));

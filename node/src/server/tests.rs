@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::net::IpAddr;
+use std::net::{IpAddr, TcpListener};
 use std::time::{Duration, Instant};
 
 use huntlog_machine::{
@@ -49,9 +49,22 @@ pub(crate) struct Nodes {
     adjust: fn(&mut Config),
     /// The platforms of the nodes that do not run on `OsPlatform`.
     platforms: BTreeMap<NodeId, Arc<dyn Platform>>,
+    /// Keeps other tests away from the addresses of `dir`, also while the nodes are stopped.
+    _reservation: TcpListener,
 }
 
-/// Returns a node's loopback address. Tests that run at the same time have different ones.
+/// Creates a directory whose addresses no other test uses, and reserves them.
+fn reserve_directory() -> (TempDir, TcpListener) {
+    loop {
+        let dir = tempfile::tempdir().expect("a directory");
+        match TcpListener::bind((address(NodeId(0), &dir), 7650)) {
+            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {}
+            reservation => return (dir, reservation.expect("a loopback address")),
+        }
+    }
+}
+
+/// Returns a node's loopback address, which follows from its cluster's directory.
 fn address(id: NodeId, of: &TempDir) -> IpAddr {
     use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
     let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(of.path());
@@ -81,11 +94,13 @@ impl Nodes {
         adjust: fn(&mut Config),
         platforms: BTreeMap<NodeId, Arc<dyn Platform>>,
     ) -> Self {
+        let (dir, reservation) = reserve_directory();
         let mut nodes = Self {
-            dir: tempfile::tempdir().expect("a directory"),
+            dir,
             running: BTreeMap::new(),
             adjust,
             platforms,
+            _reservation: reservation,
         };
         for id in 1..=count {
             nodes.start_node(NodeId(id), count).await;

@@ -12,7 +12,8 @@ use super::keys::KEYS;
 use super::live::{Ended, amend_live};
 use super::plays::{CLUES, Entries, Game, HUNT, PLAYERS, any_play, definition, ruling, seconds};
 use super::twins::{
-    Change, any_change, any_ruling_by_hand, append, apply, play, revoked_credits, state,
+    Change, any_change, any_ruling_by_hand, append, apply, has_solve_beyond_limits, play,
+    revoked_credits, state,
 };
 use super::what_if::{is_nothing, what_if};
 use crate::support::{attempt, claim, register};
@@ -169,6 +170,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
     // Whatever has stopped, an amendment without a change repairs it.
     rounds.push(Round::whole(Wanted::Changed(Vec::new())));
     let (mut previous, mut wanted) = (first_definition(limit), first_definition(limit));
+    let mut definitions = vec![first_definition(limit)];
     for round in rounds {
         let present = game.hunt().definition();
         match &round.wanted {
@@ -192,6 +194,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
             Wanted::Repeated => {}
             Wanted::Undone => std::mem::swap(&mut previous, &mut wanted),
         }
+        definitions.push(wanted.clone());
         let (mut between, mut keeps_solves) = (round.between.into_iter(), false);
         let play_on = |game: &mut Game| {
             judged.extend(play(game, &vec![(0, between.next().unwrap_or_default())]));
@@ -215,7 +218,9 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
             continue;
         }
         let mut twin = Game::new(LATEST_LEVEL, wanted.clone());
-        if revoked_credits(&play(&mut twin, &judged)) != revoked_credits(&judged) {
+        if revoked_credits(&play(&mut twin, &judged)) != revoked_credits(&judged)
+            || has_solve_beyond_limits(&game, &definitions, &judged)
+        {
             return;
         }
         assert_eq!(state(&game), state(&twin), "I36: it differs from its twin");

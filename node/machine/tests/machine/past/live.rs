@@ -10,8 +10,8 @@ use super::Shelf;
 use super::consumer::Consumer;
 use super::effects::{any_rounds, started};
 use super::plays::{Game, HUNT, any_play, definition, ruling, seconds};
-use super::twins::{any_change, append, apply, entries_with, play, state};
-use super::what_if::{amend, is_nothing, keeps_solves, what_if};
+use super::twins::{any_change, append, apply, entries_with, has_solve_beyond_limits, play, state};
+use super::what_if::{amend, is_nothing, keeps_solves, points_of, what_if};
 use crate::support::{attempt, claim, clue, create};
 
 fn question(definition: &HuntDefinition) -> Question {
@@ -110,6 +110,7 @@ proptest! {
         });
         prop_assume!(matches!(ended, Ended::Complete(last) if !keeps_solves(&last.what_if())) && changed.max_players == 0);
         append(&mut game, 0, Vec::new());
+        prop_assume!(!has_solve_beyond_limits(&game, &[definition()], &judged));
         let mut twin = Game::new(LATEST_LEVEL, changed.clone());
         play(&mut twin, &judged);
         prop_assert_eq!(state(&game), state(&twin));
@@ -130,6 +131,32 @@ proptest! {
             prop_assert_eq!(&consumer, &Consumer::of_queries(&game));
         }
     }
+}
+
+#[test]
+fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    let entries = vec![
+        (3_500, vec![attempt(HUNT, "p", "a", "x")]),
+        (
+            1_500,
+            vec![attempt(HUNT, "p", "a", "x"), attempt(HUNT, "p", "a", "a")],
+        ),
+    ];
+    let judged = play(&mut game, &entries);
+    let changed = HuntDefinition {
+        starts_at: seconds(2),
+        ..definition()
+    };
+    assert!(keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
+    amend_live(&mut game, &changed, 1, usize::MAX, |_| {});
+    assert_eq!(points_of(&game, "p"), 10);
+    assert!(has_solve_beyond_limits(&game, &[definition()], &judged));
+
+    // A lockout that the amendment itself has brought would be no excuse.
+    let mut without_lockout = definition();
+    without_lockout.clues[0].lockout = None;
+    assert!(!has_solve_beyond_limits(&game, &[without_lockout], &judged));
 }
 
 fn guessed(count: usize) -> Game {

@@ -216,6 +216,44 @@ pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
     judged
 }
 
+/// Returns whether `game` has a solve whose right answer the twin rejects by the clue's limits. I36
+/// excepts that, unless the limits have differed in one of the `earlier` definitions.
+pub(super) fn has_solve_beyond_limits(
+    game: &Game,
+    earlier: &[HuntDefinition],
+    judged: &Entries,
+) -> bool {
+    let definition = game.hunt().definition();
+    let mut twin = Game::new(LATEST_LEVEL, definition.clone());
+    let mut rejected = BTreeSet::new();
+    for (step_ms, events) in judged {
+        let rejections = append(&mut twin, *step_ms, events.clone());
+        for (event, rejection) in events.iter().zip(rejections) {
+            let is_limited =
+                rejection.contains("LockedOut") || rejection.contains("AttemptsExhausted");
+            let (EventKind::ClueAttempted { clue: id, answer }, true) = (&event.kind, is_limited)
+            else {
+                continue;
+            };
+            let clue = definition.clues.iter().find(|clue| clue.id == *id).unwrap();
+            let hash = clue
+                .answer_rule(definition.answer_rule)
+                .hash(&clue.answer_salt, answer);
+            let had_same_limits = earlier
+                .iter()
+                .flat_map(|old| &old.clues)
+                .filter(|old| old.id == *id)
+                .all(|old| old.lockout == clue.lockout && old.max_attempts == clue.max_attempts);
+            if had_same_limits && clue.answer_hashes.contains(&hash) {
+                rejected.insert((event.player.clone(), id.clone()));
+            }
+        }
+    }
+    let (real, of_twin) = (solves(game.hunt()), solves(twin.hunt()));
+    real.difference(&of_twin)
+        .any(|solve| rejected.contains(solve))
+}
+
 /// Counts the credits by hand that a revocation of the same solve follows.
 pub(super) fn revoked_credits(entries: &Entries) -> usize {
     let (mut credited, mut count) = (BTreeSet::new(), 0);

@@ -95,7 +95,7 @@ pub(super) struct Survey {
     pub(super) redefined_offset: Option<u64>,
     /// The players who have been reassessed since.
     pub(super) reassessed: BTreeSet<String>,
-    /// The rejected attempts at clues with a limit that amendments have credited, if no change of the
+    /// The attempts at clues with a limit that amendments have credited, if no change of the
     /// rules has followed. A raise of `max_attempts` that has stopped halfway leaves such credits.
     pub(super) unconfirmed_credits: BTreeSet<LogOrder>,
     /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
@@ -223,8 +223,13 @@ impl Survey {
                     .latest
                     .get(&ruling.clue)
                     .and_then(|values| values.get(&Setting::Attempts));
-                if let (Some(attempt_offset), 1.., Some(1..)) =
-                    (attempt_offset, rejected_position, limit)
+                // An accepted attempt can be beyond the limit if an amendment has lowered the limit.
+                let is_amended = self
+                    .settings
+                    .value(&ruling.clue, Setting::Attempts)
+                    .is_some();
+                if let (Some(attempt_offset), Some(1..)) = (attempt_offset, limit)
+                    && (rejected_position > 0 || is_amended)
                 {
                     self.unconfirmed_credits
                         .insert(LogOrder::new(attempt_offset, rejected_position));

@@ -228,6 +228,24 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
     }
 }
 
+#[test]
+fn a_repair_takes_back_the_credit_of_an_unfinished_undo_of_a_lower_limit() {
+    let attempts = KEYS
+        .iter()
+        .position(|key| key.0 == "Clue.max_attempts")
+        .unwrap();
+    let guesses = ["x", "a"].map(|answer| attempt(HUNT, "p", "a", answer));
+    for batches_max in 1..5 {
+        let lowered = Round::whole(Wanted::Changed(vec![(attempts, 0, 1)]));
+        let stopped = Round {
+            batch_events: 1,
+            batches_max,
+            ..Round::whole(Wanted::Undone)
+        };
+        run(1, &vec![(0, guesses.to_vec())], vec![lowered, stopped]);
+    }
+}
+
 proptest! {
     #[test]
     fn amendments_in_batches_equal_their_twin(limit in 1..5_u32, entries in any_entries(), rounds in any_rounds(false, false)) {

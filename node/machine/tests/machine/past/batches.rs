@@ -170,7 +170,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
     // Whatever has stopped, an amendment without a change repairs it.
     rounds.push(Round::whole(Wanted::Changed(Vec::new())));
     let (mut previous, mut wanted) = (first_definition(limit), first_definition(limit));
-    let mut definitions = vec![first_definition(limit)];
+    let mut definitions = vec![first_definition(limit); judged.len()];
     for round in rounds {
         let present = game.hunt().definition();
         match &round.wanted {
@@ -194,9 +194,9 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
             Wanted::Repeated => {}
             Wanted::Undone => std::mem::swap(&mut previous, &mut wanted),
         }
-        definitions.push(wanted.clone());
         let (mut between, mut keeps_solves) = (round.between.into_iter(), false);
         let play_on = |game: &mut Game| {
+            definitions.push(game.hunt().definition());
             judged.extend(play(game, &vec![(0, between.next().unwrap_or_default())]));
             append(game, 0, Vec::new());
             let caveats = what_if(&game.replica, HUNT, &wanted, &[]).amendment.caveats;

@@ -104,13 +104,17 @@ proptest! {
         let mut game = Game::new(LATEST_LEVEL, changed.clone());
         apply(&mut changed, &changes, LATEST_LEVEL);
         let mut judged = play(&mut game, &before);
+        let mut definitions = vec![game.hunt().definition(); judged.len()];
+        // A comparison that begins again after a new start no longer warns of kept solves.
+        prop_assume!(!keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
         let ended = amend_live(&mut game, &changed, size, usize::MAX, |game| {
             judged.extend(play(game, &Vec::from_iter(during.pop())));
+            definitions.resize(judged.len(), game.hunt().definition());
             append(game, 0, Vec::new());
         });
         prop_assume!(matches!(ended, Ended::Complete(last) if !keeps_solves(&last.what_if())) && changed.max_players == 0);
         append(&mut game, 0, Vec::new());
-        prop_assume!(!has_solve_beyond_limits(&game, &[definition()], &judged));
+        prop_assume!(!has_solve_beyond_limits(&game, &definitions, &judged));
         let mut twin = Game::new(LATEST_LEVEL, changed.clone());
         play(&mut twin, &judged);
         prop_assert_eq!(state(&game), state(&twin));
@@ -151,12 +155,20 @@ fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
     assert!(keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
     amend_live(&mut game, &changed, 1, usize::MAX, |_| {});
     assert_eq!(points_of(&game, "p"), 10);
-    assert!(has_solve_beyond_limits(&game, &[definition()], &judged));
+    assert!(has_solve_beyond_limits(
+        &game,
+        &[definition(), definition()],
+        &judged
+    ));
 
     // A lockout that the amendment itself has brought would be no excuse.
     let mut without_lockout = definition();
     without_lockout.clues[0].lockout = None;
-    assert!(!has_solve_beyond_limits(&game, &[without_lockout], &judged));
+    assert!(!has_solve_beyond_limits(
+        &game,
+        &vec![without_lockout; 2],
+        &judged
+    ));
 }
 
 fn guessed(count: usize) -> Game {

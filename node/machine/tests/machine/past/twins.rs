@@ -217,16 +217,16 @@ pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
 }
 
 /// Returns whether `game` has a solve whose right answer the twin rejects by the clue's limits. I36
-/// excepts that, unless the limits have differed in one of the `earlier` definitions.
+/// excepts that, unless the limits have changed since. `definitions` has the one in force at each entry.
 pub(super) fn has_solve_beyond_limits(
     game: &Game,
-    earlier: &[HuntDefinition],
+    definitions: &[HuntDefinition],
     judged: &Entries,
 ) -> bool {
     let definition = game.hunt().definition();
     let mut twin = Game::new(LATEST_LEVEL, definition.clone());
     let mut rejected = BTreeSet::new();
-    for (step_ms, events) in judged {
+    for (index, (step_ms, events)) in judged.iter().enumerate() {
         let rejections = append(&mut twin, *step_ms, events.clone());
         for (event, rejection) in events.iter().zip(rejections) {
             let is_limited =
@@ -239,7 +239,7 @@ pub(super) fn has_solve_beyond_limits(
             let hash = clue
                 .answer_rule(definition.answer_rule)
                 .hash(&clue.answer_salt, answer);
-            let had_same_limits = earlier
+            let had_same_limits = definitions[index..]
                 .iter()
                 .flat_map(|old| &old.clues)
                 .filter(|old| old.id == *id)

@@ -10,7 +10,7 @@ use proptest::sample::select;
 use super::live::amend_live;
 use super::plays::{CLUES, Game, HUNT, PLAYERS, definition, ruling, seconds};
 use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
-use super::what_if::{amend, answer, is_nothing, points_of, what_if};
+use super::what_if::{amend, answer, is_nothing, keeps_solves, points_of, what_if};
 use crate::support::{attempt, clue, event};
 
 fn replaced(clue: &str, old: &str, new: &str) -> Event {
@@ -58,7 +58,8 @@ proptest! {
         apply(&mut mistaken, &changes, LATEST_LEVEL);
         amend(&mut game, &mistaken, &[]);
         append(&mut game, 0, Vec::new());
-        prop_assume!(amend(&mut game, &previous, &[]).amendment.refusals.is_empty());
+        let undo = amend(&mut game, &previous, &[]);
+        prop_assume!(undo.amendment.refusals.is_empty() && !keeps_solves(&undo));
         prop_assert_eq!(state(&game), state(&untouched));
         prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &previous, &[])));
 

@@ -106,6 +106,7 @@ impl<'a> Trial<'a> {
         let Comparison {
             real,
             question,
+            survey,
             redefinition,
             differences,
             unreported_wins,
@@ -129,6 +130,15 @@ impl<'a> Trial<'a> {
         let has_treasures =
             self.is_redefined || real.definition().treasures == question.definition.treasures;
         self.each(differences.with_lost_solves(), Self::revoke_solves);
+        if let Some(redefinition) = redefinition {
+            // A player who had solved a newly opened clue needed no reassessment until now.
+            let revoked = differences
+                .with_lost_solves()
+                .map(|difference| &difference.wanted.id);
+            let skipped = revoked
+                .filter(|id| !unassessed.contains(*id) && !survey.reassessed.contains(&***id));
+            self.reassess(redefinition, skipped);
+        }
         self.postpone_solves();
         // Treasures are taken last and given first, so that a place is seldom free between two batches.
         if has_treasures {

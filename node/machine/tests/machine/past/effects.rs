@@ -361,3 +361,19 @@ fn the_first_to_be_credited_is_not_the_winner_if_another_has_finished_sooner() {
         );
     }
 }
+
+#[test]
+fn a_revocation_brings_the_reassessment_that_a_solve_had_made_needless() {
+    let open = hunt_of(vec![clue("a", &[])]);
+    let (mut timed, mut with_x) = (open.clone(), open.clone());
+    timed.clues[0].unlock_after_ms = Some(30_000);
+    with_x.clues[0]
+        .answer_hashes
+        .push(answer_hash(b"salt", "x"));
+    let solve = vec![attempt(HUNT, "p", "a", "x")];
+    let rounds = vec![
+        (Vec::new(), with_x, Some(1), solve),
+        (Vec::new(), open, None, Vec::new()),
+    ];
+    check_rounds(Limits::default(), (timed, rounds));
+}

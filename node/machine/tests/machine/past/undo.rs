@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::live::amend_live;
-use super::plays::{CLUES, Game, HUNT, PLAYERS, definition, ruling, seconds};
+use super::plays::{CLUES, Entries, Game, HUNT, PLAYERS, definition, ruling, seconds};
 use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
 use super::what_if::{amend, answer, is_nothing, keeps_solves, points_of, what_if};
 use crate::support::{attempt, clue, event};
@@ -38,6 +38,19 @@ fn any_change_by_hand() -> impl Strategy<Value = Event> {
     ]
 }
 
+/// The manual says that these do not return with a removed clue.
+fn removes_release_or_grant(changed: &HuntDefinition, entries: &Entries) -> bool {
+    entries.iter().flat_map(|(_, events)| events).any(|event| {
+        let EventKind::Ruling(ruling) = &event.kind else {
+            return false;
+        };
+        matches!(
+            ruling.kind,
+            RulingKind::ClueReleased | RulingKind::AttemptsGranted { .. }
+        ) && changed.clues.iter().all(|clue| clue.id != ruling.clue)
+    })
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
@@ -56,6 +69,7 @@ proptest! {
         let previous = game.hunt().definition();
         let mut mistaken = if is_from_stale_file { first } else { previous.clone() };
         apply(&mut mistaken, &changes, LATEST_LEVEL);
+        prop_assume!(!removes_release_or_grant(&mistaken, &entries));
         amend(&mut game, &mistaken, &[]);
         append(&mut game, 0, Vec::new());
         let undo = amend(&mut game, &previous, &[]);

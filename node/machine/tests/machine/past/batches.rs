@@ -170,7 +170,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
     // Whatever has stopped, an amendment without a change repairs it.
     rounds.push(Round::whole(Wanted::Changed(Vec::new())));
     let (mut previous, mut wanted) = (first_definition(limit), first_definition(limit));
-    let mut definitions = vec![first_definition(limit); judged.len()];
+    let mut hunts = vec![game.hunt().clone(); judged.len()];
     for round in rounds {
         let present = game.hunt().definition();
         match &round.wanted {
@@ -196,8 +196,8 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
         }
         let (mut between, mut keeps_solves) = (round.between.into_iter(), false);
         let play_on = |game: &mut Game| {
-            definitions.push(game.hunt().definition());
             judged.extend(play(game, &vec![(0, between.next().unwrap_or_default())]));
+            hunts.push(game.hunt().clone());
             append(game, 0, Vec::new());
             let caveats = what_if(&game.replica, HUNT, &wanted, &[]).amendment.caveats;
             keeps_solves |= matches!(caveats[..], [.., Caveat::SolvesKept(_)]);
@@ -219,7 +219,7 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
         }
         let mut twin = Game::new(LATEST_LEVEL, wanted.clone());
         if revoked_credits(&play(&mut twin, &judged)) != revoked_credits(&judged)
-            || has_solve_beyond_limits(&game, &definitions, &judged)
+            || has_solve_beyond_limits(&game, &hunts, &judged)
         {
             return;
         }

@@ -104,17 +104,17 @@ proptest! {
         let mut game = Game::new(LATEST_LEVEL, changed.clone());
         apply(&mut changed, &changes, LATEST_LEVEL);
         let mut judged = play(&mut game, &before);
-        let mut definitions = vec![game.hunt().definition(); judged.len()];
+        let mut hunts = vec![game.hunt().clone(); judged.len()];
         // A comparison that begins again after a new start no longer warns of kept solves.
         prop_assume!(!keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
         let ended = amend_live(&mut game, &changed, size, usize::MAX, |game| {
             judged.extend(play(game, &Vec::from_iter(during.pop())));
-            definitions.resize(judged.len(), game.hunt().definition());
+            hunts.resize(judged.len(), game.hunt().clone());
             append(game, 0, Vec::new());
         });
         prop_assume!(matches!(ended, Ended::Complete(last) if !keeps_solves(&last.what_if())) && changed.max_players == 0);
         append(&mut game, 0, Vec::new());
-        prop_assume!(!has_solve_beyond_limits(&game, &definitions, &judged));
+        prop_assume!(!has_solve_beyond_limits(&game, &hunts, &judged));
         let mut twin = Game::new(LATEST_LEVEL, changed.clone());
         play(&mut twin, &judged);
         prop_assert_eq!(state(&game), state(&twin));
@@ -148,6 +148,7 @@ fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
         ),
     ];
     let judged = play(&mut game, &entries);
+    let hunts = vec![game.hunt().clone(); 2];
     let changed = HuntDefinition {
         starts_at: seconds(2),
         ..definition()
@@ -155,20 +156,11 @@ fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
     assert!(keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
     amend_live(&mut game, &changed, 1, usize::MAX, |_| {});
     assert_eq!(points_of(&game, "p"), 10);
-    assert!(has_solve_beyond_limits(
-        &game,
-        &[definition(), definition()],
-        &judged
-    ));
+    assert!(has_solve_beyond_limits(&game, &hunts, &judged));
 
-    // A lockout that the amendment itself has brought would be no excuse.
-    let mut without_lockout = definition();
-    without_lockout.clues[0].lockout = None;
-    assert!(!has_solve_beyond_limits(
-        &game,
-        &vec![without_lockout; 2],
-        &judged
-    ));
+    // A solve that only an amendment has given would be no exception.
+    let unplayed = Game::new(LATEST_LEVEL, definition()).hunt().clone();
+    assert!(!has_solve_beyond_limits(&game, &vec![unplayed; 2], &judged));
 }
 
 fn guessed(count: usize) -> Game {

@@ -217,12 +217,9 @@ pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
 }
 
 /// Returns whether `game` has a solve whose right answer the twin rejects by the clue's limits. I36
-/// excepts that, unless the limits have changed since. `definitions` has the one in force at each entry.
-pub(super) fn has_solve_beyond_limits(
-    game: &Game,
-    definitions: &[HuntDefinition],
-    judged: &Entries,
-) -> bool {
+/// excepts that if the player had the solve then, and the limits have stayed. `hunts` has the real hunt
+/// after each entry.
+pub(super) fn has_solve_beyond_limits(game: &Game, hunts: &[Hunt], judged: &Entries) -> bool {
     let definition = game.hunt().definition();
     let mut twin = Game::new(LATEST_LEVEL, definition.clone());
     let mut rejected = BTreeSet::new();
@@ -239,13 +236,17 @@ pub(super) fn has_solve_beyond_limits(
             let hash = clue
                 .answer_rule(definition.answer_rule)
                 .hash(&clue.answer_salt, answer);
-            let had_same_limits = definitions[index..]
+            let had_same_limits = hunts[index..]
                 .iter()
-                .flat_map(|old| &old.clues)
+                .flat_map(|hunt| hunt.definition().clues)
                 .filter(|old| old.id == *id)
                 .all(|old| old.lockout == clue.lockout && old.max_attempts == clue.max_attempts);
-            if had_same_limits && clue.answer_hashes.contains(&hash) {
-                rejected.insert((event.player.clone(), id.clone()));
+            let solve = (event.player.clone(), id.clone());
+            if had_same_limits
+                && clue.answer_hashes.contains(&hash)
+                && solves(&hunts[index]).contains(&solve)
+            {
+                rejected.insert(solve);
             }
         }
     }

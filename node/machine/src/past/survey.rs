@@ -13,10 +13,11 @@ use crate::{
 };
 
 /// The kinds of rulings that [`Survey::see_ruling`] acts on.
-const SURVEYED: [EventType; 8] = [
+const SURVEYED: [EventType; 9] = [
     EventType::AnswersChanged,
     EventType::ClueChanged,
     EventType::ClueCredited,
+    EventType::ClueRevoked,
     EventType::DefinitionAmended,
     EventType::DefinitionReplaced,
     EventType::HuntReopened,
@@ -98,6 +99,8 @@ pub(super) struct Survey {
     /// The attempts at clues with a limit that amendments have credited, if no change of the
     /// rules has followed. A raise of `max_attempts` that has stopped halfway leaves such credits.
     pub(super) unconfirmed_credits: BTreeSet<LogOrder>,
+    /// The players and clues of the solves that amendments have revoked, and not credited again.
+    revoked: BTreeSet<(String, String)>,
     /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
     credited: BTreeMap<String, (String, u64)>,
 }
@@ -214,6 +217,10 @@ impl Survey {
                     self.credited.remove(player);
                 }
             }
+            RulingKind::ClueRevoked if ruling.of_amendment => {
+                self.revoked
+                    .insert((player.to_owned(), ruling.clue.clone()));
+            }
             &RulingKind::ClueCredited {
                 attempt_offset,
                 rejected_position,
@@ -223,13 +230,12 @@ impl Survey {
                     .latest
                     .get(&ruling.clue)
                     .and_then(|values| values.get(&Setting::Attempts));
-                // An accepted attempt can be beyond the limit if an amendment has lowered the limit.
-                let is_amended = self
-                    .settings
-                    .value(&ruling.clue, Setting::Attempts)
-                    .is_some();
+                // An accepted attempt can be beyond a limit that was lowered later.
+                let was_revoked = self
+                    .revoked
+                    .remove(&(player.to_owned(), ruling.clue.clone()));
                 if let (Some(attempt_offset), Some(1..)) = (attempt_offset, limit)
-                    && (rejected_position > 0 || is_amended)
+                    && (rejected_position > 0 || was_revoked)
                 {
                     self.unconfirmed_credits
                         .insert(LogOrder::new(attempt_offset, rejected_position));

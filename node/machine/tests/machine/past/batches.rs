@@ -235,14 +235,20 @@ fn a_repair_takes_back_the_credit_of_an_unfinished_undo_of_a_lower_limit() {
         .position(|key| key.0 == "Clue.max_attempts")
         .unwrap();
     let guesses = ["x", "a"].map(|answer| attempt(HUNT, "p", "a", answer));
-    for batches_max in 1..5 {
-        let lowered = Round::whole(Wanted::Changed(vec![(attempts, 0, 1)]));
-        let stopped = Round {
-            batch_events: 1,
-            batches_max,
-            ..Round::whole(Wanted::Undone)
-        };
-        run(1, &vec![(0, guesses.to_vec())], vec![lowered, stopped]);
+    // In batches of one event, the revocation has an entry of its own.
+    for batch_events in [1, 1_000] {
+        for batches_max in 1..5 {
+            let lowered = Round {
+                batch_events,
+                ..Round::whole(Wanted::Changed(vec![(attempts, 0, 1)]))
+            };
+            let stopped = Round {
+                batch_events: 1,
+                batches_max,
+                ..Round::whole(Wanted::Undone)
+            };
+            run(1, &vec![(0, guesses.to_vec())], vec![lowered, stopped]);
+        }
     }
 }
 

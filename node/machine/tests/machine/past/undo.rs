@@ -263,3 +263,29 @@ fn half_a_raise_of_the_attempts_is_undone() {
     amend(&mut game, &first, &[]);
     assert_eq!(points_of(&game, "p"), 0);
 }
+
+#[test]
+fn half_an_undo_of_a_return_to_a_limit_by_hand_is_undone() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    let by_hand = RulingKind::ClueChanged {
+        points: None,
+        max_attempts: Some(1),
+    };
+    game.append(5_000, vec![ruling("", "a", by_hand)]);
+    let strict = game.hunt().definition();
+    let mut loose = strict.clone();
+    loose.clues[0].max_attempts = 5;
+    amend(&mut game, &loose, &[]);
+    game.append(
+        0,
+        ["no", "a"]
+            .map(|answer| attempt(HUNT, "p", "a", answer))
+            .into(),
+    );
+    amend(&mut game, &strict, &[]);
+    assert_eq!(points_of(&game, "p"), 0);
+    amend_live(&mut game, &loose, 1, 1, |_| {});
+    assert_eq!(points_of(&game, "p"), 10);
+    amend(&mut game, &strict, &[]);
+    assert_eq!(points_of(&game, "p"), 0);
+}

@@ -116,7 +116,7 @@ async fn a_purge_that_waits_for_a_silent_follower_ends_after_a_change_of_leader(
     let (leader, followers) = (nodes.partition(nodes.leader()), nodes.followers());
     nodes.stop(followers[0]).await;
     let peer_address = (address(followers[0], &nodes.dir), 7651);
-    let _silent = std::net::TcpListener::bind(peer_address).expect("the port is free");
+    let _silent = TcpListener::bind(peer_address).expect("the port is free");
     // Meanwhile the leader connects again, and begins to wait for a response.
     tokio::time::sleep(huntlog_raft::limits::PEER_RECONNECT_PAUSE * 2).await;
     Producer::open(&nodes).await;

@@ -13,11 +13,10 @@ use crate::{
 };
 
 /// The kinds of rulings that [`Survey::see_ruling`] acts on.
-const SURVEYED: [EventType; 9] = [
+const SURVEYED: [EventType; 8] = [
     EventType::AnswersChanged,
     EventType::ClueChanged,
     EventType::ClueCredited,
-    EventType::ClueRevoked,
     EventType::DefinitionAmended,
     EventType::DefinitionReplaced,
     EventType::HuntReopened,
@@ -99,8 +98,8 @@ pub(super) struct Survey {
     /// The attempts at clues with a limit that amendments have credited, if no change of the
     /// rules has followed. A raise of `max_attempts` that has stopped halfway leaves such credits.
     pub(super) unconfirmed_credits: BTreeSet<LogOrder>,
-    /// The players and clues of the solves that amendments have revoked, and not credited again.
-    revoked: BTreeSet<(String, String)>,
+    /// The offset of the last amendment of each clue's `max_attempts`.
+    limit_offsets: BTreeMap<String, u64>,
     /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
     credited: BTreeMap<String, (String, u64)>,
 }
@@ -197,6 +196,10 @@ impl Survey {
                     self.reassessed.clear();
                     self.unconfirmed_credits.clear();
                 }
+                let old_lockouts = self.definition.clues.iter().map(|clue| &clue.lockout);
+                if old_lockouts.ne(definition.clues.iter().map(|clue| &clue.lockout)) {
+                    self.unconfirmed_credits.clear();
+                }
                 self.is_redefined = true;
                 self.see_definition(definition);
                 for clue in &definition.clues {
@@ -208,6 +211,9 @@ impl Survey {
                     if *old != new {
                         self.unconfirmed_credits.clear();
                     }
+                    if old.get(&Setting::Attempts) != new.get(&Setting::Attempts) {
+                        self.limit_offsets.insert(clue.id.clone(), offset);
+                    }
                     *old = new;
                 }
             }
@@ -216,10 +222,6 @@ impl Survey {
                 if *win {
                     self.credited.remove(player);
                 }
-            }
-            RulingKind::ClueRevoked if ruling.of_amendment => {
-                self.revoked
-                    .insert((player.to_owned(), ruling.clue.clone()));
             }
             &RulingKind::ClueCredited {
                 attempt_offset,
@@ -230,12 +232,10 @@ impl Survey {
                     .latest
                     .get(&ruling.clue)
                     .and_then(|values| values.get(&Setting::Attempts));
-                // An accepted attempt can be beyond a limit that was lowered later.
-                let was_revoked = self
-                    .revoked
-                    .remove(&(player.to_owned(), ruling.clue.clone()));
+                // An accepted attempt can be beyond a limit that was amended later.
+                let is_limit_newer = self.limit_offsets.get(&ruling.clue).copied() > attempt_offset;
                 if let (Some(attempt_offset), Some(1..)) = (attempt_offset, limit)
-                    && (rejected_position > 0 || was_revoked)
+                    && (rejected_position > 0 || is_limit_newer)
                 {
                     self.unconfirmed_credits
                         .insert(LogOrder::new(attempt_offset, rejected_position));
@@ -264,6 +264,9 @@ impl Survey {
             if ruling.of_amendment {
                 self.unconfirmed_credits.clear();
                 self.settings.fix(&ruling.clue, setting, value, offset);
+                if setting == Setting::Attempts {
+                    self.limit_offsets.insert(ruling.clue.clone(), offset);
+                }
             } else if old.unwrap_or(0) != value {
                 self.settings
                     .note_change_by_hand(&ruling.clue, setting, value);

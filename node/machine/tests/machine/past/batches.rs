@@ -210,11 +210,15 @@ fn run(limit: u32, entries: &Entries, mut rounds: Vec<Round>) {
             play_on,
         );
         append(&mut game, 0, Vec::new());
+        // A change that needs no replay, such as of a title, repairs nothing.
+        let is_repaired = matches!(ended, Ended::Complete(comparison) if comparison.needs_replay());
         if keeps_solves {
+            // The twin lacks those solves, but a repair must still leave them.
+            let repair = what_if(&game.replica, HUNT, &wanted, &[]);
+            assert!(!is_repaired || is_nothing(&repair));
             return;
         }
-        // A change that needs no replay, such as of a title, repairs nothing.
-        if !matches!(ended, Ended::Complete(comparison) if comparison.needs_replay()) {
+        if !is_repaired {
             continue;
         }
         let mut twin = Game::new(LATEST_LEVEL, wanted.clone());
@@ -235,7 +239,6 @@ fn a_repair_takes_back_the_credit_of_an_unfinished_undo_of_a_lower_limit() {
         .position(|key| key.0 == "Clue.max_attempts")
         .unwrap();
     let guesses = ["x", "a"].map(|answer| attempt(HUNT, "p", "a", answer));
-    // In batches of one event, the revocation has an entry of its own.
     for batch_events in [1, 1_000] {
         for batches_max in 1..5 {
             let lowered = Round {

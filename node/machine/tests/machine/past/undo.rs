@@ -2,7 +2,7 @@
 
 use huntlog_machine::past::Setting;
 use huntlog_machine::{
-    Event, EventKind, HuntDefinition, LATEST_LEVEL, Ruling, RulingKind, answer_hash,
+    Event, EventKind, HuntDefinition, LATEST_LEVEL, Lockout, Ruling, RulingKind, answer_hash,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -288,4 +288,74 @@ fn half_an_undo_of_a_return_to_a_limit_by_hand_is_undone() {
     assert_eq!(points_of(&game, "p"), 10);
     amend(&mut game, &strict, &[]);
     assert_eq!(points_of(&game, "p"), 0);
+}
+
+fn guess(game: &mut Game, after_ms: u64, guesses: &[(&str, &str)]) {
+    let attempts = guesses
+        .iter()
+        .map(|(clue, answer)| attempt(HUNT, "p", clue, answer));
+    game.append(after_ms, attempts.collect());
+}
+
+#[test]
+fn half_an_undo_of_a_limit_that_revoked_nothing_is_undone() {
+    let mut game = Game::new(LATEST_LEVEL, definition());
+    guess(&mut game, 5_000, &[("a", "no"), ("a", "x")]);
+    let [mut limited, mut strict] = [definition(), accepting_x()];
+    (limited.clues[0].max_attempts, strict.clues[0].max_attempts) = (1, 1);
+    amend(&mut game, &limited, &[]);
+    amend(&mut game, &strict, &[]);
+    amend_live(&mut game, &accepting_x(), 1, 1, |_| {});
+    assert_eq!(points_of(&game, "p"), 10);
+    amend(&mut game, &strict, &[]);
+    assert_eq!(points_of(&game, "p"), 0);
+}
+
+#[test]
+fn a_repair_leaves_a_kept_solve_that_an_undo_has_credited() {
+    let locking_for = |duration_ms: Option<u64>| {
+        let mut changed = definition();
+        changed.clues[0].lockout = duration_ms.map(|duration_ms| Lockout {
+            after: 1,
+            initial_ms: duration_ms,
+            factor: 1,
+            max_ms: duration_ms,
+        });
+        changed.clues[1].max_attempts = 2;
+        changed
+    };
+    for first_limit in [2, 3] {
+        let mut first = locking_for(Some(1_000));
+        first.clues[1].max_attempts = first_limit;
+        let mut game = Game::new(LATEST_LEVEL, first);
+        let early = [("a", "no"), ("a", "a"), ("b", "no"), ("b", "no")];
+        guess(&mut game, 5_000, &early);
+        guess(&mut game, 2_000, &[("a", "a"), ("b", "b")]);
+        amend(&mut game, &locking_for(Some(10_000)), &[]);
+        assert_eq!(points_of(&game, "p"), 0);
+        amend(&mut game, &locking_for(Some(1_000)), &[]);
+        assert!(keeps_solves(&amend(&mut game, &locking_for(None), &[])));
+        amend(&mut game, &locking_for(None), &[]);
+        assert_eq!(points_of(&game, "p"), 20, "{first_limit}");
+    }
+}
+
+#[test]
+fn a_repair_leaves_a_solve_that_an_amendment_has_both_kept_and_credited() {
+    let mut first = definition();
+    first.clues[1].max_attempts = 2;
+    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    let guesses = [("b", "no"), ("b", "no"), ("a", "a"), ("b", "b")];
+    guess(&mut game, 5_000, &guesses);
+    let [mut mistaken, mut opened] = [first.clone(), first];
+    mistaken.clues[1].answer_hashes = vec![answer_hash(b"salt", "x")];
+    let events = what_if(&game.replica, HUNT, &mistaken, &[])
+        .amendment
+        .events;
+    game.append(0, events[..1].to_vec());
+    assert_eq!(points_of(&game, "p"), 10);
+    opened.clues[1].requires.clear();
+    assert!(keeps_solves(&amend(&mut game, &opened, &[])));
+    amend(&mut game, &opened, &[]);
+    assert_eq!(points_of(&game, "p"), 20);
 }

@@ -196,6 +196,7 @@ impl Survey {
                     self.reassessed.clear();
                     self.unconfirmed_credits.clear();
                 }
+                // A lockout is a rule too, but no `Setting`, so the loop below misses its change.
                 let old_lockouts = self.definition.clues.iter().map(|clue| &clue.lockout);
                 if old_lockouts.ne(definition.clues.iter().map(|clue| &clue.lockout)) {
                     self.unconfirmed_credits.clear();

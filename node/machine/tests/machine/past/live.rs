@@ -158,6 +158,15 @@ fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
     assert_eq!(points_of(&game, "p"), 10);
     assert!(has_solve_beyond_limits(&game, &hunts, &judged));
 
+    // A lockout that the amendment itself has brought would be no exception.
+    let mut without_lockout = definition();
+    without_lockout.clues[0].lockout = None;
+    let mut unlimited = Game::new(LATEST_LEVEL, without_lockout);
+    play(&mut unlimited, &entries);
+    assert_eq!(points_of(&unlimited, "p"), 10);
+    let hunts = vec![unlimited.hunt().clone(); 2];
+    assert!(!has_solve_beyond_limits(&game, &hunts, &judged));
+
     // A solve that only an amendment has given would be no exception.
     let unplayed = Game::new(LATEST_LEVEL, definition()).hunt().clone();
     assert!(!has_solve_beyond_limits(&game, &vec![unplayed; 2], &judged));

@@ -101,7 +101,7 @@ long() {
             # Tests also need the last releases without fast failover, level 12 and AmendmentService.
             upgrade_from "1b; /^v0.1[012].0 /b; \$b; d"
             jepsen-tests/python/environment "$target/python"
-            test_clusters --include-ignored --nocapture upgrade:: an_upgraded_cluster version_skew_is \
+            test_clusters --include-ignored --nocapture upgrade:: version_skew_is \
                 --skip write_the --skip older_releases
             test_release_clusters released::
             ;;

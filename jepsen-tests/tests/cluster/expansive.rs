@@ -9,19 +9,20 @@ use huntlog_client::proto::{
     append_stream_response::Result as Answer,
 };
 use huntlog_client::{Client, Producer, event};
-use huntlog_jepsen::{Cluster, binary};
+use huntlog_jepsen::Cluster;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::Code;
 
 use crate::support::{
-    Acknowledged, accepted_offset, append_batch, assert_contains, bring_up, check_all_nodes,
-    events_at, from_offset, hunt_of, long_timeout_client, offsets_of, old_release, player_request,
-    resident_bytes, start_cluster, start_nodes, until,
+    Acknowledged, StoredCluster, accepted_offset, append_batch, assert_contains, bring_up,
+    check_all_nodes, events_at, fixture, from_offset, hunt_of, long_timeout_client, offsets_of,
+    player_request, resident_bytes, run, start_cluster, start_nodes, until,
 };
 
 const HUNT: &str = "fan";
+const SESSION: &str = "players";
 const CLUES: usize = 4_096;
 /// The number of players is limited by what a debug build can handle in time.
 const PLAYERS: usize = 400;
@@ -139,7 +140,7 @@ fn player(number: usize) -> String {
 
 /// Creates and starts the hunt, with `players` players in it.
 async fn set_up(client: &Client, players: usize) -> Producer {
-    let producer = client.session("players").await.expect("a session");
+    let producer = client.session(SESSION).await.expect("a session");
     let mut events = vec![
         event::hunt_created(HUNT, definition()),
         event::hunt_opened(HUNT),
@@ -151,11 +152,11 @@ async fn set_up(client: &Client, players: usize) -> Producer {
 }
 
 /// The session's second batch, in which every player solves the first clue.
-fn solving(producer: &Producer, players: usize) -> AppendRequest {
+fn solving(epoch: u64, players: usize) -> AppendRequest {
     let solved = |number| event::clue_attempted(HUNT, &player(number), &clue(0), "a");
     let batch = Batch {
-        session: producer.session().to_owned(),
-        epoch: producer.epoch(),
+        session: SESSION.to_owned(),
+        epoch,
         sequence: 2,
         events: (0..players).map(solved).collect(),
         expected_revisions: Vec::new(),
@@ -186,7 +187,7 @@ async fn unlocking_all_clues_for_all_players_does_not_affect_other_clients() {
     let players = set_up(&client, PLAYERS).await;
 
     let bystander = Bystander::start(&client, "bystander").await;
-    let request = solving(&players, PLAYERS);
+    let request = solving(players.epoch(), PLAYERS);
     let events = request.batch.clone().expect("it has one").events;
     let first = offsets_of(&append_batch(&players, events).await);
     repeat(&cluster, &request, &first).await;
@@ -209,42 +210,27 @@ async fn unlocking_all_clues_for_all_players_does_not_affect_other_clients() {
     check_all_nodes(&cluster, &acknowledged).await;
 }
 
-/// Nodes of v0.1.0 apply an entry like that of the previous test, and are then upgraded.
-/// Their record of the entry has the names of all unlocked clues, which makes the answer to
-/// the append too large to send.
+/// Three nodes of 0.1.0 have applied an entry like that of the previous test, which their huntctl
+/// sent. Their record of the entry has the names of all unlocked clues, 13 MB, which made the answer
+/// to the append too large to send. `tests/data/v1/oversized-record.tar.xz` has their directories.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/test --all upgrade"]
 async fn an_upgraded_cluster_survives_an_oversized_unlock_record() {
-    const PLAYERS: usize = 100;
-    let old = old_release("v0.1.0");
-    let mut cluster = Cluster::prepare(3, "").expect("files");
-    for node in cluster.nodes_mut() {
-        node.set_program(&old);
-    }
-    start_nodes(&mut cluster).await;
-    let players = set_up(&long_timeout_client(&cluster), PLAYERS).await;
-    let request = solving(&players, PLAYERS);
-    let leader = cluster.leader().await.expect("a leader");
-    let mut client = events_at(&cluster, leader).await;
-    let status = client.append(request.clone()).await;
-    let status = status.expect_err("its answer is too large");
-    assert_eq!(status.code(), Code::OutOfRange, "{status:?}");
-
-    let new = binary("huntlog-node").expect("it is built");
-    for id in 1..=3 {
-        cluster.node(id).stop().await.expect("stopped");
-        cluster.node(id).set_program(&new);
-        bring_up(&mut cluster, id).await;
-    }
+    const PLAYERS: usize = 24;
+    const EPOCH: u64 = 4;
+    let mut stored = StoredCluster::unpack(&fixture(1, "oversized-record.tar.xz"), 1, 3, 1).await;
+    let cluster = &mut stored.cluster;
+    start_nodes(cluster).await;
+    run(cluster, "cluster finalize").await.done();
+    let request = solving(EPOCH, PLAYERS);
     // Three events set the hunt up, and then each player is registered.
     let first: Vec<u64> = (3 + PLAYERS as u64..).take(PLAYERS).collect();
-    repeat(&cluster, &request, &first).await;
-    read_all(&cluster, *first.last().expect("it has events")).await;
-    memory_is_bounded(&cluster);
+    repeat(cluster, &request, &first).await;
+    read_all(cluster, *first.last().expect("it has events")).await;
+    memory_is_bounded(cluster);
     for node in cluster.nodes() {
         let log = node.log();
         assert_contains!(log, "unlocked more clues than its apply record can hold");
     }
-    let acknowledged = [((players.session().to_owned(), 2), first)];
-    check_all_nodes(&cluster, &acknowledged.into()).await;
+    let acknowledged = [((SESSION.to_owned(), 2), first)];
+    check_all_nodes(cluster, &acknowledged.into()).await;
 }

@@ -3,9 +3,11 @@
 //! Many need root or the tools of `.ci/install`, and fail without them.
 
 mod absent_history;
+mod amended_fixtures;
 mod balancer;
 mod catch_up;
 mod clocks;
+mod cluster_fixture;
 mod console;
 mod damage;
 mod digests;
@@ -32,6 +34,7 @@ mod monitoring;
 mod networks;
 mod notifier;
 mod openssl;
+mod oversized_fixture;
 mod partitions;
 mod past;
 mod paused_nodes;

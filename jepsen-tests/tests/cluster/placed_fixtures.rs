@@ -1,6 +1,6 @@
 //! Stored data directories with a placement table, a pool and idempotency keys.
 //!
-//! Each level from 11 on has one, written by its own release. `write_the_fixture` writes that of the
+//! Each released level from 11 on has one, written by its own release. `write_the_fixture` writes that of the
 //! programs in JEPSEN_BINARIES, by default this tree's.
 
 use std::fs;
@@ -10,7 +10,9 @@ use huntlog_jepsen::Cluster;
 use huntlog_machine::LATEST_LEVEL;
 use serde_json::{Value, json};
 
-use crate::support::{fixture, libfaketime, read_json, run, run_text, start_nodes, tar};
+use crate::support::{
+    fixture, includes, libfaketime, read_json, released_level, run, run_text, start_nodes, tar,
+};
 
 const HUNTS: [&str; 2] = ["pier", "@side/pier"];
 
@@ -55,23 +57,6 @@ async fn content(cluster: &Cluster) -> Value {
     json!({"revisions": revisions, "placement": placement})
 }
 
-/// Whether `found` has everything in `stored`. A later release may add fields.
-fn includes(found: &Value, stored: &Value) -> bool {
-    match (found, stored) {
-        (_, Value::Object(fields)) => fields
-            .iter()
-            .all(|(name, value)| includes(&found[name], value)),
-        (Value::Array(found), Value::Array(stored)) => {
-            found.len() == stored.len()
-                && found
-                    .iter()
-                    .zip(stored)
-                    .all(|(found, stored)| includes(found, stored))
-        }
-        _ => found == stored,
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes the fixture"]
 async fn write_the_fixture() {
@@ -109,7 +94,7 @@ async fn write_the_fixture() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stored_placement_and_keys_survive_an_upgrade() {
-    for written_level in 11..=LATEST_LEVEL {
+    for written_level in 11..=released_level() {
         let stored = read_json(&fixture(written_level, "placed.json"));
         let mut cluster = Cluster::prepare(1, "").expect("files");
         let node = cluster.node(1);
@@ -124,9 +109,11 @@ async fn stored_placement_and_keys_survive_an_upgrade() {
         node.set_env("FAKETIME", &format!("{shift:+}"));
         node.set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
 
-        for expected_level in [written_level, LATEST_LEVEL] {
+        for is_finalized in [false, true] {
             start_nodes(&mut cluster).await;
-            assert_eq!(level(&cluster).await, expected_level);
+            if is_finalized {
+                assert_eq!(level(&cluster).await, LATEST_LEVEL);
+            }
             // A forgotten key would raise its hunt's revision.
             for key in ["in-snapshot", "in-log"] {
                 append_keyed(&cluster, key, written_level).await;

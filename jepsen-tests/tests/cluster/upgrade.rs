@@ -18,9 +18,10 @@ use serde_json::{Value, json};
 
 use crate::erasure::restart_compacted;
 use crate::support::{
-    Answer, LONG_TIMERS, Load, ask, assert_contains, bring_up, check_all_nodes, content,
-    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare_release, previous_release,
-    read_json, run, run_text, start_nodes, take_snapshot, tar, until, upgrade_node,
+    Answer, LONG_TIMERS, Load, ask, assert_contains, assert_fixture_content, bring_up,
+    check_all_nodes, content, ends_saying, fixture, huntctl_on, old_release, on_fixture,
+    prepare_release, previous_release, released_level, run, run_text, start_nodes, take_snapshot,
+    tar, until, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -135,17 +136,14 @@ async fn a_directory_of_each_data_version_opens_with_all_its_data() {
     let opens = async |version: u32| {
         let mut cluster = on_fixture(version);
         assert_eq!(data_version(&mut cluster).await, version);
-        assert_eq!(
-            start(&mut cluster).await,
-            version,
-            "the level is the version"
-        );
-        let expected = read_json(&fixture(version, "content.json"));
-        assert_eq!(content(&cluster).await, expected);
+        start_nodes(&mut cluster).await;
+        assert_fixture_content(&cluster, version).await;
         let log = cluster.node(1).log();
         assert!(log.contains(r#""index":"Replayed"#), "not rebuilt: {log}");
+        run(&cluster, "cluster finalize").await.done();
+        assert_fixture_content(&cluster, version).await;
     };
-    let versions = stream::iter(FIRST_LEVEL..=LATEST_LEVEL);
+    let versions = stream::iter(FIRST_LEVEL..=released_level());
     versions.for_each_concurrent(3, opens).await;
 }
 

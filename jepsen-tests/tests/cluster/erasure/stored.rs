@@ -4,15 +4,15 @@ use std::fs;
 
 use futures::{StreamExt as _, stream};
 use huntlog_jepsen::Cluster;
-use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL, LEVEL_ERASURE};
+use huntlog_machine::{FIRST_LEVEL, LEVEL_ERASURE};
 use serde_json::{Value, json};
 
 use super::{PENDING, TEAM, compact, doctor_names, restart_compacted, stores_name};
 use crate::recovery::stored::{RETENTION, delete_history};
 use crate::recovery::{play, text};
 use crate::support::{
-    ask, assert_contains, content, each_event, end_offset, endpoints_of, fixture,
-    long_timeout_client, no_node_logged_an_error, on_fixture, read_json, run, spec_of,
+    ask, assert_contains, assert_fixture_content, content, each_event, end_offset, endpoints_of,
+    long_timeout_client, no_node_logged_an_error, on_fixture, released_level, run, spec_of,
     start_cluster, start_nodes, start_waiting, with_node,
 };
 
@@ -68,7 +68,7 @@ async fn erase_and_compact(version: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all erasure"]
 async fn data_of_each_release_keeps_its_offsets_and_scores_when_compacted() {
-    let versions = stream::iter(FIRST_LEVEL..=LATEST_LEVEL);
+    let versions = stream::iter(FIRST_LEVEL..=released_level());
     versions.for_each_concurrent(2, erase_and_compact).await;
 }
 
@@ -122,8 +122,7 @@ async fn assert_unchanged(cluster: &mut Cluster, version: u32) {
     let inspected = cluster.node(1).inspect().await.expect("readable");
     assert_eq!(inspected["data_version"], version);
     start_nodes(cluster).await;
-    let expected = read_json(&fixture(version, "content.json"));
-    assert_eq!(content(cluster).await, expected);
+    assert_fixture_content(cluster, version).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +136,7 @@ async fn a_compaction_below_its_level_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dry_run_and_a_refused_compaction_change_nothing() {
-    let mut cluster = on_fixture(LATEST_LEVEL);
+    let mut cluster = on_fixture(released_level());
     let dry_run = compact(&cluster, 1, &["--dry-run"]).await;
     assert_contains!(dry_run.text(), "needs up to", "Nothing was rewritten");
     dry_run.done_quietly();
@@ -167,7 +166,7 @@ async fn a_dry_run_and_a_refused_compaction_change_nothing() {
     let linked = compact(&cluster, 1, &[]).await;
     linked.failed(3, "segments is a symbolic link");
 
-    assert_unchanged(&mut cluster, LATEST_LEVEL).await;
+    assert_unchanged(&mut cluster, released_level()).await;
     let running = compact(&cluster, 1, &[]).await;
     running.failed(3, "in use by another process");
     play(&cluster, "later").await;

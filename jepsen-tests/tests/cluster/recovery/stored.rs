@@ -11,13 +11,13 @@ use futures::{StreamExt as _, stream};
 use huntlog_client::event;
 use huntlog_client::proto::ReadRequest;
 use huntlog_jepsen::Cluster;
-use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
+use huntlog_machine::FIRST_LEVEL;
 use serde_json::{Value, json};
 
 use super::{back_up, cut_offset, play, restore, verify};
 use crate::support::{
     append_batch, ask, content, fixture, init_line, long_timeout_client, on_fixture, prepare,
-    read_json, run, start_nodes, tar, waits,
+    read_json, released_level, run, start_nodes, tar, waits,
 };
 
 pub(crate) const RETENTION: &str = "[retention]\nmax_age_seconds = 1\n";
@@ -193,6 +193,6 @@ async fn a_directory_of_each_data_version_restores_and_stays_unchanged() {
         assert_eq!(plan["parent_cluster_id"], expected["cluster_id"]);
         assert_ne!(found["cluster_id"], expected["cluster_id"]);
     };
-    let versions = stream::iter(FIRST_LEVEL..=LATEST_LEVEL);
+    let versions = stream::iter(FIRST_LEVEL..=released_level());
     versions.for_each_concurrent(3, check).await;
 }

@@ -34,6 +34,12 @@ pub(crate) fn old_release(name: &str) -> PathBuf {
         .unwrap_or_else(|| panic!("this test needs {name}, which `scripts/upgrade {name}` builds"))
 }
 
+/// The feature level of the last release. Every level up to it has fixtures.
+pub(crate) fn released_level() -> u32 {
+    let level = RELEASES.split_whitespace().next_back();
+    level.and_then(|it| it.parse().ok()).expect("a level")
+}
+
 /// The name of the last release before this version, whatever its feature level.
 pub(crate) fn last_release() -> &'static str {
     let names = RELEASES.lines().filter_map(|line| line.split(' ').next());

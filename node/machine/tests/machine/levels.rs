@@ -3,7 +3,8 @@
 //!
 //! `tests/data/level-N.logs` was written by the first release that supports level N. A release
 //! that introduces a level keeps the old files, and writes its own with `cargo test -p
-//! huntlog-machine -- --ignored write_the_fixture`.
+//! huntlog-machine -- --ignored write_the_fixture`. The tests need the file once the release is in
+//! `scripts/releases`.
 
 use huntlog_ids::{NodeId, PartitionId};
 
@@ -27,19 +28,26 @@ fn fixture(level: u32) -> String {
     format!("{root}/tests/data/level-{level}.logs")
 }
 
+/// Returns the feature level of the last release.
+fn released_level() -> u32 {
+    let releases = include_str!("../../../../scripts/releases");
+    let level = releases.split_whitespace().next_back();
+    level.and_then(|it| it.parse().ok()).expect("a level")
+}
+
 fn put(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
     out.extend_from_slice(bytes);
 }
 
-fn take<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+pub(crate) fn take<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
     let len = take_number(rest);
     let (taken, after) = rest.split_at(len);
     *rest = after;
     taken
 }
 
-fn take_number(rest: &mut &[u8]) -> usize {
+pub(crate) fn take_number(rest: &mut &[u8]) -> usize {
     let (number, after) = rest.split_first_chunk::<4>().expect("a number");
     *rest = after;
     u32::from_le_bytes(*number) as usize
@@ -169,7 +177,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
 
 #[test]
 fn logs_of_every_level_decide_alike_once_their_hunts_are_deleted_and_blanked() {
-    for level in FIRST_LEVEL..=LATEST_LEVEL {
+    for level in FIRST_LEVEL..=released_level() {
         let bytes = fs::read(fixture(level)).expect("the release that brought it wrote it");
         let (mut rest, mut blanked) = (bytes.as_slice(), 0);
         while !rest.is_empty() {
@@ -194,7 +202,7 @@ fn logs_of_every_level_decide_alike_once_their_hunts_are_deleted_and_blanked() {
 
 #[test]
 fn logs_of_every_level_replay_with_their_original_results() {
-    for level in FIRST_LEVEL..=LATEST_LEVEL {
+    for level in FIRST_LEVEL..=released_level() {
         let bytes = fs::read(fixture(level)).expect("the release that brought it wrote it");
         let mut rest = bytes.as_slice();
         let mut logs = 0;

@@ -8,6 +8,7 @@ mod fold;
 mod keys;
 mod live;
 mod model;
+mod partial;
 pub(crate) mod plays;
 mod redefinition;
 mod twins;

@@ -289,6 +289,16 @@ impl Game {
         game
     }
 
+    /// Continues the game whose log `replica` has applied.
+    pub(super) fn resume(replica: Replica) -> Self {
+        let view = replica.machine.view();
+        Self {
+            time_ms: view.time_ms(),
+            sequence: view.session("s").expect("opened").last_sequence,
+            replica,
+        }
+    }
+
     pub(crate) fn play(mut self, entries: &Entries) -> Self {
         for (step_ms, events) in entries {
             self.append(*step_ms, events.clone());

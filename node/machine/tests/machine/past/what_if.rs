@@ -15,7 +15,7 @@ use super::plays::{
     CLUES, Entries, Game, HUNT, any_entries, any_play, definition, entries_of, plain_definition,
     ruling, seconds,
 };
-use crate::support::{Replica, attempt, claim};
+use crate::support::{Replica, attempt};
 
 pub(crate) fn what_if(
     replica: &Replica,
@@ -294,31 +294,6 @@ fn amended_points_keep_a_replaced_answer_and_apply_to_a_revoke() {
 }
 
 #[test]
-fn a_solve_enabled_by_an_old_style_amendment_survives_the_next_one() {
-    let mut first = definition();
-    first.clues[1].max_attempts = 2;
-    let mut game = Game::new(LATEST_LEVEL, first.clone());
-    let attempts = [("a", "x"), ("b", "no"), ("b", "no")];
-    game.append(
-        5_000,
-        attempts
-            .map(|(clue, answer)| attempt(HUNT, "p", clue, answer))
-            .into(),
-    );
-    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
-    let older = what_if_at_level(&game.replica, HUNT, &first, &[], 7).amendment;
-    assert_eq!(older.caveats, [Caveat::ProgressStays(1)]);
-    assert!(older.events.iter().all(|it| it.kind.level() <= 7));
-    game.append(0, older.events);
-    game.append(1, vec![attempt(HUNT, "p", "b", "b")]);
-    assert_eq!(points_of(&game, "p"), 20);
-
-    first.clues[1].points = 30;
-    assert_eq!(amend(&mut game, &first, &[]).amendment.caveats, []);
-    assert_eq!(points_of(&game, "p"), 40);
-}
-
-#[test]
 fn adding_an_answer_revokes_no_solve() {
     let mut game = Game::new(LATEST_LEVEL, definition());
     game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
@@ -403,26 +378,6 @@ fn below_level_11_only_a_future_end_time_can_be_amended() {
         amend(&mut game, &ending(200), &[]).amendment.caveats,
         [Caveat::DefinitionStays]
     );
-}
-
-#[test]
-fn an_amendment_that_would_revert_points_has_a_caveat() {
-    let mut game = Game::new(LATEST_LEVEL, definition());
-    game.append(
-        5_000,
-        vec![attempt(HUNT, "p", "a", "a"), claim(HUNT, "p", "gold")],
-    );
-    let (mut richer, mut other) = (definition(), definition());
-    richer.treasures[0].points += 40;
-    let caveats = amend_at_level_10(&mut game, &richer, &[]).amendment.caveats;
-    assert_eq!(
-        (caveats, points_of(&game, "p")),
-        (vec![Caveat::DefinitionStays], 55)
-    );
-    assert!(is_nothing(&amend_at_level_10(&mut game, &richer, &[])));
-    other.clues[0].points += 1;
-    let caveats = what_if(&game.replica, HUNT, &other, &[]).amendment.caveats;
-    assert_eq!(caveats, [Caveat::PointsComputedAnew(1)]);
 }
 
 #[test]

@@ -26,8 +26,6 @@ use bytes::Bytes;
 use huntlog_ids::{LogId, NodeId};
 use huntlog_proto::v1::{EntryId, KnownDigest};
 
-/// The released name of [`BackupStore`].
-pub use self::BackupStore as Medium;
 pub use directory::Directory;
 pub use manifest::{Checkpoint, FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
 

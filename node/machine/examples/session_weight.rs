@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use fed::{Fed, batch, event, names, report};
 use huntlog_machine::{
-    EncodedCommand, EventKind, LEVEL_KEYS, Limits, Machine, encode_batch, encode_raise_level,
-    key_session,
+    EncodedCommand, EventKind, KeyWindow, LEVEL_KEYS, Limits, Machine, encode_batch,
+    encode_raise_level, key_session,
 };
 
 /// The number of sessions. With the organiser's session, the total equals the session limit.
@@ -34,7 +34,8 @@ fn weigh_keys() {
     fed.start_hunts(1);
     let keyed = |key: usize, kind| {
         let session = key_session("game", &key.to_string());
-        encode_batch(&batch(&session, 0, 0, vec![event(0, "ada", kind)])).with_key("game")
+        encode_batch(&batch(&session, 0, 0, vec![event(0, "ada", kind)]))
+            .with_key("game", KeyWindow::Day)
     };
     let registered = EventKind::PlayerRegistered {
         display_name: String::new(),

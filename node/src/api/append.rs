@@ -163,7 +163,7 @@ pub(super) fn command_of(
         }
     }?;
     Ok(match is_keyed {
-        true => command.with_key_in(identity, window)?,
+        true => command.with_key(identity, window)?,
         false => command,
     })
 }

@@ -14,7 +14,7 @@ use huntlog_proto::peer::AdoptRequest;
 use huntlog_raft::MachineRules;
 use huntlog_storage::{
     FrameCounts, IndexInspection, InspectError, InspectOptions, Inspection, PartitionInspection,
-    SegmentInspection, Severity, SnapshotInspection, Vote, inspect_with,
+    SegmentInspection, Severity, SnapshotInspection, Vote, inspect,
 };
 use indicatif::{ProgressBar, ProgressStyle};
 use prost::Message as _;
@@ -82,7 +82,7 @@ impl InspectArgs {
                 shown.set_position(done);
             })),
         };
-        let found = inspect_with(&absolute(&self.dir), &options, identity_fault, |reader| {
+        let found = inspect(&absolute(&self.dir), &options, identity_fault, |reader| {
             let rules = MachineRules {
                 limits: Limits::default(),
                 ignore_digests_through: 0,

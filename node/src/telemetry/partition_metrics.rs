@@ -111,13 +111,7 @@ metric_set! {
         fold_seconds: Seconds = "fold" in Unit::Seconds, "Duration of one step of replaying a hunt's past, excluding queue time";
         changes_folded: Counter = "changes_folded", "Changes of hunts read for queries about the past";
         folds_refused: Counter = "folds_refused", "Queries about the past refused because too many are queued or the hunt is too large";
-    }
-}
-
-metric_set! {
-    /// Metrics of the amendments that the leader appends.
-    pub(crate) AmendmentMetrics of AmendmentFamilies by PartitionLabel {
-        hold_seconds: Seconds = "amendment_hold" in Unit::Seconds,
+        amendment_hold_seconds: Seconds = "amendment_hold" in Unit::Seconds,
             "Time for which appends were held for one batch of an amendment";
     }
 }
@@ -158,7 +152,6 @@ pub struct PartitionMetrics {
     /// The leader's path from a batch to the log.
     pub proposer: ProposerMetrics,
     pub replica: ReplicaMetrics,
-    pub(crate) amendment: AmendmentMetrics,
     proposals: Vec<Counter>,
     forwards: Vec<Counter>,
     snapshots: Vec<Counter>,
@@ -219,7 +212,6 @@ impl PartitionMetrics {
 pub(super) struct PartitionFamilies {
     proposers: ProposerFamilies,
     replicas: ReplicaFamilies,
-    amendments: AmendmentFamilies,
     labelled: Labelled,
 }
 
@@ -228,7 +220,6 @@ impl PartitionFamilies {
         Self {
             proposers: ProposerFamilies::register(registry),
             replicas: ReplicaFamilies::register(registry),
-            amendments: AmendmentFamilies::register(registry),
             labelled: Labelled::register(registry),
         }
     }
@@ -245,7 +236,6 @@ impl PartitionFamilies {
         let of = PartitionLabel { partition };
         self.proposers.remove(&of);
         self.replicas.remove(&of);
-        self.amendments.remove(&of);
         self.labelled.failure_tolerance.remove(&of);
         // Clear the whole family, since its series cannot be selected by one label. The other
         // partitions set their series again every second.
@@ -261,7 +251,6 @@ impl PartitionFamilies {
             label: of.clone(),
             proposer: self.proposers.handles(&of),
             replica: self.replicas.handles(&of),
-            amendment: self.amendments.handles(&of),
             proposals: of.counters(&all.proposals, ProposalResult::ALL, |it| {
                 ("result", it.name())
             }),

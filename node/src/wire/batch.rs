@@ -55,16 +55,12 @@ pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedComman
 
 impl NamedCommand {
     /// Makes this the command of a batch with an idempotency key of `identity`.
-    pub fn with_key(self, identity: &str) -> Result<Self, InvalidRequest> {
-        self.with_key_in(identity, KeyWindow::Day)
-    }
-
-    pub(crate) fn with_key_in(
+    pub(crate) fn with_key(
         self,
         identity: &str,
         window: KeyWindow,
     ) -> Result<Self, InvalidRequest> {
-        let command = within_limit(self.command.with_key_in(identity, window))?;
+        let command = within_limit(self.command.with_key(identity, window))?;
         Ok(Self { command, ..self })
     }
 }

@@ -85,7 +85,6 @@ pub use inspect::{
     Finding, FrameCounts, IdentityInspection, IndexInspection, InspectError, InspectOptions,
     InspectProgressHook, Inspection, MarkInspection, PartitionInspection, RecordsInspection,
     SegmentEntries, SegmentInspection, Severity, SnapshotInspection, TermRun, inspect,
-    inspect_with,
 };
 pub use options::{
     BatchStats, FatalHook, IndexReport, Metrics, OpenReport, OpenStep, Options, ProgressHook,

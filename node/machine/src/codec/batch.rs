@@ -125,22 +125,13 @@ impl EncodedCommand {
         }
     }
 
-    /// Returns this batch as one with an idempotency key of `identity`. Its session must be the
-    /// [`key_session`](crate::key_session).
+    /// Returns this batch as one with an idempotency key of `identity`, which is remembered for
+    /// `window`. Its session must be the [`key_session`](crate::key_session).
     ///
     /// # Panics
     /// When the command is not a batch, or has acknowledgements.
     #[must_use]
-    pub fn with_key(self, identity: &str) -> Self {
-        self.with_key_in(identity, KeyWindow::Day)
-    }
-
-    /// Like [`Self::with_key`], but the key is remembered for `window`.
-    ///
-    /// # Panics
-    /// As [`Self::with_key`].
-    #[must_use]
-    pub fn with_key_in(self, identity: &str, window: KeyWindow) -> Self {
+    pub fn with_key(self, identity: &str, window: KeyWindow) -> Self {
         let Ok(CommandRef::Batch(batch @ BatchRef { acks: [], .. })) =
             CommandRef::decode(&self.bytes)
         else {

@@ -16,11 +16,11 @@ fn keyed_batch(key: &str, identity: &str, events: Vec<Event>) -> Batch {
 }
 
 fn keyed(identity: &str, key: &str, events: Vec<Event>) -> EncodedCommand {
-    encode_batch(&keyed_batch(key, identity, events)).with_key(identity)
+    encode_batch(&keyed_batch(key, identity, events)).with_key(identity, KeyWindow::Day)
 }
 
 pub(crate) fn short(identity: &str, key: &str, events: Vec<Event>) -> EncodedCommand {
-    encode_batch(&keyed_batch(key, identity, events)).with_key_in(identity, KeyWindow::Short)
+    encode_batch(&keyed_batch(key, identity, events)).with_key(identity, KeyWindow::Short)
 }
 
 fn send(replica: &mut Replica, stamp_ms: u64, command: &EncodedCommand) -> BatchResult {
@@ -171,7 +171,7 @@ fn a_revision_mismatch_is_repeated_although_the_revision_holds_by_then() {
     let (mut replica, _) = running(Limits::default());
     let mut early = keyed_batch("k", "game", vec![custom("h", b"x")]);
     early.expected = vec![("h".into(), ExpectedRevision::Exactly(4))];
-    let early = encode_batch(&early).with_key("game");
+    let early = encode_batch(&early).with_key("game", KeyWindow::Day);
     let first = refusal(send(&mut replica, 0, &early));
     assert!(matches!(first, Refusal::RevisionMismatch { actual: 3, .. }));
     applied(note(&mut replica, 0, "game", "other"));

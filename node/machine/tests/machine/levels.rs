@@ -14,10 +14,10 @@ use crate::{forks, groups, keys, model, pools};
 use bytes::Bytes;
 use huntlog_machine::groups::GroupCommand;
 use huntlog_machine::{
-    ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, LATEST_LEVEL,
-    LevelRange, Limits, LogId, Machine, RestoreError, encode_backup_time, encode_batch,
-    encode_fork, encode_group_command, encode_partitions, encode_pool_command, encode_raise_level,
-    encode_reopen_session, key_session, release_of,
+    ApplyError, CommandRef, CommandResult, EncodedCommand, EntryRef, FIRST_LEVEL, KeyWindow,
+    LATEST_LEVEL, LevelRange, Limits, LogId, Machine, RestoreError, encode_backup_time,
+    encode_batch, encode_fork, encode_group_command, encode_partitions, encode_pool_command,
+    encode_raise_level, encode_reopen_session, key_session, release_of,
 };
 use proptest::strategy::{Strategy as _, ValueTree as _};
 use proptest::test_runner::TestRunner;
@@ -155,7 +155,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
             )
         }
         CommandRef::Batch(batch) if batch.session.starts_with("key/") => {
-            encode_batch(&batch.to_owned().expect("sound")).with_key(keys::OWNER)
+            encode_batch(&batch.to_owned().expect("sound")).with_key(keys::OWNER, KeyWindow::Day)
         }
         CommandRef::Batch(batch) => {
             encode_batch(&batch.to_owned().expect("sound")).with_acks(&batch.acks().expect("sound"))

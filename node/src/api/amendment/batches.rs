@@ -191,8 +191,8 @@ impl Amendment {
             None => self.partition.submit(command)?,
         };
         let held_for = held_since.elapsed();
-        let metrics = &self.partition.metrics().amendment;
-        metrics.hold_seconds.observe(held_for);
+        let metrics = &self.partition.metrics().replica;
+        metrics.amendment_hold_seconds.observe(held_for);
 
         batch.sequence += 1;
         match committed(response, &self.step()).await?.result {

@@ -82,20 +82,17 @@ pub enum InspectError {
     },
 }
 
+type Check<T> = fn(T) -> Option<String>;
+
 /// Inspects a data directory that no node has open, and changes nothing in it. Blocks.
 /// Meanwhile no node can start on the directory, as if another node had it open.
+///
+/// `identity` and `snapshot` return the faults in content that is opaque to storage.
 ///
 /// # Errors
 /// If a node has the directory open, or if there is no such directory. Damage inside it is
 /// a [`Finding`].
-pub fn inspect(dir: &Path, options: &InspectOptions) -> Result<Inspection, InspectError> {
-    inspect_with(dir, options, |_| None, |_| None)
-}
-
-type Check<T> = fn(T) -> Option<String>;
-
-/// Like [`inspect`], with checks that return the faults in content that is opaque to storage.
-pub fn inspect_with(
+pub fn inspect(
     dir: &Path,
     options: &InspectOptions,
     identity: Check<Identity>,

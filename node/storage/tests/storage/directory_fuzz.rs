@@ -3,12 +3,12 @@
 //! file. No wrong data is ever returned, and an inspection comes to the same result.
 //! `PROPTEST_CASES` makes the run longer.
 
-use crate::samples::{append, entries, entry, id, small_segments, vote, wait};
+use crate::samples::{append, entries, entry, id, inspect, small_segments, vote, wait};
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
 use huntlog_storage::{
     FatalError, InspectOptions, Inspection, LogEntry, OpenError, ReadError, Severity, SimFiles,
-    SimIndex, SnapshotError, Storage, inspect,
+    SimIndex, SnapshotError, Storage,
 };
 use proptest::prelude::*;
 use proptest::sample::Index;

@@ -1,13 +1,14 @@
 //! An inspection shows how a node would start from a directory, and does not change it.
 
 use crate::samples::{
-    append, append_range, done, entries, entry, id, identify, sized, small_segments, vote, wait,
+    append, append_range, done, entries, entry, id, identify, inspect, sized, small_segments, vote,
+    wait,
 };
 use bytes::Bytes;
 use huntlog_ids::{NodeId, PartitionId};
 use huntlog_storage::{
     Finding, Identity, InspectError, InspectOptions, Inspection, LogId, OpenError, Severity,
-    Storage, inspect,
+    Storage,
 };
 use std::collections::BTreeMap;
 use std::fs;

@@ -364,7 +364,7 @@ fn copying_entries_forward_frees_their_segment() {
     storage.close().unwrap();
 
     for rebuilds_index in [false, true] {
-        let found = huntlog_storage::inspect(
+        let found = crate::samples::inspect(
             dir.path(),
             &huntlog_storage::InspectOptions {
                 verify: true,

@@ -1,10 +1,8 @@
 //! A replacement that is interrupted anywhere leaves the old storage or the new one, whole.
 
-use crate::samples::{append, id, read_all, sized, small_segments, vote, wait};
+use crate::samples::{append, id, inspect, read_all, sized, small_segments, vote, wait};
 use bytes::Bytes;
-use huntlog_storage::{
-    Compacted, InspectError, InspectOptions, OpenError, PartitionId, Storage, inspect,
-};
+use huntlog_storage::{Compacted, InspectError, InspectOptions, OpenError, PartitionId, Storage};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::path::Path;

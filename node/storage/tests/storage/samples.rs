@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use huntlog_storage::{
-    Identity, LogEntry, LogId, NodeId, Options, PartitionLog, Storage, Vote, WriteError,
+    Identity, InspectError, InspectOptions, Inspection, LogEntry, LogId, NodeId, Options,
+    PartitionLog, Storage, Vote, WriteError,
 };
+use std::path::Path;
 use std::sync::mpsc;
 
 /// The first data version whose index has blocks.
@@ -115,4 +117,9 @@ pub(crate) fn append_range(storage: &Storage, indexes: std::ops::Range<u64>) {
 /// Returns entries of `bytes` each.
 pub(crate) fn sized(term: u64, indexes: std::ops::Range<u64>, bytes: usize) -> Vec<LogEntry> {
     indexes.map(|index| entry(term, index, bytes)).collect()
+}
+
+/// Inspects a directory without checking the content that is opaque to storage.
+pub(crate) fn inspect(dir: &Path, options: &InspectOptions) -> Result<Inspection, InspectError> {
+    huntlog_storage::inspect(dir, options, |_| None, |_| None)
 }

@@ -344,7 +344,7 @@ fn a_duplicate_can_replace_its_snapshot() {
     for _ in 0..2 {
         let copy = storage.snapshots().duplicate(&info).unwrap();
         storage.close().unwrap();
-        let found = huntlog_storage::inspect(dir.path(), &Default::default()).unwrap();
+        let found = crate::samples::inspect(dir.path(), &Default::default()).unwrap();
         assert_eq!(
             found
                 .snapshots

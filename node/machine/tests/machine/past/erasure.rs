@@ -9,8 +9,8 @@ use huntlog_machine::groups::{
 };
 use huntlog_machine::{
     BatchResult, BlankedSnapshot, Blanker, Event, EventKind, EventOutcome, HuntDefinition,
-    LATEST_LEVEL, Limits, Machine, Refusal, RejectReason, Ruling, RulingKind, View, answer_hash,
-    encode_batch, encode_group_command, encode_raise_level,
+    KeyWindow, LATEST_LEVEL, Limits, Machine, Refusal, RejectReason, Ruling, RulingKind, View,
+    answer_hash, encode_batch, encode_group_command, encode_raise_level,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -108,7 +108,8 @@ pub(crate) fn delete_all(replica: &mut Replica) {
     for (number, hunt) in view.hunts(None, usize::MAX).enumerate() {
         let events = vec![cancel(hunt.id(), ""), delete(hunt.id())];
         let session = huntlog_machine::key_session(crate::keys::OWNER, &format!("delete-{number}"));
-        let command = encode_batch(&batch(&session, 0, 0, events)).with_key(crate::keys::OWNER);
+        let command = encode_batch(&batch(&session, 0, 0, events))
+            .with_key(crate::keys::OWNER, KeyWindow::Day);
         replica.apply(0, &[command]);
     }
     assert_eq!(replica.machine.view().hunt_count(), 0);

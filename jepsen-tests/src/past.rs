@@ -252,11 +252,12 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         Ok(())
     }
 
-    /// Amends the answer, alone or together with a title and a new first clue. A request for a
-    /// lower feature level makes those two impossible.
+    /// Amends the answer, alone or together with a title and a new first clue. A limit below the
+    /// number of players makes the second amendment impossible.
     async fn amend(&mut self) -> Result<(), Stop> {
-        let feature_level = [10, 12][self.index_below(2)];
+        let is_impossible = self.index_below(2) == 0;
         let mut whole = definition();
+        whole.max_players = is_impossible.into();
         whole.title = "amended".to_owned();
         whole.clues[0].answers.push(OVERLOOKED.to_owned());
         let added = proto::Clue {
@@ -265,16 +266,16 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             ..Default::default()
         };
         whole.clues.insert(0, added);
-        let has_events = self
-            .bring_about(Change::Definition(whole), feature_level)
-            .await?;
+        let has_events = self.bring_about(Change::Definition(whole)).await?;
         let request = proto::GetHuntRequest {
             hunt: self.hunt.to_owned(),
             ..Default::default()
         };
         let hunt = self.client.hunt(request).await?.hunt.unwrap_or_default();
         let proto::HuntDefinition { title, clues, .. } = hunt.definition.unwrap_or_default();
-        if [!title.is_empty(), clues.len() > CLUES.len()] != [has_events; 2] {
+        if [!title.is_empty(), clues.len() > CLUES.len()] != [has_events; 2]
+            || has_events && is_impossible
+        {
             return Err(Stop::Violation(format!(
                 "I36: {} is amended in part: it has the title {title:?} and {} clues",
                 self.hunt,
@@ -294,7 +295,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         let asks_leader = self.attempts.len().is_multiple_of(2);
         let is_amended = has_events || asks_leader && self.amend_by_leader(&changes).await?;
         if !is_amended {
-            self.bring_about(Change::Changes(changes), 0).await?;
+            self.bring_about(Change::Changes(changes)).await?;
         }
         self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))
             .await
@@ -321,11 +322,12 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
     }
 
     /// Appends the events of a what-if, and returns whether it has any.
-    async fn bring_about(&self, change: Change, feature_level: u32) -> Result<bool, Stop> {
+    async fn bring_about(&self, change: Change) -> Result<bool, Stop> {
         let request = proto::WhatIfRequest {
             hunt: self.hunt.to_owned(),
             change: Some(change),
-            feature_level,
+            // A node of 0.14.0 lists only the events of this level.
+            feature_level: 12,
             ..Default::default()
         };
         let has_effects = self.has_correction_effects().await?;

@@ -9,7 +9,7 @@ use huntlog_proto::v1::amendment_service_client::AmendmentServiceClient;
 use huntlog_proto::v1::amendment_service_server::AmendmentService;
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 use super::amendment::Amendment;
 use crate::errors::{ApiError, refused};
@@ -50,20 +50,12 @@ impl AmendmentApi {
                 .await?;
             let hop = Hop::to_leader(context.peers(), &partition, leader);
             let send = async |channel, request| {
-                let client = AmendmentServiceClient::new(channel);
-                match client
+                AmendmentServiceClient::new(channel)
                     .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
                     .amend(request)
                     .await
-                {
-                    // The leader has an earlier release, so the caller has to append the events itself.
-                    Err(status) if status.code() == Code::Unimplemented => {
-                        Ok(Response::new(Err(ApiError::Relayed(status))))
-                    }
-                    sent => sent.map(|response| response.map(Ok)),
-                }
             };
-            let reports = hop.send(&call, request, send).await??;
+            let reports = hop.send(&call, request, send).await?;
             let failed = move |status| {
                 // The stream counts as a relayed query until it ends.
                 let _permit = &permit;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use huntlog_machine::past::{self, Bounds, Comparison, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, HuntState, LEVEL_GROUP_CONTROLS, LEVEL_RULINGS, View};
+use huntlog_machine::{Hunt, HuntState, View};
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, Peers, blocking};
 use tokio::runtime::Handle;
@@ -163,7 +163,7 @@ pub(super) fn compare(
     let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
     let fold = past.fold_to(point)?;
-    let asked = question_of(request, fold.hunt(), partition)?;
+    let asked = question_of(request, fold.hunt())?;
     let end = if moment.is_some() {
         point
     } else {
@@ -229,16 +229,12 @@ fn repeats_later_end(request: &v1::WhatIfRequest, hunt: &Hunt, time_ms: u64) -> 
 pub(super) fn question_of(
     request: &v1::WhatIfRequest,
     hunt: &Hunt,
-    partition: &Partition,
 ) -> Result<past::Question, ApiError> {
     let (definition, named) = changed_definition(hunt, request.change.clone())?;
     Ok(past::Question {
         definition,
         named,
         listed: listed_outcomes(request)?,
-        level: partition
-            .level()
-            .min(request.feature_level.max(LEVEL_GROUP_CONTROLS)),
     })
 }
 
@@ -305,8 +301,6 @@ impl Question {
         }
         let (view, as_of) = read_view(context, id, consistency, call).await?;
         await_records(&partition, &view, call).await?;
-        // The question may be passed on, and an earlier release would respond with the present.
-        partition.check_level(LEVEL_RULINGS)?;
         check_not_pooled(&view, hunt)?;
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
 

@@ -253,27 +253,8 @@ pub(super) fn is_altered<'a>(
         || changed_solves(real) != changed_solves(target)
 }
 
-/// Returns a player's progress at log time `time_ms`, by the id of each clue that has any.
-pub(super) fn progress_of<'a>(
-    hunt: &'a Hunt,
-    player: &Player,
-    time_ms: u64,
-) -> BTreeMap<&'a str, Progress> {
-    let clues = BTreeSet::from_iter(player.touched_clues()).into_iter();
-    let progress = clues.map(|clue| {
-        let id = hunt.rules.definition.clues[clue].id.as_str();
-        (id, player.progress(clue, &hunt.rules, time_ms))
-    });
-    progress
-        .filter(|(_, progress)| *progress != Progress::default())
-        .collect()
-}
-
 /// Returns the ids of a player's treasures, each with its claim if that matters for ties.
-pub(super) fn claims_of<'a>(
-    hunt: &'a Hunt,
-    player: &Player,
-) -> BTreeMap<&'a str, Option<LogOrder>> {
+fn claims_of<'a>(hunt: &'a Hunt, player: &Player) -> BTreeMap<&'a str, Option<LogOrder>> {
     let treasures = &hunt.rules.definition.treasures;
     let claim = |&index: &usize| (treasures[index].id.as_str(), player.claim(index));
     player.treasures.iter().map(claim).collect()

@@ -4,24 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::HuntState::{Cancelled, Finished, Open, Running};
-use crate::hunt::Position;
 use crate::{Hunt, HuntDefinition, Timestamp};
-
-/// The ends of the keys that can change below feature level 11, if only for earlier play.
-const EARLIER_KEYS: [&str; 12] = [
-    ".answers",
-    ".points",
-    ".max_attempts",
-    ".lockout",
-    ".requires",
-    ".requires_count",
-    ".unlock_after",
-    ".limit",
-    "starts_at",
-    "ends_at",
-    "time_per_solve",
-    " (order)",
-];
 
 /// Returns whether `definition` admits everybody whom `real` has admitted.
 pub(super) fn admits_all(real: &Hunt, definition: &HuntDefinition) -> bool {
@@ -35,7 +18,7 @@ pub(super) fn refusals(
     target: &Hunt,
     definition: &HuntDefinition,
     keys: &[String],
-    at: Position,
+    time_ms: u64,
 ) -> Vec<String> {
     let (has_started, would_have_started) = (real.state > Open, target.state > Open);
     // The clock starts and finishes a hunt whose new times have passed.
@@ -44,14 +27,10 @@ pub(super) fn refusals(
     let is_end_too_late =
         real.state == Finished && would_have_started && keys.iter().any(|it| it == "ends_at");
     let [frozen, would_be_frozen] = [real, target].map(|it| it.frozen().map(|it| it.end_offset));
-    let has_passed = |time: Timestamp| time.due_ms() <= at.time_ms;
+    let has_passed = |time: Timestamp| time.due_ms() <= time_ms;
     let starts_later = (target.rules.definition.starts_at).is_some_and(|it| !has_passed(it));
     let would_freeze_late =
         real.state < Finished && target.rules.definition.freeze_at.is_some_and(has_passed);
-    let is_earlier_key = |key: &str| {
-        EARLIER_KEYS.iter().any(|end| key.ends_with(end))
-            || key.starts_with("treasures") && !key.ends_with(".title")
-    };
     let solved = real.clue_stats().filter(|it| has_started && it.solves > 0);
     let solved_keys = BTreeSet::from_iter(solved.map(|it| format!("clues[{}] (removed)", it.clue)));
 
@@ -64,12 +43,6 @@ pub(super) fn refusals(
             "starts_at" if has_started && (!would_have_started || starts_later) => {
                 "the hunt has started already"
             }
-            _ if !at.is_amendable
-                && (!is_earlier_key(key) || key == "starts_at" && !has_started) =>
-            {
-                "changing it needs feature level 11, in the cluster and in the request"
-            }
-            _ if !at.is_amendable => return None,
             // An id that is mistyped in the file would otherwise revoke every solve.
             _ if solved_keys.contains(key) => "players have solved it; give it 0 points instead",
             "ends_at" if !is_state_reached && is_end_too_late => {

@@ -252,6 +252,4 @@ pub struct Question {
     pub named: BTreeSet<(String, Setting)>,
     /// The numbers of the changed outcomes to keep.
     pub listed: std::ops::Range<u64>,
-    /// The highest feature level of the amendment's events.
-    pub level: u32,
 }

@@ -145,7 +145,7 @@ impl Amendment {
         let view = self.partition.replica().machine().view().clone();
         // A new leader's view can be behind, so errors are left to the what-if.
         let of_hunt = |hunt| {
-            let question = question_of(&self.what_if, hunt, &self.partition).ok()?;
+            let question = question_of(&self.what_if, hunt).ok()?;
             Some(question.needs_replay(hunt, self.partition.replica().log_time_ms()))
         };
         find_hunt(&view, &self.what_if.hunt)

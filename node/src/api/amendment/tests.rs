@@ -80,7 +80,6 @@ impl Cluster {
                 },
                 what_if: v1::WhatIfRequest {
                     hunt: "h".to_owned(),
-                    feature_level: huntlog_machine::LATEST_LEVEL,
                     change: Some(v1::what_if_request::Change::Definition(definition.clone())),
                     ..Default::default()
                 },

@@ -6,8 +6,8 @@
 //! the whole definition comes between the rulings that take and those that give, since each needs the
 //! clue or treasure that it names.
 //!
-//! From feature level 8 on they correct the facts behind the points: attempts, hints, treasures and
-//! the worth of each solve. So later play goes on as in the target, and nothing is paid twice.
+//! The rulings correct the facts behind the points: attempts, hints, treasures and the worth of each
+//! solve. So later play goes on as in the target, and nothing is paid twice.
 
 mod caveats;
 mod solves;
@@ -70,8 +70,6 @@ struct Trial<'a> {
     target: &'a Hunt,
     folded: Folded,
     at: Position,
-    /// The highest feature level of the rulings that may be listed.
-    level: u32,
     /// The trial stops at the first event beyond this number.
     events_max: u64,
     /// Whether the events change the whole definition.
@@ -88,7 +86,6 @@ impl<'a> Trial<'a> {
             target: comparison.target.hunt(),
             folded: Folded::unmeasured(real.clone()),
             at: comparison.end(),
-            level: comparison.question.level,
             events_max,
             is_redefined: false,
             wins: solves::Wins::default(),
@@ -113,12 +110,12 @@ impl<'a> Trial<'a> {
             unassessed,
             ..
         } = self.comparison;
-        let keys = &self.amendment.changed_keys;
-        self.amendment.refusals = refusals(real, self.target, &question.definition, keys, self.at);
+        let (keys, time_ms) = (&self.amendment.changed_keys, self.at.time_ms);
+        self.amendment.refusals = refusals(real, self.target, &question.definition, keys, time_ms);
         if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
             return;
         }
-        self.is_redefined = self.at.is_amendable && self.needs_whole_definition();
+        self.is_redefined = self.needs_whole_definition();
 
         // An interrupted amendment, or an earlier batch, may still owe effects.
         self.wins = solves::Wins::new(real, unreported_wins.clone());
@@ -126,9 +123,6 @@ impl<'a> Trial<'a> {
             self.reassess(redefinition, unassessed.iter());
         }
 
-        // Later claims follow the real limits, so the winners of other treasures cannot be brought about.
-        let has_treasures =
-            self.is_redefined || real.definition().treasures == question.definition.treasures;
         self.each(differences.with_lost_solves(), Self::revoke_solves);
         if let Some(redefinition) = redefinition {
             // A player who had solved a newly opened clue needed no reassessment until now.
@@ -141,9 +135,7 @@ impl<'a> Trial<'a> {
         }
         self.postpone_solves();
         // Treasures are taken last and given first, so that a place is seldom free between two batches.
-        if has_treasures {
-            self.each(differences.with_other_claims(), Self::take_treasures);
-        }
+        self.each(differences.with_other_claims(), Self::take_treasures);
         if self.is_redefined && !self.redefine() && !self.is_full() {
             let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
             (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
@@ -151,7 +143,7 @@ impl<'a> Trial<'a> {
             return;
         }
 
-        if has_treasures && !self.is_full() {
+        if !self.is_full() {
             self.give_treasures();
         }
         self.give_solves();
@@ -388,7 +380,6 @@ impl<'a> Trial<'a> {
 
     fn try_ruling(&mut self, player: &str, occurred_at: Option<Timestamp>, ruling: Ruling) {
         if self.is_full()
-            || ruling.kind.event_type().level() > self.level
             || self
                 .folded
                 .rule(

@@ -11,7 +11,7 @@ use crate::hunt::Solve;
 use crate::past::difference::WantedSolve;
 use crate::past::redefinition::Redefinition;
 use crate::past::world::credit;
-use crate::{Hunt, LEVEL_CORRECTION_EFFECTS, RulingKind};
+use crate::{Hunt, RulingKind};
 
 /// The difference between the wins in a trial's hunt and those that effects have reported.
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl Trial<'_> {
         redefinition: &Redefinition,
         players: impl Iterator<Item = &'p Arc<str>>,
     ) {
-        if self.level < LEVEL_CORRECTION_EFFECTS || planted!(RedefinitionWithoutEffects) {
+        if planted!(RedefinitionWithoutEffects) {
             return;
         }
         for id in players {
@@ -81,7 +81,7 @@ impl Trial<'_> {
             let hunt = self.folded.hunt();
             let finish = hunt.finish_of(&hunt.players[&wanted.id]);
             let delays_win = finish.is_some_and(|(last, _)| last < Some(solve.order()));
-            if delays_win && self.level >= LEVEL_CORRECTION_EFFECTS {
+            if delays_win {
                 // A credit would report the win now, before the credits of rivals who were earlier.
                 self.rule(&wanted.id, clue, None, RulingKind::ClueRevoked);
             } else {
@@ -143,7 +143,7 @@ impl Trial<'_> {
         }
         // A player can also become the winner by another player's correction.
         let winner = self.folded.hunt().first_finisher();
-        if winner != self.wins.announced_winner && self.level >= LEVEL_CORRECTION_EFFECTS {
+        if winner != self.wins.announced_winner {
             let mut players = present.players.values();
             let winner = players.find(|player| Some(player.registration) == winner);
             self.wins
@@ -176,24 +176,16 @@ impl Trial<'_> {
     /// Reports a player's win, if that is due.
     fn announce_win(&mut self, id: &Arc<str>) {
         let hunt = self.folded.hunt();
-        let (player, rules) = (Arc::clone(&hunt.players[id]), Arc::clone(&hunt.rules));
-        let is_due = player.has_finished(&rules) && self.wins.due.remove(id);
-        if let Some(kind) = self.wins.reassessments.remove(id) {
-            self.rule(id, "", None, kind);
-        } else if !is_due {
-            return;
-        } else if self.level >= LEVEL_CORRECTION_EFFECTS {
-            let clues = Vec::new();
-            self.rule(
-                id,
-                "",
-                None,
-                RulingKind::PlayerReassessed { clues, win: true },
-            );
-        } else if let Some((clue, Some(solve))) = player.solves(&rules).last() {
-            // An older client cannot append a reassessment. This credit changes nothing either.
-            self.credit(id, clue, solve);
-        }
+        let is_due = hunt.players[id].has_finished(&hunt.rules) && self.wins.due.remove(id);
+        let kind = match self.wins.reassessments.remove(id) {
+            Some(kind) => kind,
+            None if is_due => RulingKind::PlayerReassessed {
+                clues: Vec::new(),
+                win: true,
+            },
+            None => return,
+        };
+        self.rule(id, "", None, kind);
         self.note_win(id);
     }
 

@@ -32,8 +32,8 @@ use super::{Archive, Past, PastError, Point, damaged};
 use crate::erasure::ErasedPlayers;
 use crate::hunt::Position;
 use crate::{
-    DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState,
-    LEVEL_AMENDMENTS, LEVEL_RANKS, Limits, Ruling, Timestamp,
+    DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState, Limits,
+    Ruling, Timestamp,
 };
 use record::Evidence;
 use replay::Replayed;
@@ -132,8 +132,8 @@ impl<A: Archive> Past<A> {
 
         // Such a change is refused, but its what-if still shows who would have been admitted.
         let judges_limit = definition.max_players != real.rules.definition.max_players
-            && (real.state > HuntState::Open && !admits_all(real, definition)
-                || question.level < LEVEL_AMENDMENTS);
+            && real.state > HuntState::Open
+            && !admits_all(real, definition);
         let world = |definition, fixed| World::new(definition, fixed, real, judges_limit);
         let fixed_after = survey.settings_after(real, definition, &changed);
         let worlds = Worlds {
@@ -149,7 +149,7 @@ impl<A: Archive> Past<A> {
             erasures: self.hunt.erased.offsets.len(),
             with_new_solves: BTreeSet::new(),
             evidence: Some(Evidence::default()),
-            trusts_record: question.level < LEVEL_AMENDMENTS || planted!(PlayBetweenBatchesKept),
+            trusts_record: planted!(PlayBetweenBatchesKept),
             worlds,
             recorded: survey.redefined_offset.map(|_| Folded::default()),
             redefinition: None,
@@ -266,7 +266,7 @@ impl Question {
             "ends_at" => {
                 real.state < HuntState::Finished && is_ahead(old.ends_at) && is_ahead(new.ends_at)
             }
-            "max_players" => admits_all(real, new) && self.level >= LEVEL_AMENDMENTS,
+            "max_players" => admits_all(real, new),
             key => key == "title" || key.ends_with("].title"),
         };
         let keys = old.differences(new);
@@ -307,7 +307,7 @@ impl Comparison {
     /// [`Self::differing_players`] proves nothing.
     #[must_use]
     pub fn is_unchecked(&self) -> bool {
-        self.trusts_record && self.question.level >= LEVEL_AMENDMENTS
+        self.trusts_record
     }
 
     /// Notes that these events of the comparison's own amendment are in the log. Afterwards the
@@ -394,8 +394,8 @@ impl Comparison {
             time_ms: self.point.time_ms,
             rejected_position: 0,
             tracks_changes: true,
-            has_ranks: self.question.level >= LEVEL_RANKS,
-            is_amendable: self.question.level >= LEVEL_AMENDMENTS,
+            has_ranks: true,
+            is_amendable: true,
         }
     }
 

@@ -11,7 +11,7 @@ use proptest::sample::{select, subsequence};
 
 use super::consumer::Consumer;
 use super::plays::{Game, HUNT, definition, ruling, seconds};
-use super::what_if::{is_nothing, points_of, what_if, what_if_at_level};
+use super::what_if::{is_nothing, points_of, what_if};
 use crate::support::{attempt, clue, event, register};
 use crate::text;
 
@@ -347,19 +347,17 @@ fn the_first_to_be_credited_is_not_the_winner_if_another_has_finished_sooner() {
         ("p", "b", "b"),
     ];
     let changed = hunt_of([accepting("x", clue("a", &[])), clue("b", &[])]);
-    for level_of_client in [11, LATEST_LEVEL] {
-        let mut game = played(hunt_of([clue("a", &[]), clue("b", &[])]), &attempts);
-        let asked = what_if_at_level(&game.replica, HUNT, &changed, &[], level_of_client);
-        assert_eq!(
-            effects_of(&mut game, asked.amendment.events),
-            [
-                "p: a solved #1 +10",
-                "q: a solved #2 +10",
-                "q: hunt won #1",
-                "p: hunt won #2"
-            ]
-        );
-    }
+    let mut game = played(hunt_of([clue("a", &[]), clue("b", &[])]), &attempts);
+    let asked = what_if(&game.replica, HUNT, &changed, &[]);
+    assert_eq!(
+        effects_of(&mut game, asked.amendment.events),
+        [
+            "p: a solved #1 +10",
+            "q: a solved #2 +10",
+            "q: hunt won #1",
+            "p: hunt won #2"
+        ]
+    );
 }
 
 #[test]

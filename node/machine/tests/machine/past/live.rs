@@ -19,7 +19,6 @@ fn question(definition: &HuntDefinition) -> Question {
         definition: definition.clone(),
         named: Default::default(),
         listed: 0..1_000,
-        level: LATEST_LEVEL,
     }
 }
 

@@ -7,7 +7,7 @@ use huntlog_machine::{
 };
 
 use super::plays::{Game, HUNT, definition, ruling, seconds};
-use super::what_if::{amend, board, is_nothing, points_of, what_if, what_if_at_level};
+use super::what_if::{amend, board, is_nothing, points_of, what_if};
 use crate::support::{attempt, claim, clue, create, event, register};
 
 /// Appends one event, and returns the reason if it is rejected.
@@ -106,25 +106,13 @@ fn an_amendment_with_impossible_keys_names_them_and_has_no_events() {
         it.clues[1].is_exact = true;
         it.clues.push(clue("f", &[]));
     });
-    let always = ["starts_at", "max_players"];
-    let below_11 = [
-        "title",
-        "starts_at",
-        "max_players",
-        "clues[b].match",
-        "clues[f] (added)",
-    ];
-    for (level, keys) in [(LATEST_LEVEL, &always[..]), (10, &below_11[..])] {
-        let amendment = what_if_at_level(&game.replica, HUNT, &changed, &[], level).amendment;
-        let named = amendment
-            .refusals
-            .iter()
-            .map(|it| it.split_once(':').unwrap().0);
-        assert_eq!(
-            (Vec::from_iter(named), amendment.events),
-            (keys.to_vec(), Vec::new())
-        );
-    }
+    let amendment = what_if(&game.replica, HUNT, &changed, &[]).amendment;
+    let refusals = amendment.refusals.iter();
+    let named = refusals.map(|it| it.split_once(':').unwrap().0);
+    assert_eq!(
+        (Vec::from_iter(named), amendment.events),
+        (vec!["starts_at", "max_players"], Vec::new())
+    );
 }
 
 #[test]

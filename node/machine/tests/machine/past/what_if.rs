@@ -23,22 +23,11 @@ pub(crate) fn what_if(
     definition: &HuntDefinition,
     named: &[(&str, Setting)],
 ) -> WhatIf {
-    what_if_at_level(replica, hunt, definition, named, LATEST_LEVEL)
-}
-
-pub(super) fn what_if_at_level(
-    replica: &Replica,
-    hunt: &str,
-    definition: &HuntDefinition,
-    named: &[(&str, Setting)],
-    level: u32,
-) -> WhatIf {
     let mut past = Shelf::of(replica).past(hunt);
     let question = Question {
         definition: definition.clone(),
         named: BTreeSet::from_iter(named.iter().map(|it| (it.0.to_owned(), it.1))),
         listed: 0..1_000,
-        level,
     };
     let real = past.hunt().clone();
     past.what_if(past.present(), &real, &question).unwrap()
@@ -83,16 +72,6 @@ pub(super) fn amend(
             .iter()
             .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
     );
-    what_if
-}
-
-fn amend_at_level_10(
-    game: &mut Game,
-    definition: &HuntDefinition,
-    named: &[(&str, Setting)],
-) -> WhatIf {
-    let what_if = what_if_at_level(&game.replica, HUNT, definition, named, 10);
-    game.append(0, what_if.amendment.events.clone());
     what_if
 }
 
@@ -353,30 +332,6 @@ fn an_end_that_has_passed_finishes_the_hunt_and_a_later_one_is_then_refused() {
     assert!(
         refusals[0].starts_with("ends_at: the hunt is finished"),
         "{refusals:?}"
-    );
-}
-
-#[test]
-fn below_level_11_only_a_future_end_time_can_be_amended() {
-    let amend = amend_at_level_10;
-    let mut game = Game::new(LATEST_LEVEL, definition());
-    game.append(50_000, Vec::new());
-    let ending = |at| HuntDefinition {
-        ends_at: seconds(at),
-        ..definition()
-    };
-    assert_eq!(
-        amend(&mut game, &ending(45), &[]).amendment.caveats,
-        [Caveat::DefinitionStays]
-    );
-    assert_eq!(amend(&mut game, &ending(90), &[]).amendment.caveats, []);
-    game.append(20_000, vec![attempt(HUNT, "p", "a", "a")]);
-    assert_eq!(points_of(&game, "p"), 10);
-    assert!(is_nothing(&what_if(&game.replica, HUNT, &ending(90), &[])));
-    game.append(20_000, Vec::new());
-    assert_eq!(
-        amend(&mut game, &ending(200), &[]).amendment.caveats,
-        [Caveat::DefinitionStays]
     );
 }
 

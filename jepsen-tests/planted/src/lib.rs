@@ -13,19 +13,13 @@ pub mod meters;
 #[doc(hidden)]
 pub mod thresholds;
 
-#[cfg(feature = "planted-bugs")]
-pub use chosen::{AlreadyPlanted, is_planted, plant};
-
-/// Declares an enum of bugs. Each entry has a description, a variant, a name on the command line, and
+/// Declares [`KnownBug`]. Each entry has a description, a variant, a name on the command line, and
 /// after `=>` the invariants or checks that catch the bug. `docs/internals/invariants.md` numbers them.
-macro_rules! bug_enum {
-    (
-        $(#[$attribute:meta])+ $bugs:ident:
-        $($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+
-    ) => {
-        $(#[$attribute])+
+macro_rules! bugs {
+    ($($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+) => {
+        /// A bug that can be planted.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $bugs {
+        pub enum KnownBug {
             $(
                 $(#[$description])+
                 #[doc = concat!("Caught by: ", $caught_by, ".")]
@@ -33,7 +27,7 @@ macro_rules! bug_enum {
             )+
         }
 
-        impl $bugs {
+        impl KnownBug {
             /// Returns every bug.
             pub fn all() -> impl Iterator<Item = Self> {
                 [$(Self::$variant),+].into_iter()
@@ -48,40 +42,12 @@ macro_rules! bug_enum {
             }
         }
 
-        impl std::str::FromStr for $bugs {
+        impl std::str::FromStr for KnownBug {
             type Err = UnknownBug;
 
             fn from_str(name: &str) -> Result<Self, UnknownBug> {
                 let found = Self::all().find(|bug| bug.name() == name);
                 found.ok_or_else(|| UnknownBug { name: name.to_owned() })
-            }
-        }
-    };
-}
-
-/// Declares [`KnownBug`] with all entries, and [`Bug`] with those before the semicolon.
-macro_rules! bugs {
-    ($($(#[$description:meta])+ $variant:ident $name:literal => $caught_by:literal,)+ ; $($later:tt)+) => {
-        bug_enum! {
-            /// A bug that can be planted.
-            #[non_exhaustive]
-            KnownBug: $($(#[$description])+ $variant $name => $caught_by,)+ $($later)+
-        }
-        bug_enum! {
-            /// A bug of release 0.12.0. This enum is exhaustive, so only [`KnownBug`] can grow.
-            Bug: $($(#[$description])+ $variant $name => $caught_by,)+
-        }
-
-        impl Bug {
-            /// Every bug.
-            pub const ALL: [Self; [$($name),+].len()] = [$(Self::$variant),+];
-        }
-
-        impl From<Bug> for KnownBug {
-            fn from(bug: Bug) -> Self {
-                match bug {
-                    $(Bug::$variant => Self::$variant,)+
-                }
             }
         }
     };
@@ -264,7 +230,6 @@ bugs! {
     UncallableLeaderStays "uncallable-leader-stays" => "I31",
     /// The log's time waits for clocks that are behind it.
     LogTimeStandsStill "log-time-stands-still" => "I42",
-    ; // New bugs go below.
     /// Reads run on the threads of Raft and of the appends.
     ReadsOnMainRuntime "reads-on-main-runtime" => "I45",
     /// An event wakes only the subscribers of the first filter that it matches.
@@ -344,14 +309,6 @@ impl KnownBug {
     }
 }
 
-/// Returns whether `bug` is planted: never, in a build without bugs.
-#[cfg(not(feature = "planted-bugs"))]
-#[must_use]
-#[inline(always)]
-pub const fn is_planted(_: Bug) -> bool {
-    false
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -361,7 +318,9 @@ mod tests {
         for bug in KnownBug::all() {
             assert_eq!(bug.name().parse(), Ok(bug));
         }
-        let error = "none".parse::<Bug>().expect_err("there is no such bug");
+        let error = "none"
+            .parse::<KnownBug>()
+            .expect_err("there is no such bug");
         assert!(error.to_string().contains("no-dedup"), "{error}");
     }
 }

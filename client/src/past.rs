@@ -66,7 +66,6 @@ impl Client {
     ///
     /// # Errors
     /// As [`Self::what_if`], and those of an append. Some batches may have been applied then.
-    /// UNIMPLEMENTED from a release before 0.13.0.
     pub async fn amend(
         &self,
         mut request: v1::AmendRequest,
@@ -179,20 +178,5 @@ impl Client {
         self.at(self.likely_partition(&request.hunt).await?)
             .ask(Repeat::Read, request, rpc!(hunts.what_if))
             .await
-    }
-}
-
-/// Refuses the response of a release before 0.6.0 to a request with a moment: it is the present.
-pub(crate) fn check_moment_honoured(
-    at: Option<v1::Moment>,
-    as_of: Option<v1::AsOf>,
-) -> Result<(), CallError> {
-    match at.is_some() && as_of.is_none_or(|as_of| as_of.fold.is_none()) {
-        true => Err(CallError::Protocol {
-            node: "a node".to_owned(),
-            fault: "it ignored the requested moment; reading the past needs release 0.6.0 or later"
-                .to_owned(),
-        }),
-        false => Ok(()),
     }
 }

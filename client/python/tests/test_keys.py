@@ -49,8 +49,6 @@ NO_LEADER = NotApplied("an election", "NO_LEADER", transient=True)
         (LOST, NO_LEADER, OutcomeUnknown, "DEADLINE"),
         (LOST, NotApplied("", "FORBIDDEN"), OutcomeUnknown, "FORBIDDEN"),
         (NotApplied("", "KEYS_FULL", transient=True), LOST, huntlog.KeysFull, "KEYS_FULL"),
-        # The response of 0.10.0, which ignores the key.
-        (NotApplied("batch.session: is empty", "INVALID"), LOST, NotApplied, "FEATURE_LEVEL"),
     ],
 )
 def test_failure_says_whether_it_may_be_applied(client, intercept, first, later, kind, reason):

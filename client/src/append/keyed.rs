@@ -22,11 +22,6 @@ use crate::status::{is_transient, own_refusal};
 /// Converts the error of a batch that may have been sent.
 fn append_error(error: CallError) -> AppendError {
     match error {
-        CallError::Refused(refusal) if predates_keys(&refusal) => {
-            let message = "the node is too old for idempotency keys, which need release 0.11.0";
-            let too_old = own_refusal(Code::FailedPrecondition, ErrorReason::FeatureLevel, message);
-            AppendError::new(refusal.disposition, Cause::Refused(too_old.into()))
-        }
         CallError::Refused(refusal) => {
             AppendError::new(refusal.disposition, Cause::Refused(refusal))
         }
@@ -47,8 +42,8 @@ impl Client {
     ///
     /// # Errors
     /// INVALID for a key that is empty, has control characters or exceeds [`limits::KEY_BYTES`], and
-    /// for hunts of several partitions; KEY_REUSED; KEYS_FULL; FEATURE_LEVEL; a batch that is empty
-    /// or too large; no response in time. After [`AppendError::Unknown`], repeat the call.
+    /// for hunts of several partitions; KEY_REUSED; KEYS_FULL; a batch that is empty or too large;
+    /// no response in time. After [`AppendError::Unknown`], repeat the call.
     pub async fn append_keyed(
         &self,
         key: &str,
@@ -162,12 +157,6 @@ impl Client {
         // The box keeps these rare calls out of the futures of all callers.
         Box::pin(calls).await
     }
-}
-
-/// Returns whether a node has ignored the key, and so misses the batch's session.
-pub(super) fn predates_keys(refusal: &Refusal) -> bool {
-    let mut faults = refusal.violations.iter();
-    refusal.reason == ErrorReason::Invalid && faults.any(|(field, _)| field == "batch.session")
 }
 
 fn check_key(key: &str) -> Result<(), AppendError> {

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::connection::GATHERINGS_MAX;
 use super::encoding::EncodedAppendRequest;
-use super::keyed::predates_keys;
 use super::stream::{AppendStream, Broken, Responses, StreamEvent};
 use crate::cluster::Cluster;
 use crate::error::Refusal;
@@ -189,9 +188,7 @@ impl KeyedStream {
                 None => return Err(transport_refusal("a response has no result")),
             };
             let Some(caller) = self.in_flight.remove(&response.idempotency_key) else {
-                // A node without keys names none, and refuses all batches of the stream alike.
-                let refusal = result.err().filter(predates_keys);
-                return Err(refusal.unwrap_or(transport_refusal("a response matches no request")));
+                return Err(transport_refusal("a response matches no request"));
             };
             match &result {
                 Ok(_) => cluster.succeeded(node),

@@ -22,7 +22,7 @@ impl Client {
     /// Returns the health, the metrics and the configuration of the node that responds.
     ///
     /// # Errors
-    /// No response in time, or UNIMPLEMENTED from a release before 0.3.0.
+    /// No response in time.
     pub async fn diagnostics(&self) -> Result<v1::GetDiagnosticsResponse, CallError> {
         let request = v1::GetDiagnosticsRequest {};
         self.ask(Repeat::Read, request, rpc!(debug.get_diagnostics))
@@ -32,7 +32,7 @@ impl Client {
     /// Returns one page of the responding node's recent log lines.
     ///
     /// # Errors
-    /// No response in time, or UNIMPLEMENTED from a release before 0.3.0.
+    /// No response in time.
     pub async fn log_lines(
         &self,
         request: v1::ListLogLinesRequest,
@@ -150,8 +150,8 @@ impl Client {
 
     /// Adds a node as [`Self::add_member`] does, in the place of the member `old_node_id`, whose
     /// addresses it may have; 0 names no member. With placement, that member's removal begins too,
-    /// and its replicas move to the new node. Without placement, or with a leader of a release
-    /// before 0.11.0, go on with [`Self::promote_member`] and [`Self::remove_member`]. Idempotent.
+    /// and its replicas move to the new node. Without placement, go on with
+    /// [`Self::promote_member`] and [`Self::remove_member`]. Idempotent.
     ///
     /// # Errors
     /// As [`Self::add_member`].
@@ -216,7 +216,7 @@ impl Client {
     /// [`Self::remove_member`] that is still waiting begins the removal anew, so drop it first.
     ///
     /// # Errors
-    /// Refused; no response in time; or UNIMPLEMENTED from a release before 0.11.0.
+    /// Refused, or no response in time.
     pub async fn cancel_removal(
         &self,
         node_id: u64,

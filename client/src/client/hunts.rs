@@ -5,7 +5,6 @@ use huntlog_proto::v1;
 use super::Client;
 use crate::cluster::Repeat;
 use crate::error::CallError;
-use crate::past::check_moment_honoured;
 
 impl Client {
     /// Returns a hunt's state and definition. Here and in [`Self::player`] and
@@ -19,12 +18,9 @@ impl Client {
     ) -> Result<v1::GetHuntResponse, CallError> {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
-        let at = request.at;
-        let response = self
-            .at(request.partition)
+        self.at(request.partition)
             .ask(Repeat::Read, request, rpc!(hunts.get_hunt))
-            .await?;
-        check_moment_honoured(at, response.as_of).map(|()| response)
+            .await
     }
 
     /// Returns one page of the hunts: of all partitions, unless the client is from [`Self::at`].
@@ -54,12 +50,9 @@ impl Client {
     ) -> Result<v1::GetPlayerResponse, CallError> {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
-        let at = request.at;
-        let response = self
-            .at(request.partition)
+        self.at(request.partition)
             .ask(Repeat::Read, request, rpc!(hunts.get_player))
-            .await?;
-        check_moment_honoured(at, response.as_of).map(|()| response)
+            .await
     }
 
     /// Returns one page of a hunt's players, ordered by id.
@@ -86,11 +79,8 @@ impl Client {
     ) -> Result<v1::GetScoreboardResponse, CallError> {
         request.partition = self.likely_partition(&request.hunt).await?;
         self.fill_consistency(&mut request.consistency);
-        let at = request.at;
-        let response = self
-            .at(request.partition)
+        self.at(request.partition)
             .ask(Repeat::Read, request, rpc!(hunts.get_scoreboard))
-            .await?;
-        check_moment_honoured(at, response.as_of).map(|()| response)
+            .await
     }
 }

@@ -79,7 +79,7 @@ impl Client {
 
     /// Returns a client whose idempotency keys are remembered for ten minutes instead of 24 hours,
     /// over the same connections. A partition takes 1,500 such keys a second indefinitely, so use it
-    /// for frequent events, such as positions. It needs feature level 12.
+    /// for frequent events, such as positions.
     #[must_use]
     pub fn with_short_keys(&self) -> Self {
         Self {

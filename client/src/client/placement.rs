@@ -14,7 +14,7 @@ impl Client {
     /// and `None` keep the present settings. Idempotent.
     ///
     /// # Errors
-    /// TOO_FEW_NODES, INVALID, FEATURE_LEVEL, or no response in time.
+    /// TOO_FEW_NODES, INVALID, or no response in time.
     pub async fn set_placement(
         &self,
         replicas: u32,
@@ -39,7 +39,7 @@ impl Client {
     /// them.
     ///
     /// # Errors
-    /// No response in time, or UNIMPLEMENTED from a release before 0.10.0.
+    /// No response in time.
     pub async fn placement(&self) -> Result<v1::GetPlacementResponse, CallError> {
         let message = v1::GetPlacementRequest {};
         self.at(MEMBERS_PARTITION)
@@ -51,7 +51,7 @@ impl Client {
     /// it is refused while subscribers or workers that do not know pools are connected.
     ///
     /// # Errors
-    /// POOL_EXISTS, OLD_CONSUMERS, INVALID, FEATURE_LEVEL, or no response in time.
+    /// POOL_EXISTS, OLD_CONSUMERS, INVALID, or no response in time.
     pub async fn add_pool(
         &self,
         name: &str,

@@ -147,7 +147,7 @@ impl Cluster {
                     hunt: "any".to_owned(),
                 });
                 let located = attempt.hunts().locate_hunt(request).await?;
-                Ok(located.map(|located| located.partition_count.max(1)))
+                Ok(located.map(|located| located.partition_count))
             },
         );
         // The box keeps this rare call out of the futures of all callers.
@@ -196,10 +196,7 @@ impl Cluster {
 }
 
 /// Returns the cluster's number of partitions, if the node knows it. A node without a cluster
-/// reports its own setting, which may be wrong. A release without partitions reports 0.
+/// reports its own setting, which may be wrong.
 fn partition_count(status: &GetStatusResponse) -> Option<u32> {
-    match status.partition_count {
-        0 => Some(1),
-        count => (!status.cluster_id.is_empty()).then_some(count),
-    }
+    (!status.cluster_id.is_empty()).then_some(status.partition_count)
 }

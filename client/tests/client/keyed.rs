@@ -220,18 +220,6 @@ async fn a_timeout_after_a_lost_response_is_unknown() {
 }
 
 #[tokio::test]
-async fn a_node_without_keys_is_called_too_old() {
-    let peers = Peers::start(1);
-    peers.state().predates_keys = true;
-    let client = long_timeout_client(&peers);
-    for text in ["streamed".to_owned(), "unary".repeat(10_000)] {
-        let error = client.append_keyed("k", message(&text)).await.unwrap_err();
-        assert_refused(&error, ErrorReason::FeatureLevel, Disposition::NotApplied);
-        assert!(error.to_string().contains("too old"), "{error}");
-    }
-}
-
-#[tokio::test]
 async fn invalid_keys_and_batches_are_not_sent() {
     let peers = Peers::start(1);
     let client = long_timeout_client(&peers);

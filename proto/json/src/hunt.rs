@@ -62,9 +62,7 @@ pub fn player_status(player: &proto::Player) -> String {
 
 /// Returns a player's points with their sign.
 pub fn player_points(player: &proto::Player) -> i128 {
-    // Releases before 0.6.0 have the points in the row only.
-    let of_row = player.row.as_ref().map_or(0, |row| row.points);
-    points(player.points.max(of_row), player.signed_points)
+    points(player.points, player.signed_points)
 }
 
 /// Returns the end of each of a player's lockouts, by clue.

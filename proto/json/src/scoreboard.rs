@@ -50,7 +50,7 @@ fn row_shape(row: &proto::ScoreboardRow) -> impl Serialize {
     }
 }
 
-/// Returns the points with their sign. A release before 0.8.0 sends only the unsigned ones.
+/// Returns the points with their sign. The unsigned points stop at 0, but reach higher.
 pub fn points(unsigned: u64, signed: i64) -> i128 {
     i128::from(unsigned) + i128::from(signed.min(0))
 }

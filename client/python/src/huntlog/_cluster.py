@@ -440,7 +440,7 @@ class Cluster:
         self._learn_layout(status)
 
     def _learn_layout(self, status: admin.GetStatusResponse) -> None:
-        self.original = status.partition_count or 1
+        self.original = status.partition_count
         for pool in status.pools:
             first = pool.first_partition
             self.pools[pool.name] = range(first, first + pool.partition_count)

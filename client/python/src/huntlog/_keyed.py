@@ -4,7 +4,7 @@ import time
 
 from . import _limits as limits
 from ._cluster import Cluster
-from .errors import Error, KeyReused, KeysFull, NotApplied, OutcomeUnknown
+from .errors import KeyReused, KeysFull, NotApplied, OutcomeUnknown
 from .events import Outcome
 from .producer import prepare
 from .v1 import event_service_pb2 as pb
@@ -20,11 +20,8 @@ async def append(cluster: Cluster, batch: pb.Batch, timeout: float) -> list[Outc
     try:
         method = "EventService/Append"
         response = await cluster.write(partition, method, request, pb.AppendResponse, left)
-    except Error as error:
-        if error.reason == "INVALID" and "batch.session" in error.message:
-            message = "the node is too old for idempotency keys, which need huntlog 0.11.0"
-            raise type(error)(message, "FEATURE_LEVEL") from None
-        if isinstance(error, NotApplied) and error.reason in _REFUSALS:
+    except NotApplied as error:
+        if error.reason in _REFUSALS:
             raise _REFUSALS[error.reason]._from(error) from None
         raise
     if response.outcomes_dropped:

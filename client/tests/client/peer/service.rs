@@ -133,11 +133,6 @@ enum Next {
 impl Service {
     fn take(&self, partition: u32, batch: &proto::Batch) -> Next {
         let mut state = self.shared.state();
-        if state.predates_keys && batch.session.is_empty() {
-            let mut invalid = failure(Code::InvalidArgument, "INVALID", true);
-            invalid.metadata.push(("field", "batch.session".to_owned()));
-            return Next::Misnumbered(Err(invalid));
-        }
         let verdict = state.check_homes(partition, batch.events.iter().map(|it| &it.hunt));
         let state = state.at(partition);
         *state.received.entry(self.index).or_default() += 1;

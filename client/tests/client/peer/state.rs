@@ -116,8 +116,6 @@ pub(crate) struct State {
     pub sessions: BTreeMap<String, Session>,
     /// The first batch of each idempotency key, with its result.
     keys: HashMap<String, (proto::Batch, Result<proto::AppendResponse, Failure>)>,
-    /// Whether the nodes ignore idempotency keys, as release 0.10.0 does.
-    pub predates_keys: bool,
     pub unary_appends: u64,
     index: u64,
 }
@@ -155,7 +153,6 @@ impl State {
             connections: 0,
             sessions: BTreeMap::new(),
             keys: HashMap::new(),
-            predates_keys: false,
             unary_appends: 0,
             index: 0,
         }

@@ -139,15 +139,6 @@ impl Arguments {
         ) {
             options.answer_timeout = CHANGE_ANSWER_TIMEOUT;
         }
-        // A node before 0.13.0 would begin a fold again if it were cut short.
-        if matches!(
-            self.command,
-            Command::Hunt(
-                HuntCommand::History(_) | HuntCommand::Whatif { .. } | HuntCommand::Amend(_)
-            )
-        ) {
-            options.answer_timeout = options.timeout;
-        }
         options
     }
 }

@@ -71,8 +71,7 @@ pub(crate) async fn fetch(
         return Ok(board);
     }
     Err(Failure::Unavailable(format!(
-        "{hunt} changed between two pages in each of {ATTEMPTS} attempts; try again, and upgrade any \
-         node before 0.13.0, which cannot serve several pages from one moment"
+        "{hunt} changed between two pages in each of {ATTEMPTS} attempts; try again"
     )))
 }
 

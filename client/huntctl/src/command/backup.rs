@@ -176,22 +176,24 @@ fn explain(words: String, error: CopyError, is_stale: bool) -> Failure {
         _ if is_stale && error.is_transient() => Failure::Unavailable(format!(
             "{words}; if it fails again, {FROM_DIRECTORY}; if no replica is left, a restore takes what earlier runs have copied, and needs --accept-loss if that is nothing"
         )),
-        CopyError::File(FileError::Io { operation: "writing", .. }) => Failure::Other(format!("{words}; {resumes}")),
+        CopyError::File(FileError::Io {
+            operation: "writing",
+            ..
+        }) => Failure::Other(format!("{words}; {resumes}")),
         CopyError::File(FileError::Io { .. }) => Failure::Other(words),
         CopyError::File(FileError::Unusable { .. }) | CopyError::Config(_) => Failure::Usage(words),
-        CopyError::Call(CallError::Unavailable { last, .. }) if last.reason == ErrorReason::NoLeader => {
-            Failure::Unavailable(format!("{words}; if the quorum is lost for good, stop all nodes and name their directories in `huntlog-node restore --from`, or add --stale"))
+        CopyError::Call(CallError::Unavailable { last, .. })
+            if last.reason == ErrorReason::NoLeader =>
+        {
+            Failure::Unavailable(format!(
+                "{words}; if the quorum is lost for good, stop all nodes and name their directories in `huntlog-node restore --from`, or add --stale"
+            ))
         }
         CopyError::Call(CallError::Unavailable { .. }) | CopyError::NoReplica => {
             Failure::Unavailable(format!("{words}; {resumes}"))
         }
-        CopyError::Call(CallError::Refused(it)) if it.code == tonic::Code::Unimplemented => {
-            Failure::Refused("backups need release 0.9.0 on at least one node; `huntlog-node restore` also takes a stopped node's directory, of any release".to_owned())
-        }
         CopyError::Call(ref it) if !matches!(it, CallError::Refused(_)) => Failure::Other(words),
-        _ => {
-            Failure::Refused(words)
-        }
+        _ => Failure::Refused(words),
     }
 }
 

@@ -212,10 +212,9 @@ fn describe_silence(placement: &Placement, node: &NodePlacement) -> Option<Strin
     })
 }
 
-/// Returns the planner's state in a word; `None` from a release before 0.11.0.
-fn describe_state(placement: &Placement) -> Option<String> {
-    let state = Some(placement.state()).filter(|it| *it != PlacementState::Unspecified)?;
-    Some(short_name(state.as_str_name(), "PLACEMENT_STATE_"))
+/// Returns the planner's state in a word.
+fn describe_state(placement: &Placement) -> String {
+    short_name(placement.state().as_str_name(), "PLACEMENT_STATE_")
 }
 
 /// Waits until `is_done`, and returns the placement then. Meanwhile it reports each move and each
@@ -313,9 +312,7 @@ fn show(format: Format, placement: &Placement) -> Result<(), Failure> {
         return output::json(&placement_json(placement));
     }
     output::line(&describe_settings(placement.replicas, placement.heal_after))?;
-    if let Some(state) = describe_state(placement) {
-        output::line(&format!("state: {state}"))?;
-    }
+    output::line(&format!("state: {}", describe_state(placement)))?;
     let nodes = placement.nodes.iter().map(|node| {
         let (replicas, led) = counts(placement, node);
         let silence = node.silent_for.map(|it| format!("{} s", it.seconds));

@@ -11,7 +11,6 @@ use super::node_checks::{LEADERLESS, partial_answer};
 use super::partitions::name_partitions;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::pool::pool_of;
-use crate::command::upgrade::levels;
 use crate::nodes::{is_former_peer, members_of};
 
 /// A voter counts as up if its last heartbeat is more recent than this.
@@ -245,9 +244,9 @@ pub(super) fn upgrade_not_finalized(partition: &Replicas<'_>) -> Option<String> 
     let read = partition
         .all
         .iter()
-        .map(|(node, _)| levels::range(&node.status).1)
+        .map(|(node, _)| node.status.feature_level_max)
         .min()?;
-    let in_force = levels::level(partition.newest);
+    let in_force = partition.newest.feature_level;
     let is_known = partition.newest.ready && partition.all.len() >= partition.newest.members.len();
     (is_known && read > in_force)
         .then(|| format!("level {in_force} is active, and all nodes support {read}"))

@@ -135,13 +135,7 @@ impl Sampler {
 /// because the survey that fetched it may then have waited for an unresponsive node.
 async fn ask_node(client: Client, address: String, status: proto::GetStatusResponse) -> NodeSample {
     let (newer, diagnostics) = tokio::join!(client.status(), client.diagnostics());
-    let missing = diagnostics
-        .as_ref()
-        .err()
-        .map(|error| match is_unimplemented(error) {
-            true => format!("its release, {}, has no diagnostics", status.version),
-            false => error.to_string(),
-        });
+    let missing = diagnostics.as_ref().err().map(ToString::to_string);
     let is_forbidden = matches!(&diagnostics, Err(CallError::Refused(refusal))
         if refusal.reason == proto::ErrorReason::Forbidden);
     let diagnostics = diagnostics.unwrap_or_default();
@@ -162,10 +156,6 @@ async fn ask_node(client: Client, address: String, status: proto::GetStatusRespo
     }
 }
 
-fn is_unimplemented(error: &CallError) -> bool {
-    matches!(error, CallError::Refused(refusal) if refusal.code == tonic::Code::Unimplemented)
-}
-
 fn is_locked_out(error: &CallError) -> bool {
     let (CallError::Refused(last) | CallError::Unavailable { last, .. }) = error else {
         return false;
@@ -174,9 +164,11 @@ fn is_locked_out(error: &CallError) -> bool {
 }
 
 fn why_silent(error: &CallError) -> String {
-    match is_unimplemented(error) {
-        true => "a server responds there, but it is not the client port of a node".to_owned(),
-        false => error.to_string(),
+    match error {
+        CallError::Refused(refusal) if refusal.code == tonic::Code::Unimplemented => {
+            "a server responds there, but it is not the client port of a node".to_owned()
+        }
+        _ => error.to_string(),
     }
 }
 

@@ -46,20 +46,12 @@ pub(super) fn describe_loss(group: &str, partition: u32, loss: proto::GroupLoss)
     )
 }
 
-/// Returns a partition's loss. Releases before 0.7.0 only tell of the last gap.
-fn loss_of(state: &proto::GroupPartition) -> Option<proto::GroupLoss> {
-    state.loss.or(state.gap.map(|gap| proto::GroupLoss {
-        offsets: gap.to_offset - gap.from_offset,
-        parked_events: 0,
-    }))
-}
-
 pub(crate) fn partition_of(state: &proto::GroupPartition) -> u32 {
     state.as_of.unwrap_or_default().partition
 }
 
 pub(crate) fn losses(name: &str, group: &proto::GetGroupResponse) -> Vec<String> {
-    let describe = |state| Some(describe_loss(name, partition_of(state), loss_of(state)?));
+    let describe = |state| Some(describe_loss(name, partition_of(state), state.loss?));
     group.partitions.iter().filter_map(describe).collect()
 }
 
@@ -121,7 +113,7 @@ fn figures_of(states: &[proto::GroupPartition], is_partial: bool) -> Value {
     let marks = [
         paused.as_deref(),
         any(|it| it.stalled).then_some("stalled"),
-        any(|it| loss_of(it).is_some()).then_some("gap"),
+        any(|it| it.loss.is_some()).then_some("gap"),
         lags().any(|lag| lag.estimated).then_some("lag estimated"),
     ];
     let lag_seconds = lags().map(|lag| seconds(lag.age)).fold(0.0, f64::max);
@@ -142,7 +134,7 @@ fn figures_of(states: &[proto::GroupPartition], is_partial: bool) -> Value {
         "held_keys": sum(|it| it.held_keys),
         "parked_events": sum(|it| it.parked_events),
         "rejected_effects": states.iter().map(|it| it.rejected_effects).sum::<u64>(),
-        "lost": states.iter().filter_map(loss_of).map(|it| it.offsets + u64::from(it.parked_events)).sum::<u64>(),
+        "lost": states.iter().filter_map(|it| it.loss).map(|it| it.offsets + u64::from(it.parked_events)).sum::<u64>(),
         "state": marks.into_iter().flatten().collect::<Value>(),
         "warnings": marks.into_iter().chain(troubles).flatten().collect::<Value>(),
     })

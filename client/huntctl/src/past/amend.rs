@@ -1,11 +1,8 @@
 //! `hunt amend`.
 
-use std::collections::BTreeSet;
-
-use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_client::{CallError, Client, Producer, Reason, event};
+use huntlog_client::{CallError, Client, Producer, event};
 use huntlog_ids::composed;
 use serde_json::json;
 use tonic::Code;
@@ -21,13 +18,6 @@ use crate::{confirm, lookup, progress};
 
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
 const TRIES_MAX: u32 = 20;
-
-/// The words by which every release says that no event can change the definition. Caveats travel as
-/// text, so a test pins them.
-const DEFINITION_STAYS: &str = "definition is unchanged";
-
-const OLD_NODE_CAVEAT: &str = "the contacted node has a release before 0.13.0, which may not undo an amendment \
-    or look past a revoked credit; check the preview, or finish the upgrade first";
 
 /// Changes a hunt's definition, by replacing it or by correcting the play so far.
 pub(crate) async fn amend(
@@ -49,9 +39,7 @@ pub(crate) async fn amend(
         .transpose()?;
     let hunt = lookup::hunt(client, &change.hunt).await?;
     let amendment = Amendment {
-        may_be_impossible: file.is_some() || change.starts_at.or(change.ends_at).is_some(),
         request: request_of(client, change, file.as_ref()).await?,
-        new_clue: file.as_ref().and_then(|file| new_clue(&hunt, file)),
         is_quiet: false,
         first_definition: hunt.definition.clone().filter(|_| yes),
         client,
@@ -71,8 +59,6 @@ pub(crate) async fn amend(
     submit_definition(&file, async {
         if state == Draft || client.what_if(amendment.request.clone()).await.is_err() {
             match amendment.replace(&file).await {
-                // Below feature level 8, answers, points and attempts can still be amended.
-                Err(Failure::NodeRefused(Reason::FeatureLevel, why)) => output::warn(&[why]),
                 Err(Failure::Rejected(_)) if state == Open => {}
                 result => return result,
             }
@@ -102,8 +88,6 @@ pub(super) async fn judge_again(
         },
         reason,
         yes: true,
-        may_be_impossible: false,
-        new_clue: None,
         is_quiet: true,
         first_definition: None,
     };
@@ -120,10 +104,6 @@ struct Amendment<'a> {
     request: proto::WhatIfRequest,
     reason: String,
     yes: bool,
-    /// Whether events below feature level 11 may be unable to make the change.
-    may_be_impossible: bool,
-    /// A clue of the file that the hunt lacks. A node before 0.11.0 would drop it.
-    new_clue: Option<String>,
     /// Whether the caveats are left out, since no key changes.
     is_quiet: bool,
     /// The definition at the command's start, if nobody is asked before each change of it.
@@ -169,8 +149,8 @@ impl Amendment<'_> {
         }
     }
 
-    /// Returns the what-if, and its confirmation if the leader can append the events. A leader cannot if it
-    /// has a release before 0.13.0, or if only another node keeps the hunt's history.
+    /// Returns the what-if, and its confirmation if the leader can append the events. A leader cannot if
+    /// only another node keeps the hunt's history.
     async fn preview(&self) -> Result<(proto::WhatIfResponse, Option<Vec<u8>>), Failure> {
         let observe =
             |report: &proto::AmendResponse| progress::show_replay(report.progress_ppm / 10_000);
@@ -185,16 +165,9 @@ impl Amendment<'_> {
             )),
             // A refusal of rights has more advice if it comes from the step that needs them.
             Err(CallError::Refused(refusal))
-                if matches!(
-                    refusal.code,
-                    Code::Unimplemented | Code::OutOfRange | Code::PermissionDenied
-                ) =>
+                if matches!(refusal.code, Code::OutOfRange | Code::PermissionDenied) =>
             {
-                let mut response = self.client.what_if(self.request.clone()).await?;
-                if refusal.code == Code::Unimplemented {
-                    response.caveats.push(OLD_NODE_CAVEAT.to_owned());
-                }
-                Ok((response, None))
+                Ok((self.client.what_if(self.request.clone()).await?, None))
             }
             Err(error) => Err(error.into()),
         }
@@ -219,12 +192,8 @@ impl Amendment<'_> {
                 ));
             }
         };
-        match self.client.amend(request, observe).await {
-            Ok(response) => Ok(response.what_if.filter(|_| response.complete)),
-            // An older node has become the leader since the preview.
-            Err(CallError::Refused(refusal)) if refusal.code == Code::Unimplemented => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let response = self.client.amend(request, observe).await?;
+        Ok(response.what_if.filter(|_| response.complete))
     }
 
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
@@ -244,7 +213,7 @@ impl Amendment<'_> {
                 );
             }
             let (response, confirmation) = self.preview().await?;
-            self.refuse_if_impossible(&response, *appended)?;
+            refuse_if_impossible(&response)?;
             self.refuse_if_overtaken(&response).await?;
             let proposed = Some((
                 response.events.clone(),
@@ -293,43 +262,6 @@ impl Amendment<'_> {
                 return Ok(response);
             }
         }
-    }
-
-    /// Fails if no events can make the change. `appended` counts those that this command has appended.
-    fn refuse_if_impossible(
-        &self,
-        response: &proto::WhatIfResponse,
-        appended: u64,
-    ) -> Result<(), Failure> {
-        if !response.refusals.is_empty() {
-            let keys = response.refusals.join("\n");
-            return Err(Failure::Refused(format!(
-                "the amendment is refused, since these keys cannot change:\n{keys}"
-            )));
-        }
-        if let (Some(id), 0, []) = (&self.new_clue, appended, &response.changed_keys[..]) {
-            return Err(Failure::Refused(format!(
-                "the hunt has no clue `{id}`, and this cluster can add clues only to a draft; nothing was changed"
-            )));
-        }
-        // A change that alters play and no place has been paid for by an earlier amendment.
-        let alters_play = response.matrix.iter().any(|it| {
-            let is_play = matches!(it.r#type(), ClueAttempted | TreasureClaimed | HintTaken);
-            is_play && it.before != it.after
-        });
-        let is_futile =
-            response.event_count == 0 && appended == 0 && (!alters_play || response.rank_count > 0);
-        let is_dropped = response
-            .caveats
-            .iter()
-            .any(|caveat| caveat.contains(DEFINITION_STAYS));
-        if self.may_be_impossible && is_futile && is_dropped {
-            let caveats = response.caveats.join("\n");
-            return Err(Failure::Refused(format!(
-                "this change cannot be made by appending events: {caveats}"
-            )));
-        }
-        Ok(())
     }
 
     /// Fails if `--yes` would take back a change that somebody else has made since the command began.
@@ -391,6 +323,17 @@ impl Amendment<'_> {
     }
 }
 
+/// Fails if no events can make the change.
+fn refuse_if_impossible(response: &proto::WhatIfResponse) -> Result<(), Failure> {
+    if response.refusals.is_empty() {
+        return Ok(());
+    }
+    let keys = response.refusals.join("\n");
+    Err(Failure::Refused(format!(
+        "the amendment is refused, since these keys cannot change:\n{keys}"
+    )))
+}
+
 /// Returns the part of a definition that `request` changes. A file changes all of it.
 fn part_to_change(
     mut definition: proto::HuntDefinition,
@@ -418,12 +361,6 @@ fn part_to_change(
     }
 }
 
-fn new_clue(hunt: &proto::Hunt, file: &DefinitionFile) -> Option<String> {
-    let known = BTreeSet::from_iter(hunt.clues.iter().map(|it| &*it.clue));
-    let mut ids = file.definition().clues.iter().map(|it| composed(&it.id));
-    Some(ids.find(|id| !known.contains(&**id))?.into_owned())
-}
-
 fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
     if let Some(
         Kind::ClueCredited(proto::ClueCredited { reason, .. })
@@ -438,16 +375,4 @@ fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
         why.clone_into(reason);
     }
     event
-}
-
-#[cfg(test)]
-mod tests {
-    use huntlog_machine::past::Caveat;
-
-    /// Released versions of huntctl search for these words too.
-    #[test]
-    fn the_caveat_of_a_definition_that_stays_keeps_its_words() {
-        let caveat = Caveat::DefinitionStays.to_string();
-        assert!(caveat.contains(super::DEFINITION_STAYS), "{caveat}");
-    }
 }

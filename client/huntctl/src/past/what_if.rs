@@ -1,6 +1,6 @@
 //! `hunt whatif`: its request, and its response as tables or JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, event::Kind, what_if_request::Change};
@@ -166,7 +166,7 @@ pub(super) fn to_json(response: &proto::WhatIfResponse) -> Value {
         "outcome_count": response.outcome_count,
         "events": Vec::from_iter(response.events.iter().map(huntlog_json::Event::from)),
         "event_count": response.event_count,
-        "lost_solve_count": lost_solve_count(response),
+        "lost_solve_count": response.lost_solve_count,
         "state_revision": response.state_revision,
         "caveats": response.caveats,
         "refusals": response.refusals,
@@ -208,24 +208,6 @@ pub(super) fn print(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     }
     output::warn(&response.caveats);
     Ok(())
-}
-
-/// Returns the number of solves that are taken away, if it is known. A node before 0.14.0 does not
-/// count them, so its events are counted if they are all listed.
-fn lost_solve_count(response: &proto::WhatIfResponse) -> Option<u64> {
-    if response.lost_solve_count.is_some() || response.event_count > response.events.len() as u64 {
-        return response.lost_solve_count;
-    }
-    // A solve that moves is revoked, and credited again.
-    let mut lost = BTreeSet::new();
-    for event in &response.events {
-        match &event.kind {
-            Some(Kind::ClueRevoked(revoked)) => lost.insert((&event.player, &revoked.clue)),
-            Some(Kind::ClueCredited(credited)) => lost.remove(&(&event.player, &credited.clue)),
-            _ => continue,
-        };
-    }
-    Some(lost.len() as u64)
 }
 
 fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
@@ -312,7 +294,7 @@ fn print_changes(response: &proto::WhatIfResponse) -> Result<(), Failure> {
     } else if moves_end {
         output::warn(&["this changes the hunt's end".to_owned()]);
     }
-    if let Some(count @ 1..) = lost_solve_count(response) {
+    if let Some(count @ 1..) = response.lost_solve_count {
         output::warn(&[format!(
             "this takes {} away",
             output::counted(count, "solve")

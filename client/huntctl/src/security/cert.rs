@@ -74,14 +74,8 @@ async fn check_node(
         output::line(&format!("{node}: the handshake succeeded"))?;
         if let Ok(status) = &status {
             output::line(&format!(
-                "{node}: node {} knows this identity{}",
-                status.node_id,
-                // Releases before 0.7.0 do not name it.
-                if status.caller.is_empty() {
-                    String::new()
-                } else {
-                    format!(" as `{}`", status.caller)
-                }
+                "{node}: node {} knows this identity as `{}`",
+                status.node_id, status.caller
             ))?;
         }
     }

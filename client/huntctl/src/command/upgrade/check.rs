@@ -6,7 +6,7 @@ use crate::nodes::{NodeReport, statuses};
 use huntlog_client::proto;
 use serde_json::json;
 
-use super::levels::{Levels, in_words, level, range, unreachable_members};
+use super::levels::{Levels, in_words, range, unreachable_members};
 use crate::command::partitions;
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -49,9 +49,9 @@ pub(super) fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
             faults.push(format!("node {id} is not ready"));
         }
         let (min, max) = range(node);
-        if !(min..=max).contains(&level(part)) {
+        let level = part.feature_level;
+        if !(min..=max).contains(&level) {
             let levels = in_words((min, max));
-            let level = level(part);
             faults.push(format!(
                 "node {id} supports feature levels {levels}, but level {level} is active"
             ));

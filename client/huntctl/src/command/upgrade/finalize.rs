@@ -1,8 +1,7 @@
 //! `cluster finalize`: the last step of an upgrade.
 
-use huntlog_client::{CallError, Client};
+use huntlog_client::Client;
 use serde_json::json;
-use tonic::Code;
 
 use crate::failure::Failure;
 use crate::output::{self, Format};
@@ -10,14 +9,7 @@ use crate::repeated::changed_nothing;
 
 /// Activates the highest feature level that any member supports.
 pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Failure> {
-    let mut response = client.finalize_upgrade().await.map_err(|error| match error {
-        CallError::Refused(refusal) if refusal.code == Code::Unimplemented => {
-            Failure::Refused(
-                "the leader's release does not support feature levels; nothing was changed; upgrade every node, the leader too, and repeat the command".to_owned(),
-            )
-        }
-        error => error.into(),
-    })?;
+    let mut response = client.finalize_upgrade().await?;
     response.already_done = changed_nothing(client, response.already_done);
     let behind = &response.behind_node_ids;
     match format {

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::nodes::{NodeReport, statuses};
 use huntlog_client::proto;
-
-/// The lowest feature level. It is also assumed for a node that reports no level.
-const FIRST_LEVEL: u32 = 1;
+use huntlog_machine::FIRST_LEVEL;
 
 /// The feature levels of the nodes that respond.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -21,8 +19,7 @@ pub(crate) struct Levels {
 
 /// Returns the lowest and the highest feature level that the node supports.
 pub(crate) fn range(node: &proto::GetStatusResponse) -> (u32, u32) {
-    let max = node.feature_level_max.max(FIRST_LEVEL);
-    (node.feature_level_min.clamp(FIRST_LEVEL, max), max)
+    (node.feature_level_min, node.feature_level_max)
 }
 
 /// Formats a range of levels for people.
@@ -31,10 +28,6 @@ pub(crate) fn in_words((min, max): (u32, u32)) -> String {
         true => min.to_string(),
         false => format!("{min}-{max}"),
     }
-}
-
-pub(crate) fn level(partition: &proto::PartitionStatus) -> u32 {
-    partition.feature_level.max(FIRST_LEVEL)
 }
 
 impl Levels {
@@ -51,7 +44,10 @@ impl Levels {
                 format!("node {} ({}) supports {levels}", node.node_id, node.version)
             });
         Self {
-            active: active.map(level).max().unwrap_or(FIRST_LEVEL),
+            active: active
+                .map(|it| it.feature_level)
+                .max()
+                .unwrap_or(FIRST_LEVEL),
             highest,
             obstacles: below.chain(unreachable_members(0, reports)).collect(),
         }

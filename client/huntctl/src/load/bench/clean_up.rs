@@ -5,13 +5,10 @@ use std::sync::{Arc, Mutex, OnceLock};
 use huntlog_client::proto::{RejectReason, event_outcome::Outcome};
 use huntlog_client::{Client, event};
 
-use crate::command::upgrade::levels::level;
 use crate::failure::Failure;
 use crate::interrupt::interruptible;
 use crate::load::lock::lock;
 use crate::output;
-
-const DELETION_LEVEL: u32 = 11;
 
 /// The hunts of a run. The list outlives the run, which a signal drops.
 #[derive(Clone, Default)]
@@ -22,15 +19,8 @@ pub(crate) struct CleanUp {
 }
 
 impl CleanUp {
-    pub(super) async fn enable(&self, client: Client) -> Result<(), Failure> {
-        let active = client.status().await?.partitions.iter().map(level).max();
-        if let Some(active @ ..DELETION_LEVEL) = active {
-            return Err(Failure::Refused(format!(
-                "FEATURE_LEVEL: --clean-up needs level {DELETION_LEVEL}, and the cluster is at {active}; see `huntctl cluster finalize`"
-            )));
-        }
+    pub(super) fn enable(&self, client: Client) {
         self.client.get_or_init(|| client);
-        Ok(())
     }
 
     /// Notes hunts before they are created, since an append that fails may still be applied.

@@ -221,7 +221,7 @@ impl Usages {
             ),
             ("segments_per_entry", grown(|it| it.tcp_segments)),
         ];
-        // Older nodes lack some of the metrics.
+        // A total of 0 is unknown: not every system counts switches and segments.
         let known = totals
             .into_iter()
             .filter(|(_, total)| entries > 0.0 && *total > 0.0);

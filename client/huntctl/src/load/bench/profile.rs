@@ -143,11 +143,6 @@ fn run_of(load: &HuntLoad, step: Step, measured: &Measured) -> Result<(ProfileRu
             measured.errors
         )));
     }
-    if run.used.client_bytes == 0.0 {
-        return Err(Failure::Refused(
-            "the nodes do not count their network bytes; a profile needs release 0.10.0".to_owned(),
-        ));
-    }
     Ok((run, u32::try_from(replicas.len()).expect("a few")))
 }
 

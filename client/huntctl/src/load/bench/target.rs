@@ -70,8 +70,7 @@ impl Target {
         };
         // A spawned cluster is removed whole.
         if common.clean_up && spawned.is_none() {
-            let client = Client::connect(&endpoints, options.clone())?;
-            clean_up.enable(client).await?;
+            clean_up.enable(Client::connect(&endpoints, options.clone())?);
         }
         let (admin, needs_all) = match &spawned {
             Some(cluster) => (

@@ -22,10 +22,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::sized_codec::SizedCodec")
-        // prost derives these only for messages without repeated messages, which these two have
-        // gained since they were released.
-        .message_attribute(".huntlog.v1.Player", "#[derive(Eq, Hash)]")
-        .message_attribute(".huntlog.v1.GetPlayerResponse", "#[derive(Eq, Hash)]")
         .compile_fds(descriptors.clone())?;
     let encoded_dir = out_dir.join("encoded");
     std::fs::create_dir_all(&encoded_dir)?;

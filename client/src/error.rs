@@ -41,23 +41,6 @@ impl Reason {
     }
 }
 
-/// Defines a constant for each variant that [`Reason`] had in releases 0.1.0 and 0.2.0.
-macro_rules! released_reasons {
-    ($($name:ident)+) => {
-        #[expect(non_upper_case_globals, reason = "programs spell them as variants")]
-        impl Reason {$(
-            #[doc = concat!("The same as [`ErrorReason::", stringify!($name), "`].")]
-            pub const $name: Self = Self::Known(ErrorReason::$name);
-        )+}
-    };
-}
-
-released_reasons! {
-    NoLeader Draining Starting Overloaded SequenceGap Fenced SessionUnknown PayloadMismatch
-    RevisionMismatch Invalid Deadline LeadershipLost NodeFailed SessionsFull OutOfRange NotFound
-    UnknownPartition WrongCluster FeatureLevel ChangeUnfinished
-}
-
 impl From<ErrorReason> for Reason {
     fn from(reason: ErrorReason) -> Self {
         Self::Known(reason)

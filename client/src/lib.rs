@@ -18,7 +18,7 @@
 //!
 //! - **Exactly once.** Each batch has a number in its session and keeps it through every
 //!   retry, over leader changes, restarts of the cluster, and streams that break. The
-//!   cluster applies each number once. See [`sequencer`].
+//!   cluster applies each number once.
 //! - **Idempotency keys.** [`Client::append_keyed`] needs no session, and any process can repeat
 //!   it for a day.
 //! - **Honest errors.** A failed append says NOT_APPLIED or UNKNOWN ([`AppendError`]).
@@ -69,7 +69,7 @@ mod timeline;
 mod track;
 mod worker;
 
-pub use append::{Appended, EventAppended, Producer, Ticket, sequencer};
+pub use append::{Appended, EventAppended, Producer, Ticket};
 pub use client::{Client, ErasureError};
 pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};
@@ -83,7 +83,7 @@ pub use read::{
     InvalidCursor, LogStream, Reader, Skipped, Start, StartAll, Subscription, SubscriptionAll,
     VectorCursor,
 };
-pub use routing::{layout_of, narrow_filter, narrow_filter_in, partition_of};
+pub use routing::{layout_of, narrow_filter_in, partition_of};
 pub use timeline::{Timeline, TimelineError};
 pub use track::Track;
 pub use worker::{Delivery, Done, HandlerError, NotDone, Notice, Warning, Worker, WorkerOptions};

@@ -61,9 +61,6 @@ pub const STREAM_QUEUE_REQUESTS: usize = 256;
 /// up on a slow link.
 pub(crate) const STREAMED_KEYED_BATCH_BYTES: usize = 16 << 10;
 
-/// No longer used; kept for programs written against releases 0.1.0 and 0.2.0.
-pub const COMMAND_QUEUE: usize = 1_024;
-
 /// The space that each event takes in the client's buffer in addition to its encoded size:
 /// its ticket and other bookkeeping.
 pub const EVENT_OVERHEAD_BYTES: usize = 64;
@@ -97,9 +94,6 @@ pub const CONNECTION_SILENCE: Duration = Duration::from_secs(3);
 /// The time by which a response may be late before the client suspects the node, and asks all nodes
 /// who leads.
 pub const STREAM_DOUBT: Duration = Duration::from_millis(200);
-
-/// No longer used; kept for programs written against earlier releases.
-pub const STREAM_DOUBT_AGAIN: (Duration, u32) = (Duration::from_millis(40), 8);
 
 /// The minimum pause between a client's leader queries to one node.
 pub const FALLBACK_QUERY_INTERVAL: Duration = Duration::from_millis(100);
@@ -165,9 +159,6 @@ pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_millis(350);
 
 /// The longest interval between two renewals of a worker's lease, and the longest wait for one.
 pub const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(1);
-
-/// The first and the longest wait that a node chooses while a handler is unavailable.
-pub const REST: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(1));
 
 /// The longest delay that a handler can ask for.
 pub const DELAY: Duration = Duration::from_hours(24);

@@ -16,13 +16,7 @@ pub fn partition_of(hunt: &str, partitions: u32) -> u32 {
 }
 
 /// Returns `filter` without the hunts of other partitions, which `partition` would refuse as
-/// NOT_HERE; `None` if it names only such hunts. It uses [`partition_of`].
-#[must_use]
-pub fn narrow_filter(filter: &Filter, partition: u32, partitions: u32) -> Option<Filter> {
-    narrow_filter_in(filter, partition, &Layout::new(partitions))
-}
-
-/// Narrows a filter as [`narrow_filter`] does, in a cluster that may have pools.
+/// NOT_HERE; `None` if it names only such hunts.
 #[must_use]
 pub fn narrow_filter_in(filter: &Filter, partition: u32, layout: &Layout) -> Option<Filter> {
     let mut narrow = filter.clone();

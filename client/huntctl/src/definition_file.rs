@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use huntlog_client::{Reason, proto};
+use huntlog_client::Reason;
+use huntlog_client::proto::{self, ErrorReason};
 use huntlog_json::time::{format_time, ns_of, wall_ns};
 use huntlog_json::{DefinitionSource, input};
 use huntlog_validation::settle::check_definition;
@@ -67,7 +68,9 @@ impl DefinitionFile {
     /// Replaces a node's refusal of the definition with the faults and their lines.
     pub(crate) fn with_lines(&self, failure: Failure) -> Failure {
         match (failure, self.faults()) {
-            (Failure::NodeRefused(Reason::Invalid, _), faults) if !faults.is_empty() => {
+            (Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _), faults)
+                if !faults.is_empty() =>
+            {
                 let faults = faults.join("\n");
                 Failure::Refused(format!("the definition is not valid (INVALID):\n{faults}"))
             }
@@ -79,7 +82,9 @@ impl DefinitionFile {
     pub(crate) fn with_what_if_limit(&self, failure: Failure) -> Failure {
         let (name, bytes) = (&self.name, self.definition().encoded_len());
         match failure {
-            Failure::NodeRefused(Reason::Invalid, _) if bytes > WHAT_IF_BYTES_MAX => {
+            Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _)
+                if bytes > WHAT_IF_BYTES_MAX =>
+            {
                 Failure::Refused(format!(
                     "{name}: the definition has {bytes} bytes, and a what-if takes {WHAT_IF_BYTES_MAX} (INVALID); use options such as --accept instead"
                 ))

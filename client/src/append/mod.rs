@@ -23,7 +23,7 @@ mod keyed_streams;
 mod pace;
 mod producer;
 mod route;
-pub mod sequencer;
+mod sequencer;
 mod session;
 mod stream;
 mod stream_pool;

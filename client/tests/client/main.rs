@@ -1,12 +1,12 @@
 //! Tests of the library against a fake cluster that injects faults.
 
+mod documented;
 mod keyed;
 mod partitions;
 mod peer;
 mod pools;
 mod producing;
 mod reading;
-mod released;
 mod setup;
 mod silence;
 mod working;

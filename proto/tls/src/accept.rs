@@ -9,7 +9,6 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authorities::Authorities;
 use crate::files::{Keys, provider};
-use crate::protocols::Protocols;
 
 /// Whether a client has to present a certificate. A presented certificate is always verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +26,7 @@ pub fn acceptor(
     keys: &Keys,
     authorities: &Authorities,
     clients: ClientCertificates,
-    protocols: &(impl Protocols + ?Sized),
+    protocols: &[&str],
 ) -> TlsAcceptor {
     let verifier = match clients {
         ClientCertificates::Required => authorities.client_verifier(),
@@ -38,7 +37,7 @@ pub fn acceptor(
         .expect("ring supports them")
         .with_client_cert_verifier(verifier.build().expect("there is a CA"))
         .with_cert_resolver(keys.signer.clone());
-    config.alpn_protocols = protocols.names().into_iter().map(Vec::from).collect();
+    config.alpn_protocols = protocols.iter().copied().map(Vec::from).collect();
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Arc::new(config).into()

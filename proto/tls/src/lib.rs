@@ -15,7 +15,6 @@ mod connect;
 mod files;
 #[cfg(any(test, feature = "issue"))]
 pub mod issue;
-mod protocols;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +23,5 @@ pub use authorities::{Authorities, Side};
 pub use certificate::{Certificate, Chain, Holder, in_utc};
 pub use connect::{Connector, TlsRefused};
 pub use files::{FileError, Keys};
-pub use protocols::Protocols;
 pub use rustls;
 pub use tokio_rustls::{self, TlsAcceptor};

@@ -50,28 +50,6 @@ impl Files {
     }
 }
 
-#[test]
-fn an_acceptor_takes_one_protocol_or_several() {
-    let files = Files::new();
-    let keys = files.keys("node", "node").expect("keys");
-    let ca = files.authorities("ca.pem").expect("a CA");
-    let clients = ClientCertificates::Required;
-    let (owned, both) = ("h2".to_owned(), vec!["h2", "http/1.1"]);
-    for (made, expected) in [
-        (acceptor(&keys, &ca, clients, "h2"), "h2"),
-        (acceptor(&keys, &ca, clients, &owned), "h2"),
-        (acceptor(&keys, &ca, clients, &[]), ""),
-        (acceptor(&keys, &ca, clients, &["h2"]), "h2"),
-        (acceptor(&keys, &ca, clients, &both), "h2 http/1.1"),
-        (acceptor(&keys, &ca, clients, &both[1..]), "http/1.1"),
-    ] {
-        assert_eq!(
-            made.config().alpn_protocols.join(&b' '),
-            expected.as_bytes()
-        );
-    }
-}
-
 #[tokio::test]
 async fn both_ends_learn_why_a_handshake_fails() {
     use Refused::{Expired, NoCertificate, Protocol, UnknownCa, WrongName};

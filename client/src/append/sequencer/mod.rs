@@ -45,11 +45,11 @@ use crate::limits;
 use crate::status::{Handling, handling};
 
 /// A point in time, as the time passed since the driver's start.
-pub type Moment = Duration;
+pub(crate) type Moment = Duration;
 
 /// The settings of a sequencer.
 #[derive(Debug, Clone)]
-pub struct SequencerConfig {
+pub(crate) struct SequencerConfig {
     /// The maximum number of batches in flight.
     pub window: usize,
     /// The time that a batch may stay in flight before its stream counts as dead.
@@ -60,7 +60,7 @@ pub struct SequencerConfig {
 
 /// The sequence that a batch is to have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Numbering {
+pub(crate) enum Numbering {
     /// The next free sequence. The batch may be renumbered later, but only if it has certainly
     /// not been applied.
     Next,
@@ -70,7 +70,7 @@ pub enum Numbering {
 
 /// A batch with its final result, which can be that its fate is unknown.
 #[derive(Debug)]
-pub struct Resolution<P, R> {
+pub(crate) struct Resolution<P, R> {
     /// The submitted payload.
     pub payload: P,
     /// The batch's sequence, after any renumbering.
@@ -85,7 +85,7 @@ pub struct Resolution<P, R> {
 
 /// A batch to be sent now.
 #[derive(Debug)]
-pub struct Outgoing<'a, P> {
+pub(crate) struct Outgoing<'a, P> {
     /// The epoch to send it under.
     pub epoch: u64,
     /// The batch's sequence.
@@ -96,7 +96,7 @@ pub struct Outgoing<'a, P> {
 
 /// The driver's next step after a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Advice {
+pub(crate) enum Advice {
     /// Go on.
     Continue,
     /// The node cannot reach a leader now: pause the connection, or switch to another node,
@@ -153,7 +153,7 @@ enum Phase {
 /// The sequencer of one session; the module's documentation has the rules. `P` is the
 /// payload of a batch, `R` the content of an acknowledgement.
 #[derive(Debug)]
-pub struct Sequencer<P, R> {
+pub(crate) struct Sequencer<P, R> {
     config: SequencerConfig,
     phase: Phase,
     epoch: u64,
@@ -184,7 +184,7 @@ pub struct Sequencer<P, R> {
 impl<P, R> Sequencer<P, R> {
     /// Creates the sequencer of a session that is yet to be opened.
     #[must_use]
-    pub fn new(config: SequencerConfig) -> Self {
+    pub(crate) fn new(config: SequencerConfig) -> Self {
         let backoff = Backoff::new(
             limits::BACKOFF_MIN,
             limits::OVERLOAD_BACKOFF_MAX,
@@ -213,13 +213,13 @@ impl<P, R> Sequencer<P, R> {
     /// Returns whether the driver has to open the session. Each time this becomes true, the
     /// driver has to choose a new nonce.
     #[must_use]
-    pub fn wants_opening(&self) -> bool {
+    pub(crate) fn wants_opening(&self) -> bool {
         matches!(self.phase, Phase::Opening)
     }
 
     /// Returns the reason why the session can no longer append; `None` if it can.
     #[must_use]
-    pub fn dead(&self) -> Option<&Cause> {
+    pub(crate) fn dead(&self) -> Option<&Cause> {
         match &self.phase {
             Phase::Dead(cause) => Some(cause),
             _ => None,
@@ -229,13 +229,13 @@ impl<P, R> Sequencer<P, R> {
     /// Returns the number of unresolved batches, including those whose callers have already
     /// been told of a failure.
     #[must_use]
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.pending.len()
     }
 
     /// Returns the number of batches in flight.
     #[must_use]
-    pub fn in_flight(&self) -> usize {
+    pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
@@ -246,18 +246,18 @@ impl<P, R> Sequencer<P, R> {
 
     /// Returns the epoch under which batches are sent; 0 before the first opening.
     #[must_use]
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// Returns the sequence that the next batch will get.
     #[must_use]
-    pub fn next_sequence(&self) -> u64 {
+    pub(crate) fn next_sequence(&self) -> u64 {
         self.next_sequence
     }
 
     /// Returns the batches resolved since the last call.
-    pub fn take_resolved(&mut self) -> Vec<Resolution<P, R>> {
+    pub(crate) fn take_resolved(&mut self) -> Vec<Resolution<P, R>> {
         std::mem::take(&mut self.resolved)
     }
 
@@ -270,7 +270,7 @@ impl<P, R> Sequencer<P, R> {
     /// # Errors
     /// Returns the payload and the cause when the session is dead, or when the sequence is
     /// neither the next one nor a valid resubmission.
-    pub fn submit(
+    pub(crate) fn submit(
         &mut self,
         payload: P,
         numbering: Numbering,
@@ -318,7 +318,7 @@ impl<P, R> Sequencer<P, R> {
 
     /// Returns whether a batch submitted now could be sent at once.
     #[must_use]
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         matches!(self.phase, Phase::Open) && self.pending.is_empty()
     }
 
@@ -333,7 +333,7 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Returns the next batch to send, if one may be sent now. The batch counts as sent.
-    pub fn next_send(&mut self, now: Moment) -> Option<Outgoing<'_, P>> {
+    pub(crate) fn next_send(&mut self, now: Moment) -> Option<Outgoing<'_, P>> {
         if !matches!(self.phase, Phase::Open)
             || self.settling
             || now < self.hold_until
@@ -362,7 +362,7 @@ impl<P, R> Sequencer<P, R> {
 
     /// Records that the session was opened. The response must belong to the request with the
     /// latest nonce.
-    pub fn opened(&mut self, epoch: u64, last_sequence: u64, fresh: bool) {
+    pub(crate) fn opened(&mut self, epoch: u64, last_sequence: u64, fresh: bool) {
         if !self.wants_opening() {
             return;
         }
@@ -387,7 +387,7 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Records that the session cannot be opened, for a permanent reason.
-    pub fn open_refused(&mut self, refusal: Arc<Refusal>) {
+    pub(crate) fn open_refused(&mut self, refusal: Arc<Refusal>) {
         self.die(match handling(&refusal) {
             Handling::Fenced => Cause::Fenced,
             _ => Cause::Refused(refusal),
@@ -397,7 +397,7 @@ impl<P, R> Sequencer<P, R> {
     /// Fails every batch whose deadline has passed. Returns true when the oldest batch in
     /// flight has waited too long for its response, so that the stream has to be abandoned.
     #[must_use]
-    pub fn tick(&mut self, now: Moment) -> bool {
+    pub(crate) fn tick(&mut self, now: Moment) -> bool {
         if self.hold_until <= now {
             self.hold_until = Moment::ZERO;
         }
@@ -444,7 +444,7 @@ impl<P, R> Sequencer<P, R> {
     /// Returns the time at which [`Self::tick`] or [`Self::next_send`] next has something
     /// to do.
     #[must_use]
-    pub fn next_timer(&self) -> Option<Moment> {
+    pub(crate) fn next_timer(&self) -> Option<Moment> {
         let deadline = self
             .pending
             .iter()
@@ -460,7 +460,7 @@ impl<P, R> Sequencer<P, R> {
 
     /// Ends the session. Batches that are not in flight fail at once; the others are
     /// resolved when they get a response, or are lost, or late.
-    pub fn die(&mut self, cause: Cause) {
+    pub(crate) fn die(&mut self, cause: Cause) {
         if matches!(self.phase, Phase::Dead(_)) {
             return;
         }

@@ -8,7 +8,7 @@ use crate::status::{Handling, handling};
 
 impl<P, R> Sequencer<P, R> {
     /// Handles the response to the oldest in-flight batch of the current stream.
-    pub fn answered(
+    pub(crate) fn answered(
         &mut self,
         epoch: u64,
         sequence: u64,
@@ -141,7 +141,7 @@ impl<P, R> Sequencer<P, R> {
 
     /// Records a node's refusal of a whole stream, to report as the cause for batches that time
     /// out. The caller must call [`Self::stream_lost`] next.
-    pub fn stream_refused(&mut self, refusal: Arc<Refusal>) {
+    pub(crate) fn stream_refused(&mut self, refusal: Arc<Refusal>) {
         if refusal.disposition == Disposition::NotApplied {
             // The node has read no batch, so losing the stream leaves no outcome unknown.
             self.in_flight.clear();
@@ -158,7 +158,7 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Records the loss of the stream: the batches in flight may or may not be applied.
-    pub fn stream_lost(&mut self) {
+    pub(crate) fn stream_lost(&mut self) {
         for lost in std::mem::take(&mut self.in_flight) {
             if let Some(index) = self.find(lost.sequence) {
                 self.pending[index].unknown = true;

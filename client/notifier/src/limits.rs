@@ -59,7 +59,7 @@ pub(crate) const LISTED_ROWS_MAX: u32 = 10_000;
 pub(crate) const NEIGHBOURS: usize = 3;
 /// The least time between two reads of a hunt's history.
 pub(crate) const HISTORY_INTERVAL: Duration = Duration::from_secs(15);
-/// The same after a failure. More frequent refusals by old nodes would fire HuntlogRequestsDenied.
+/// The same after a failure. More frequent refusals would fire HuntlogRequestsDenied.
 pub(crate) const HISTORY_RETRY_INTERVAL: Duration = Duration::from_mins(3);
 /// The moments of a history, the top ranks that are known at each, and the players in its chart.
 pub(crate) const HISTORY_FRAMES: u32 = 60;

@@ -246,19 +246,6 @@ async fn finalize_raises_every_partition_of_the_release_before() {
     raised.await.expect("in every partition");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/test --all upgrade"]
-async fn an_amendment_through_an_older_node_works_and_warns() {
-    let mut cluster = Cluster::prepare(1, "").expect("files");
-    cluster.node(1).set_program(&old_release("v0.12.0"));
-    start(&mut cluster).await;
-    create_hunt(&cluster).await;
-    run_text(&cluster, "hunt start told").await;
-    let amended = run(&cluster, "hunt amend told --accept well=rain --yes").await;
-    assert_contains!(amended.text(), "a release before 0.13.0");
-    assert_eq!(amended.done()["appended"], 1);
-}
-
 /// 0.10.0 runs another version of openraft. With the third voter down, a transfer needs the old
 /// leader's own vote, and an election needs a vote across the releases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

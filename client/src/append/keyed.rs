@@ -15,7 +15,7 @@ use super::appended::Appended;
 use super::producer::{check_batch_bytes, check_events};
 use crate::Client;
 use crate::cluster::Repeat;
-use crate::error::{AppendError, CallError, Cause, Disposition, Refusal};
+use crate::error::{AppendError, CallError, Cause, Disposition};
 use crate::limits;
 use crate::status::{is_transient, own_refusal};
 

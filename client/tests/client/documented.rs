@@ -88,7 +88,7 @@ async fn tracks(client: &Client, producer: &Producer) -> Outcome {
     client.track("positions", "pier").await?;
     let track = client.create_track("positions", "pier", 4).await?;
     let fix = event::custom(track.hunt_of("ada"), "ada", "position", "54.18 N, 7.89 E");
-    producer.append(fix).await?;
+    producer.append(fix).await?.await?;
     let filter = Filter {
         hunts: track.hunts().to_vec(),
         ..Filter::default()

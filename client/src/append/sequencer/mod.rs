@@ -73,8 +73,6 @@ pub(crate) enum Numbering {
 pub(crate) struct Resolution<P, R> {
     /// The submitted payload.
     pub payload: P,
-    /// The batch's sequence, after any renumbering.
-    pub sequence: u64,
     /// The number of times the batch was sent.
     pub attempts: u32,
     /// The time at which the last attempt was sent, if there was any.
@@ -251,8 +249,8 @@ impl<P, R> Sequencer<P, R> {
     }
 
     /// Returns the sequence that the next batch will get.
-    #[must_use]
-    pub(crate) fn next_sequence(&self) -> u64 {
+    #[cfg(test)]
+    fn next_sequence(&self) -> u64 {
         self.next_sequence
     }
 
@@ -503,7 +501,6 @@ impl<P, R> Sequencer<P, R> {
         if let Some(payload) = batch.payload {
             self.resolved.push(Resolution {
                 payload,
-                sequence: batch.sequence,
                 attempts: batch.attempts,
                 last_sent: batch.last_sent,
                 result,
@@ -519,7 +516,6 @@ impl<P, R> Sequencer<P, R> {
         if let Some(payload) = batch.payload.take() {
             self.resolved.push(Resolution {
                 payload,
-                sequence: batch.sequence,
                 attempts: batch.attempts,
                 last_sent: batch.last_sent,
                 result: Err(error),

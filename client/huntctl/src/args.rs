@@ -83,6 +83,9 @@ pub(crate) struct Arguments {
     /// Format of the results.
     #[arg(short, long, global = true, value_enum, default_value = "table")]
     pub output: Format,
+    /// Do not ask for confirmation. Only hunt amend, hunt delete and player erase ask.
+    #[arg(long, global = true)]
+    pub yes: bool,
     #[command(subcommand)]
     pub command: Command,
     /// Whether the command has --stale, and it is given.
@@ -309,6 +312,31 @@ mod tests {
             let command = condition.row().command_for("1", "host:7650", "/data");
             if command.starts_with("huntctl") {
                 Arguments::try_parse_from(command.split(' ')).expect(&command);
+            }
+        }
+    }
+
+    #[test]
+    fn yes_is_accepted_anywhere_in_a_command() {
+        let is_confirmed = |words: &[&str]| {
+            let parsed = Arguments::try_parse_from([&["huntctl"], words].concat());
+            parsed
+                .unwrap_or_else(|error| panic!("{words:?}: {error}"))
+                .yes
+        };
+        for command in [
+            "hunt amend pier",
+            "hunt delete pier",
+            "hunt finish pier",
+            "hunt cancel pier",
+            "player erase pier bo",
+            "cluster status",
+        ] {
+            let words = Vec::from_iter(command.split(' '));
+            assert!(!is_confirmed(&words), "{command}");
+            for at in 0..=words.len() {
+                let words = [&words[..at], &["--yes"], &words[at..]].concat();
+                assert!(is_confirmed(&words), "{words:?}");
             }
         }
     }

@@ -104,7 +104,7 @@ fn log_to_stderr() {
 }
 
 async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure> {
-    let (format, options) = (arguments.output, arguments.client_options());
+    let (format, yes, options) = (arguments.output, arguments.yes, arguments.client_options());
     let (flags, context) = (&arguments.flags, arguments.context.as_deref());
     // Only commands that call a node read the context, so the others work even if it is broken.
     let destination = || {
@@ -131,8 +131,8 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
     match arguments.command {
         Command::Event(command) => event::run(&destination()?, format, command).await,
         Command::Hunt(HuntCommand::Check { file }) => hunt::check(format, &file),
-        Command::Hunt(command) => hunt::run(&destination()?, format, command).await,
-        Command::Player(command) => player::run(&destination()?, format, command).await,
+        Command::Hunt(command) => hunt::run(&destination()?, format, command, yes).await,
+        Command::Player(command) => player::run(&destination()?, format, command, yes).await,
         Command::Group(command) => group::run(&client()?, format, command, arguments.timeout).await,
         Command::Session(command) => session::run(&client()?, format, command).await,
         Command::Cluster(AnyClusterCommand::Local(command)) => {

@@ -195,28 +195,15 @@ pub(crate) enum HuntCommand {
         reason: String,
     },
     /// End the hunt, with its results. This cannot be undone.
-    Finish {
-        hunt: String,
-        /// Has no effect: the command never asks.
-        #[arg(long)]
-        yes: bool,
-    },
+    Finish { hunt: String },
     /// Cancel the hunt, without results. This cannot be undone.
     Cancel {
         hunt: String,
         #[arg(long, default_value = "")]
         reason: String,
-        /// Has no effect: the command never asks.
-        #[arg(long)]
-        yes: bool,
     },
     /// Delete a draft, finished or cancelled hunt and its tracks for good. Safe to repeat.
-    Delete {
-        hunt: String,
-        /// Do not ask first.
-        #[arg(long)]
-        yes: bool,
-    },
+    Delete { hunt: String },
 }
 
 #[derive(Debug, Subcommand)]
@@ -317,13 +304,7 @@ pub(crate) enum PlayerCommand {
     },
     /// Erase a player's names, wrong answers and payloads for good, in a hunt and its tracks.
     /// Points and rank stay. Safe to repeat.
-    Erase {
-        hunt: String,
-        player: String,
-        /// Do not ask first.
-        #[arg(long)]
-        yes: bool,
-    },
+    Erase { hunt: String, player: String },
 }
 
 #[derive(Debug, Subcommand)]

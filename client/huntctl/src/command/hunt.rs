@@ -24,6 +24,7 @@ pub(crate) async fn run(
     destination: &Destination,
     format: Format,
     command: HuntCommand,
+    yes: bool,
 ) -> Result<(), Failure> {
     let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
@@ -57,7 +58,7 @@ pub(crate) async fn run(
             return past::what_if(client, format, change, at).await;
         }
         HuntCommand::Amend(arguments) => {
-            return past::amend(client, session, format, arguments).await;
+            return past::amend(client, session, format, arguments, yes).await;
         }
         HuntCommand::Freeze { hunt } => event::of_kind(
             &hunt,
@@ -99,11 +100,11 @@ pub(crate) async fn run(
             let reopened = proto::HuntReopened { ends_at, reason };
             return past::reopen(client, session, format, &hunt, reopened).await;
         }
-        HuntCommand::Delete { hunt, yes } => {
+        HuntCommand::Delete { hunt } => {
             return erasure::run(client, format, &hunt, None, yes).await;
         }
-        HuntCommand::Finish { hunt, .. } => event::hunt_finished(&hunt),
-        HuntCommand::Cancel { hunt, reason, .. } => {
+        HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
+        HuntCommand::Cancel { hunt, reason } => {
             let cancelled = event::hunt_cancelled(&hunt, &reason);
             append_one(client, format, session, vec![cancelled], Vec::new()).await?;
             output::warn(shard_warning(client, &hunt).await.as_slice());

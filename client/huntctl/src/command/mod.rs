@@ -20,4 +20,4 @@ pub(crate) mod scoreboard;
 mod selection;
 pub(crate) mod session;
 pub(crate) mod snapshot;
-pub(crate) mod upgrade;
+mod upgrade;

@@ -18,6 +18,7 @@ pub(crate) async fn run(
     destination: &Destination,
     format: Format,
     command: PlayerCommand,
+    yes: bool,
 ) -> Result<(), Failure> {
     let (client, session) = (&destination.client()?, &destination.throwaway_session());
     let submitted = match command {
@@ -123,7 +124,7 @@ pub(crate) async fn run(
             };
             event::of_kind(&hunt, &player, Kind::PointsAdjusted(adjusted))
         }
-        PlayerCommand::Erase { hunt, player, yes } => {
+        PlayerCommand::Erase { hunt, player } => {
             return erasure::run(client, format, &hunt, Some(&player), yes).await;
         }
         PlayerCommand::Withdraw { hunt, player } => event::player_withdrawn(&hunt, &player),

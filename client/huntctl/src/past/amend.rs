@@ -25,12 +25,9 @@ pub(crate) async fn amend(
     session: &str,
     format: Format,
     arguments: AmendArguments,
+    yes: bool,
 ) -> Result<(), Failure> {
-    let AmendArguments {
-        change,
-        reason,
-        yes,
-    } = arguments;
+    let AmendArguments { change, reason } = arguments;
     confirm::check_possible(yes, format, "review `hunt whatif`, then give --yes")?;
     let file = change
         .file

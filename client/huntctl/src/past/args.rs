@@ -88,9 +88,6 @@ pub(crate) struct AmendArguments {
     /// The reason to record with each correction.
     #[arg(long, default_value = "")]
     pub reason: String,
-    /// Do not ask before appending.
-    #[arg(long)]
-    pub yes: bool,
 }
 
 fn parse_plot(name: &str) -> Result<PathBuf, String> {

@@ -14,6 +14,9 @@ use crate::output::{self, Format};
 /// The maximum lag of any voter, in log entries, at which a node may still be taken down.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// The lowest feature level at which this release serves a partition.
+pub(super) const LOWEST_SERVED_LEVEL: u32 = huntlog_machine::LATEST_LEVEL - 1;
+
 /// The result of checking whether a node may be taken down and started under another
 /// release.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,6 +60,15 @@ pub(super) fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
             ));
         }
     }
+    // A replica that is behind in the log reports a lower level than the active one.
+    let active = replicas.iter().map(|it| it.feature_level).max();
+    if let Some(active @ ..LOWEST_SERVED_LEVEL) = active {
+        faults.push(format!(
+            "feature level {active} is active, but a rolling upgrade to release {} needs level {LOWEST_SERVED_LEVEL}: {}",
+            env!("CARGO_PKG_VERSION"),
+            way_to_served_level(reports)
+        ));
+    }
     if releases.len() > 2 {
         let names: Vec<_> = releases.keys().cloned().collect();
         faults.push(format!(
@@ -80,6 +92,25 @@ pub(super) fn judge(partition: u32, reports: &[NodeReport]) -> Verdict {
         order: order(reports, leader),
         releases,
         leader,
+    }
+}
+
+/// Says how a cluster below [`LOWEST_SERVED_LEVEL`] gets to that level.
+fn way_to_served_level(reports: &[NodeReport]) -> String {
+    const FINALIZE: &str =
+        "finalize first, with `huntctl cluster finalize`, before any node is upgraded";
+    if statuses(reports).any(|node| node.feature_level_max < LOWEST_SERVED_LEVEL) {
+        return "stop all nodes, upgrade them, and start them again".to_owned();
+    }
+    let upgraded = statuses(reports).filter(|node| node.feature_level_max > LOWEST_SERVED_LEVEL);
+    let upgraded = Vec::from_iter(upgraded.map(|node| node.node_id));
+    if upgraded.is_empty() {
+        FINALIZE.to_owned()
+    } else if upgraded.len() < statuses(reports).count() {
+        // Finalize would aim at the level of the upgraded nodes, which the others lack.
+        format!("roll nodes {upgraded:?} back, and {FINALIZE}")
+    } else {
+        "wait until the upgraded nodes have raised the level".to_owned()
     }
 }
 

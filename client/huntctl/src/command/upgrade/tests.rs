@@ -1,10 +1,20 @@
 use crate::nodes::NodeReport;
 use huntlog_client::{CallError, proto};
 
-use super::check::judge;
+use super::check::{LOWEST_SERVED_LEVEL, judge};
 use super::levels::{Levels, unreachable_members};
 
-fn report(id: u64, version: &str, levels: (u32, u32)) -> NodeReport {
+/// The level of the previous release, and that of this one.
+const SERVED: u32 = LOWEST_SERVED_LEVEL;
+const LATEST: u32 = SERVED + 1;
+
+/// A release's version, and the highest level that it supports.
+type Release = (&'static str, u32);
+
+const OLD: Release = ("0.14.0", SERVED);
+const NEW: Release = ("0.15.0", LATEST);
+
+fn report(id: u64, (version, level_max): Release) -> NodeReport {
     let member = |node_id| proto::Member {
         node_id,
         voter: true,
@@ -17,11 +27,12 @@ fn report(id: u64, version: &str, levels: (u32, u32)) -> NodeReport {
         status: Ok(proto::GetStatusResponse {
             node_id: id,
             version: version.to_owned(),
-            feature_level_min: levels.0,
-            feature_level_max: levels.1,
+            feature_level_min: 1,
+            feature_level_max: level_max,
             partitions: vec![proto::PartitionStatus {
                 leader_id: 1,
                 ready: true,
+                feature_level: SERVED,
                 last_log_index: 100,
                 members: (1..=3).map(member).collect(),
                 ..proto::PartitionStatus::default()
@@ -31,15 +42,17 @@ fn report(id: u64, version: &str, levels: (u32, u32)) -> NodeReport {
     }
 }
 
-fn cluster(versions: [(&str, (u32, u32)); 3]) -> Vec<NodeReport> {
-    let nodes = (1..).zip(versions);
-    nodes
-        .map(|(id, (version, levels))| report(id, version, levels))
-        .collect()
+fn cluster(releases: [Release; 3]) -> Vec<NodeReport> {
+    let nodes = (1..).zip(releases);
+    nodes.map(|(id, release)| report(id, release)).collect()
 }
 
-const OLD: (&str, (u32, u32)) = ("0.1.0", (0, 0));
-const NEW: (&str, (u32, u32)) = ("0.2.0", (1, 2));
+fn at_level(level: u32, mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
+    for node in reports.iter_mut().flat_map(|it| &mut it.status) {
+        node.partitions[0].feature_level = level;
+    }
+    reports
+}
 
 #[test]
 fn upgrade_order_skips_upgraded_nodes_and_puts_the_leader_last() {
@@ -52,7 +65,7 @@ fn upgrade_order_skips_upgraded_nodes_and_puts_the_leader_last() {
         let verdict = judge(0, &cluster(versions));
         assert_eq!((&verdict.faults[..], &verdict.order[..]), (&[][..], order));
     }
-    let later = [("0.9.0", (1, 2)), ("0.10.0", (1, 2)), ("0.9.0", (1, 2))];
+    let later = [("0.9.0", SERVED), ("0.10.0", SERVED), ("0.9.0", SERVED)];
     assert_eq!(judge(0, &cluster(later)).order, [3, 1]);
 }
 
@@ -60,23 +73,53 @@ fn upgrade_order_skips_upgraded_nodes_and_puts_the_leader_last() {
 fn finalize_requires_every_member_to_support_the_level() {
     let line = |reports: &[NodeReport]| Levels::of(reports).line();
     let told = line(&cluster([NEW, OLD, NEW]));
-    assert!(
-        told.contains("level 2 is not possible yet: node 2 (0.1.0) supports 1"),
-        "{told}"
-    );
-    let mut reports = cluster([NEW, NEW, NEW]);
-    assert_eq!(Levels::of(&reports).finalize_to(), Some(2));
-    for report in &mut reports {
-        if let Ok(node) = &mut report.status {
-            node.partitions[0].feature_level = 2;
-        }
-    }
-    assert!(line(&reports).contains("level 2 is active; no node supports a higher one"));
+    let obstacle = format!("node 2 (0.14.0) supports 1-{SERVED}");
+    let words = format!("level {LATEST} is not possible yet: {obstacle}");
+    assert!(told.contains(&words), "{told}");
+    let reports = cluster([NEW, NEW, NEW]);
+    assert_eq!(Levels::of(&reports).finalize_to(), Some(LATEST));
+    let words = format!("level {LATEST} is active; no node supports a higher one");
+    assert!(line(&at_level(LATEST, reports)).contains(&words));
+    let mut reports = cluster([NEW, OLD, NEW]);
     reports[2].status = Err(CallError::Closed);
-    reports[0] = report(1, "0.3.0", (2, 3));
     let told = line(&reports);
     assert!(told.contains("node 3 at node3:7650: "), "{told}");
-    assert!(told.contains("node 2 (0.2.0) supports 1-2"), "{told}");
+    assert!(told.contains(&obstacle), "{told}");
+}
+
+#[test]
+fn a_level_that_is_not_served_rules_out_a_rolling_upgrade() {
+    const OLDER: Release = ("0.11.0", SERVED - 1);
+    for (releases, remedy) in [
+        ([OLD, OLD, OLD], "finalize first"),
+        ([OLD, NEW, OLD], "roll nodes [2] back, and finalize first"),
+        ([OLDER, OLDER, OLDER], "stop all nodes"),
+        ([OLD, OLDER, OLD], "stop all nodes"),
+        ([OLDER, NEW, OLDER], "stop all nodes"),
+        ([NEW, NEW, NEW], "wait until"),
+    ] {
+        let faults = judge(0, &at_level(SERVED - 1, cluster(releases))).faults;
+        let is_told = matches!(&faults[..], [fault] if fault.contains(remedy));
+        assert!(is_told, "{releases:?}: {faults:?}");
+    }
+}
+
+#[test]
+fn the_served_level_is_checked_in_each_partition_by_its_newest_replica() {
+    let mut reports = cluster([OLD, OLD, OLD]);
+    for node in reports.iter_mut().flat_map(|it| &mut it.status) {
+        let behind = proto::PartitionStatus {
+            partition: 1,
+            feature_level: SERVED - 1,
+            ..node.partitions[0].clone()
+        };
+        node.partitions.push(behind);
+    }
+    assert_eq!(judge(0, &reports).faults, [""; 0]);
+    assert_eq!(judge(1, &reports).faults.len(), 1);
+    let leader = reports[0].status.as_mut().expect("it answers");
+    leader.partitions[1].feature_level = SERVED;
+    assert_eq!(judge(1, &reports).faults, [""; 0]);
 }
 
 /// An unreachable address that belongs to no member blocks neither `finalize` nor the
@@ -88,7 +131,7 @@ fn an_unreachable_non_member_does_not_block_the_upgrade() {
         address: "node9:7650".to_owned(),
         status: Err(CallError::Closed),
     });
-    assert_eq!(Levels::of(&reports).finalize_to(), Some(2));
+    assert_eq!(Levels::of(&reports).finalize_to(), Some(LATEST));
     assert_eq!(judge(0, &reports).faults, [""; 0]);
     let unreachable = unreachable_members(0, &reports[3..]);
     assert!(
@@ -149,9 +192,9 @@ fn the_upgrade_check_reports_each_blocking_fault() {
         (
             |r| {
                 let node = r[2].status.as_mut().expect("it answers");
-                node.partitions[0].feature_level = 2;
+                node.partitions[0].feature_level = LATEST;
             },
-            "node 3 supports feature levels 1, but level 2 is active",
+            &format!("node 3 supports feature levels 1-{SERVED}, but level {LATEST} is active"),
         ),
     ] {
         let told = fault(change);

@@ -20,8 +20,8 @@ use crate::repeated::changed_nothing;
 
 /// The interval between two looks at the moves.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
-/// The time for which `--wait` must see a blocked placement, or no move at a node that reports no
-/// state. The planner decides once a second, and first has to hear from a new node.
+/// The time for which `--wait` must see a blocked placement. The planner decides once a second, and
+/// first has to hear from a new node.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, clap::Subcommand)]
@@ -98,17 +98,10 @@ async fn wait_and_show(
 ) -> Result<(), Failure> {
     let mut idle_since = Instant::now();
     let is_over = |placement: &Placement| {
-        let is_busy = match placement.state() {
+        match placement.state() {
             PlacementState::Done => return true,
-            PlacementState::Working => true,
-            PlacementState::Blocked => false,
-            PlacementState::Unspecified => {
-                placement.partitions.iter().any(is_moving)
-                    || placement.nodes.iter().any(|node| node.leaving)
-            }
-        };
-        if is_busy {
-            idle_since = Instant::now();
+            PlacementState::Blocked => {}
+            PlacementState::Working | PlacementState::Unspecified => idle_since = Instant::now(),
         }
         placement.replicas == 0 || idle_since.elapsed() >= IDLE_TIME
     };

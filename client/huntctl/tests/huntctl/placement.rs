@@ -73,18 +73,6 @@ async fn wait_prints_a_blocked_placement_and_exits_with_3() {
 }
 
 #[tokio::test]
-async fn wait_without_a_state_returns_after_the_last_move() {
-    let idle = placement(PlacementState::Unspecified);
-    let mut moving = idle.clone();
-    moving.partitions[0].target_ids = vec![1, 2, 4];
-    let peers = scripted(vec![idle.clone(), moving, idle]);
-    let shown = json(&peers, &WAIT).await;
-    assert_eq!(peers.state().placements.len(), 1);
-    assert!(shown["state"].is_null(), "{shown}");
-    assert_eq!(shown["partitions"][0]["moving"], false);
-}
-
-#[tokio::test]
 async fn waiting_removal_exits_with_3_when_it_is_cancelled() {
     let mut leaving = placement(PlacementState::Working);
     leaving.nodes[2].leaving = true;

@@ -603,6 +603,9 @@ pub const HEAL_AFTER: std::ops::RangeInclusive<Duration> =
 /// The silence after which a move gives up its target node, and a replica counts as missing, unless
 /// the healing delay is shorter.
 pub const PLACEMENT_SILENCE_MAX: Duration = Duration::from_secs(10);
+
+/// The silence after which a member of a release that is too old no longer holds the level back.
+pub const OUTDATED_SILENCE_MIN: Duration = Duration::from_secs(5);
 /// The time that each founder of a new partition leaves to the one before it.
 pub const FOUNDER_TURN: Duration = Duration::from_secs(2);
 /// The clients without knowledge of pools that a node lists.
@@ -756,8 +759,6 @@ pub const ADMIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Maximum size of the lines queued for standard error. Further lines are dropped and counted.
 pub const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
-/// Memory that a waiting line takes in addition to its bytes.
-pub const LOG_LINE_OVERHEAD_BYTES: usize = huntlog_json::output::MESSAGE_OVERHEAD_BYTES;
 /// Time to write the waiting lines at the end of the process, and after a panic.
 pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 

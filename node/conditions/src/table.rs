@@ -160,7 +160,7 @@ conditions! {
     }
     KeysFull = "keys_full", Critical as Warning {
         meaning: "A partition's table of idempotency keys is full",
-        impact: "New keys for custom events get `KEYS_FULL`. From feature level 12 on, guesses and \
+        impact: "New keys for custom events get `KEYS_FULL`. Guesses and \
             organisers' events go on from a reserve.",
         next_step: "Send frequent events with `Idempotency-Window: short`, several in a request, or \
             in a session. Only time frees keys: a restart or a deleted hunt does not.",
@@ -262,7 +262,7 @@ conditions! {
     OldConsumers = "old_consumers", Warning as Warning {
         meaning: "A reader, subscriber or worker does not cover the pools",
         impact: "It misses the events of all hunts in pools.",
-        next_step: "Upgrade the client that the message names. A program with generated stubs must \
+        next_step: "Correct the client that the message names. A program with generated stubs must \
             cover the pools' partitions, and send the header `huntlog-knows-pools`.",
         command: "huntctl doctor",
     }
@@ -320,7 +320,7 @@ conditions! {
         meaning: "A node responds, but some of its metrics are missing",
         impact: "Most conditions cannot be seen on that node.",
         next_step: "If it refuses the doctor, give a certificate or a token with the role \
-            `operator`. If its release has no diagnostics, upgrade it. Otherwise it is \
+            `operator`. Otherwise it is \
             overloaded or stalled.",
         command: "huntctl cluster status",
     }
@@ -672,8 +672,7 @@ conditions! {
         meaning: "A node uses most of the memory that its machine or cgroup has",
         impact: "The kernel kills it at the limit, and every replica holds the same state.",
         next_step: "Give the nodes more memory. Their state grows with hunts, players, \
-            sessions and idempotency keys. Below feature level 12, each retained log entry also \
-            takes 65 bytes.",
+            sessions and idempotency keys.",
         command: "huntctl top",
     }
     DescriptorsNearLimit = "descriptors_near_limit", Warning {

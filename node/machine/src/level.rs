@@ -22,6 +22,9 @@ pub const FIRST_LEVEL: u32 = 1;
 
 pub const LATEST_LEVEL: u32 = 13;
 
+/// The lowest level at which this release serves. It still replays the levels below.
+pub const LOWEST_SERVED_LEVEL: u32 = LevelRange::SUPPORTED.lowest_served();
+
 const _: () = assert!(RELEASES.len() == LATEST_LEVEL as usize);
 
 /// Adds the command that raises the level, announcements, and snapshot version 2.
@@ -113,11 +116,12 @@ impl LevelRange {
         max: LATEST_LEVEL,
     };
 
-    /// The range assumed for a release that predates feature levels and so reports none.
-    pub const UNTOLD: Self = Self {
-        min: FIRST_LEVEL,
-        max: FIRST_LEVEL,
-    };
+    /// Returns the lowest level at which the release serves: the one before its newest, which a
+    /// rolling upgrade needs.
+    #[must_use]
+    pub const fn lowest_served(self) -> u32 {
+        self.max.saturating_sub(1)
+    }
 
     /// Returns whether a log at `level` can be read.
     #[must_use]
@@ -183,6 +187,6 @@ mod tests {
     #[test]
     fn a_level_range_displays_as_text() {
         assert_eq!(LevelRange { min: 1, max: 3 }.to_string(), "1 to 3");
-        assert_eq!(LevelRange::UNTOLD.to_string(), "1");
+        assert_eq!(LevelRange { min: 1, max: 1 }.to_string(), "1");
     }
 }

@@ -86,7 +86,6 @@ struct Node {
     raft: RaftGroup,
     machine: Arc<RwLock<Machine>>,
     storage: Storage,
-    peers: Arc<Peers>,
     /// Passed after each sync of the log, before anybody learns of it.
     sync: Arc<Checkpoint>,
     /// Passed at the end of a snapshot's installation.
@@ -189,7 +188,7 @@ impl Node {
                 election_max_ms: 200,
             },
             storage: storage.clone(),
-            peers: peers.clone(),
+            peers,
             machine: machine.clone(),
             rules,
             loads: true,
@@ -199,7 +198,6 @@ impl Node {
             raft: raft.await.expect("it starts"),
             machine,
             storage,
-            peers,
             sync,
             restore,
             _dir: dir,
@@ -255,6 +253,7 @@ impl Node {
             vote: Some(vote_to_proto(&Vote::new(2, NodeId(3)))),
             last_log_id: Some(log_id_to_proto(&log_id(last))),
             leadership_transfer,
+            transfer_from: request(1, None, None).vote.filter(|_| leadership_transfer),
             ..Default::default()
         };
         let response = self.raft.peer_raft().vote(request).await;
@@ -517,7 +516,7 @@ async fn a_dormant_or_drained_replica_starts_no_election() {
 }
 
 #[tokio::test]
-async fn a_transfer_without_the_leaders_vote_overrides_the_lease() {
+async fn a_transfer_overrides_the_lease() {
     let node = Node::start().await;
     node.append(entries(0..=3, Some(3))).await;
     node.await_applied(3).await;
@@ -527,7 +526,7 @@ async fn a_transfer_without_the_leaders_vote_overrides_the_lease() {
 }
 
 #[tokio::test]
-async fn a_conflict_hints_at_the_end_of_the_log_unless_the_release_has_no_hints() {
+async fn a_conflict_hints_at_the_end_of_the_log() {
     let node = Node::start().await;
     node.append(entries(0..=3, None)).await;
     let response = node.respond(request(1, Some(99), None)).await;
@@ -564,36 +563,12 @@ async fn a_leader_that_cannot_commit_does_not_keep_a_follower_from_voting() {
 
 /// I33.
 #[tokio::test]
-async fn an_append_stream_is_contact_only_if_the_leaders_release_sends_heartbeats_on_it() {
-    for (level, feature_level_max, has_several, is_contact) in [
-        (3, 10, false, true),
-        (4, 4, false, true),
-        (9, 9, false, true),
-        (9, 9, true, false),
-        (4, 10, false, false),
-        (11, 11, false, false),
-    ] {
-        let node = Node::start().await;
-        node.peers.note_level(level);
-        if has_several {
-            node.peers.note_pools();
-        }
-        let beat = peer::AppendEntriesRequest {
-            header: Some(peer::Header {
-                feature_level_max,
-                ..Default::default()
-            }),
-            ..request(1, None, None)
-        };
-        let raft = node.raft.peer_raft();
-        let response = raft.append_stream(None, beat, stream::empty()).next().await;
-        response.expect("a response").expect("it is accepted");
-        assert_eq!(
-            node.raft.leader_contact_age().is_some(),
-            is_contact,
-            "level {level} of {feature_level_max}"
-        );
-    }
+async fn an_append_stream_is_no_contact_with_a_quorum() {
+    let node = Node::start().await;
+    let (raft, beat) = (node.raft.peer_raft(), request(1, None, None));
+    let response = raft.append_stream(None, beat, stream::empty()).next().await;
+    response.expect("a response").expect("it is accepted");
+    assert_eq!(node.raft.leader_contact_age(), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -54,7 +54,7 @@ pub struct LeaderConnection {
     pub vote: Ballot,
     /// A channel whose sender is dropped when the connection ends.
     pub end: watch::Receiver<()>,
-    /// The highest feature level that the leader's release reads; 0 if it reports none.
+    /// The highest feature level that the leader's release reads.
     pub feature_level_max: u32,
 }
 
@@ -217,12 +217,6 @@ impl PeerRaft {
                 let request = append_from_proto(message.ok()?).map_err(invalid);
                 let checked = request.and_then(|request| {
                     this.check_term(&request.vote)?;
-                    if this.peers.beats_on_append_streams(feature_level_max)
-                        && request.vote >= this.own_vote()
-                    {
-                        this.following
-                            .note_accepted(&Heartbeat::new(&request, 0, false));
-                    }
                     if let Some(end) = connection.take() {
                         let vote = ballot(&request.vote);
                         this.heard_on(LeaderConnection {
@@ -270,15 +264,9 @@ impl PeerRaft {
     /// # Errors
     /// As [`Self::take_beat`].
     pub async fn vote(&self, request: peer::VoteRequest) -> Result<peer::VoteResponse, Status> {
-        let is_transfer = request.leadership_transfer;
-        let mut request = vote_request_from_proto(request).map_err(invalid)?;
+        let request = vote_request_from_proto(request).map_err(invalid)?;
         self.check_term(&request.vote)?;
         self.check_candidate(request.last_log_id)?;
-        if is_transfer {
-            // Releases before 0.11.0 do not say which leader has asked for the election.
-            let from = &mut request.leadership_transfer_from;
-            from.get_or_insert_with(|| self.own_vote());
-        }
         let response = self.raft.vote(request).await.map_err(|e| stopped(&e))?;
         Ok(vote_response_to_proto(&response))
     }

@@ -156,8 +156,8 @@ pub(super) fn append_from_proto(
     Ok(request)
 }
 
-/// Drops a commit index of a later leader than `vote`. A deposed leader of a release before 0.11.0
-/// can send one, and its follower would then apply entries that were never committed.
+/// Drops a commit index of a later leader than `vote`. If a deposed leader sent one, its follower
+/// would apply entries that were never committed.
 fn own_commit(commit: Option<LogId>, vote: &Vote) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
@@ -242,8 +242,7 @@ pub(super) fn append_result_from_proto(
     )
 }
 
-/// Parses a conflict's hint. No ids are no hint: openraft would take them for an empty log, but
-/// releases before 0.11.0 never send any.
+/// Parses a conflict's hint. No ids are no hint: openraft would take them for an empty log.
 fn hint_from_proto(
     ids: Vec<peer::LogId>,
 ) -> Result<Option<ConflictHint<TypeConfig>>, PeerWireError> {

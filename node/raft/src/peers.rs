@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, WeakShared};
 use huntlog_ids::NodeId;
-use huntlog_machine::{LEVEL_PARTITIONS, LEVEL_POOLS, LevelRange};
+use huntlog_machine::LevelRange;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
 use huntlog_proto::{keepalive, peer, resolver};
 use parking_lot::{Mutex, RwLock};
@@ -67,8 +67,6 @@ pub struct Peers {
     beats: Mutex<BTreeMap<NodeId, BeatStream>>,
     /// The calls of [`Self::refuses`] that are in flight.
     probes: Mutex<BTreeMap<NodeId, WeakShared<BoxFuture<'static, bool>>>>,
-    /// Whether every peer's release is known to have the shared stream of heartbeats.
-    all_take_beats: AtomicBool,
     has_several: AtomicBool,
     /// The peers for which this node's latest request failed.
     lost: Mutex<BTreeMap<NodeId, Lost>>,
@@ -106,7 +104,6 @@ impl Peers {
     /// Creates the connections over `dialer`. Each connects on first use.
     pub fn new(identity: LocalIdentity, dialer: Arc<dyn Dial>) -> Self {
         Self {
-            all_take_beats: AtomicBool::new(identity.partitions > 1),
             has_several: AtomicBool::new(identity.partitions > 1),
             identity: RwLock::new(identity),
             dialer,
@@ -217,26 +214,6 @@ impl Peers {
     /// Notes that the node has pools, so that new connections are corked.
     pub fn note_pools(&self) {
         self.has_several.store(true, Ordering::Relaxed);
-    }
-
-    /// Notes a feature level that is in force, and that every peer therefore reads.
-    pub fn note_level(&self, level: u32) {
-        if level >= LEVEL_PARTITIONS {
-            self.all_take_beats.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Whether heartbeats go over one lasting stream. Releases before 0.4.0 lack it, so until they
-    /// are ruled out, each heartbeat is a call of its own.
-    pub(crate) fn coalesces_beats(&self) -> bool {
-        self.all_take_beats.load(Ordering::Relaxed)
-    }
-
-    /// Whether a leader whose release reads up to `level_max` may send its heartbeats as streams of
-    /// AppendEntries. 0.10.0 does so below level 4, and earlier releases with a single partition.
-    pub(crate) fn beats_on_append_streams(&self, level_max: u32) -> bool {
-        !self.coalesces_beats()
-            || level_max < LEVEL_POOLS && !self.has_several.load(Ordering::Relaxed)
     }
 
     /// Returns the stream of heartbeats to `peer`. Opens a new one if the last has ended.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::pool_named_by;
-use huntlog_machine::{BatchResult, CommandResult, LEVEL_INPUT_CHECKS, Refusal, key_session};
+use huntlog_machine::{BatchResult, CommandResult, LOWEST_SERVED_LEVEL, Refusal, key_session};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -22,7 +22,7 @@ use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
     InvalidRequest, NamedCommand, append_response, batch_command, check_keyed, is_settled,
-    key_window, level_needed, settled_batch_command,
+    key_window, settled_batch_command,
 };
 
 pub(super) fn begin_trace(
@@ -91,15 +91,12 @@ pub(super) fn admit_append(
     })
 }
 
-pub(super) fn route_append(
-    partition: &Partition,
-    batch: &v1::Batch,
-    forwarded: bool,
-) -> Result<Route, ApiError> {
+pub(super) fn route_append(partition: &Partition, forwarded: bool) -> Result<Route, ApiError> {
     let route = Route::of(partition, forwarded)?;
     if let Route::Forward(leader) = &route {
-        // A leader of an earlier release would not understand the request.
-        partition.check_leaders_level(leader.id, level_needed(batch))?;
+        // A batch with a field of the newest level has to name that level here, since a leader of the
+        // previous release would drop the field.
+        partition.check_leaders_level(leader.id, LOWEST_SERVED_LEVEL)?;
     }
     Ok(route)
 }
@@ -146,10 +143,7 @@ pub(super) fn command_of(
         batch.session = key_session(identity, &batch.idempotency_key);
     }
     let window = key_window(&batch);
-    // Old feature levels do not normalise ids. A keyed batch needs a level that does, so it is
-    // checked even if a new leader has not applied that level yet.
-    let has_checks = is_keyed || partition.level() >= LEVEL_INPUT_CHECKS;
-    let command = match !has_checks || is_settled(&batch) {
+    let command = match is_settled(&batch) {
         true => batch_command(batch),
         // Some ids, texts or definitions have to be normalised, or checked against the state.
         false => {

@@ -238,7 +238,7 @@ async fn append_at_leader(
     let encoded = bytes::Bytes::from(batch.encode_to_vec());
     let (mut wait, mut unknown) = (FailoverWait::default(), None);
     loop {
-        let result = match route_append(partition, &batch, false) {
+        let result = match route_append(partition, false) {
             Ok(Route::Forward(leader)) => {
                 trace.forward_to(leader.id);
                 let hop = Hop::to_leader(context.peers(), partition, leader);

@@ -159,7 +159,7 @@ async fn open<Q: Clone>(
 }
 
 /// Returns what the caller may see, if this node has to remove the rest. The holder can send more:
-/// its access file can differ from this node's, and an earlier release has none.
+/// its access file can differ from this node's.
 fn visibility_here<'a>(hop: &Hop, call: &'a Call) -> Option<Visibility<'a>> {
     let visibility = Visibility::of(&call.caller.identity);
     (hop.rights == Rights::Here && !visibility.is_whole()).then_some(visibility)

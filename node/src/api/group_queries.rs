@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use huntlog_machine::View;
 use huntlog_machine::groups::{ConsumerGroup, Key};
-use huntlog_machine::{LEVEL_GROUPS, View};
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
 use tonic::transport::Channel;
@@ -14,7 +14,6 @@ use super::reading::read_view;
 use crate::consumer::{earliest_for_parked, measure_stats};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::WriteError;
 use crate::routing::{Call, NodeContext};
 use crate::wire::{self, foreign_token, page_size_within};
 
@@ -96,7 +95,7 @@ async fn group_part(
     request: &v1::GetGroupRequest,
     call: &Call,
 ) -> Result<v1::GetGroupResponse, ApiError> {
-    let (view, as_of) = group_view(context, PartitionId(id), request.consistency, call).await?;
+    let (view, as_of) = read_view(context, PartitionId(id), request.consistency, call).await?;
     let mut part = v1::GetGroupResponse::default();
     let Some(group) = view.group(&request.group) else {
         part.missing_partitions.push(id);
@@ -152,7 +151,7 @@ pub(super) async fn list_groups(
 ) -> Result<v1::ListGroupsResponse, ApiError> {
     let ids = asked_partitions(context, &request.partitions)?;
     let parts = ids.iter().map(async |id| {
-        let own = group_view(context, PartitionId(*id), request.consistency, &call)
+        let own = read_view(context, PartitionId(*id), request.consistency, &call)
             .await
             .map(|(view, _)| {
                 let visible = view
@@ -244,24 +243,6 @@ pub(super) async fn list_parked(
     })
 }
 
-/// Returns a view of a partition that is at the level of groups.
-pub(super) async fn group_view(
-    context: &Arc<NodeContext>,
-    id: PartitionId,
-    consistency: Option<v1::Consistency>,
-    call: &Call,
-) -> Result<(View, v1::AsOf), ApiError> {
-    let (view, as_of) = read_view(context, id, consistency, call).await?;
-    match view.level() {
-        have @ ..LEVEL_GROUPS => Err(WriteError::FeatureLevel {
-            have,
-            need: LEVEL_GROUPS,
-        }
-        .into()),
-        _ => Ok((view, as_of)),
-    }
-}
-
 pub(super) async fn group_at(
     context: &Arc<NodeContext>,
     id: PartitionId,
@@ -270,7 +251,7 @@ pub(super) async fn group_at(
     call: &Call,
 ) -> Result<(View, Arc<ConsumerGroup>), ApiError> {
     wire::group_name(name)?;
-    let (view, _) = group_view(context, id, consistency, call).await?;
+    let (view, _) = read_view(context, id, consistency, call).await?;
     let group = view
         .group(name)
         .cloned()

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{Control, GroupChange, GroupCommand, Key, KeyOrder};
-use huntlog_machine::{CommandResult, LEVEL_POOLS, encode_group_command};
+use huntlog_machine::{CommandResult, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::committed;
-use super::group_queries::{self, client, group_at, group_view};
+use super::group_queries::{self, client, group_at};
 use super::reading::{read_view, respond};
 use super::work_stream::{WorkStream, start_work};
 use crate::consumer::{
@@ -69,8 +69,6 @@ impl GroupApi {
                     let changed = self.change_here(&partition, &order, &call).await;
                     return Ok(vec![changed.map_err(refused)?]);
                 };
-                let understood = partition.check_leaders_level(leader.id, order.request.level());
-                understood.map_err(refused)?;
                 let mut hop = Hop::to_leader(self.context.peers(), &partition, leader);
                 if unchecked.contains(&id) {
                     hop.rights = Rights::There;
@@ -104,9 +102,7 @@ impl GroupApi {
             .partitions()
             .get(PartitionId(0))
             .map_err(|_| ApiError::Dropped)?;
-        while first.level() >= LEVEL_POOLS
-            && first.linearizable(call.deadline.into_std()).await.is_err()
-        {
+        while first.linearizable(call.deadline.into_std()).await.is_err() {
             if call.time_left().is_zero() {
                 return Err(ApiError::Deadline);
             }
@@ -131,7 +127,7 @@ impl GroupApi {
         let views = order
             .partitions
             .iter()
-            .map(|id| group_view(&self.context, PartitionId(*id), None, call));
+            .map(|id| read_view(&self.context, PartitionId(*id), None, call));
         for read in join_all(views).await {
             if let Err(ApiError::NotHosted { partition, .. }) = read
                 && !call.forwarded
@@ -200,7 +196,7 @@ impl GroupApi {
         order: &GroupOrder,
         call: &Call,
     ) -> Result<v1::PartitionChange, ApiError> {
-        partition.check_level(order.request.level())?;
+        self.context.check_serves(partition)?;
         let (id, group) = (partition.id(), order.group.clone());
         let mut estimated = false;
         let change = match order.request.clone() {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_machine::View;
 use huntlog_machine::committed::Filter;
-use huntlog_machine::{LEVEL_GROUPS, View};
 use huntlog_proto::encoded::PageHead;
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
@@ -196,6 +196,7 @@ pub(super) async fn start_subscribe(
         let hop = context.find_holder(not_hosted(&partition), call)?;
         return relay_subscription(OpenStream::subscription(context)?, hop, call, request).await;
     }
+    context.check_serves(&partition)?;
     let start = request.start.ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter.clone())?;
     call.caller.check_filter(request.filter.as_ref())?;
@@ -257,10 +258,6 @@ fn check_hunts_here(
 /// Looks up the filter's ids in this node's state. For each id that is not found, adds its
 /// Unicode composed form (NFC) to the filter.
 fn look_up_ids(filter: Filter, partition: &Partition) -> Result<Filter, ApiError> {
-    // The read may be passed on, and a node of an earlier release would drop the effects.
-    if !filter.effects.is_empty() {
-        partition.check_level(LEVEL_GROUPS)?;
-    }
     // Clone the view and unlock the machine: apply must not wait for a large filter.
     let view = partition.replica().machine().view().clone();
     filter

@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use huntlog_machine::past::{Change, Fold, Moment, Past, Point};
-use huntlog_machine::{Effect, Effects, EventType, Hunt, KindRef, LEVEL_AMENDMENTS};
+use huntlog_machine::{Effect, Effects, EventType, Hunt, KindRef};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -44,8 +44,6 @@ pub(super) async fn start_history(
     }
     let replica = context.to_read(partition)?;
     let public_place = if asked.is_public {
-        // The question may be passed on, and an earlier release would respond with the full view.
-        replica.check_level(LEVEL_AMENDMENTS)?;
         let place = timeout_at(call.deadline, replica.folds().wait_for_public_history());
         place.await.map_err(|_| ApiError::Deadline)?
     } else {

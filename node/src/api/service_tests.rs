@@ -47,9 +47,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster of one at the first feature level, which has the fewest limits on requests.
     async fn start() -> Self {
-        Self::of(Nodes::start_upgraded().await)
+        Self::of(Nodes::start(1).await)
     }
 
     fn of(nodes: Nodes) -> Self {

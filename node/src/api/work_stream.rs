@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
 use futures::{StreamExt as _, stream};
-use huntlog_machine::LEVEL_GROUPS;
 use huntlog_proto::encoded::WorkPage;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::{PartitionId, Purpose};
@@ -188,7 +187,6 @@ async fn check_group(
         Some(group) if call.caller.identity.hunts.is_everything() => group,
         _ => {
             let (view, _) = read_view(context, partition.id(), None, call).await?;
-            partition.check_level(LEVEL_GROUPS)?;
             view.group(name)
                 .cloned()
                 .ok_or_else(|| ApiError::unknown_group(name))?
@@ -205,7 +203,6 @@ async fn attach_there(
     call: &Call,
     first: &v1::WorkRequest,
 ) -> Result<Upstream, ApiError> {
-    partition.check_leaders_level(leader.id, LEVEL_GROUPS)?;
     let mut hop = Hop::to_leader(context.peers(), partition, leader);
     hop.purpose = Purpose::Work;
     if partition.is_dormant() {

@@ -141,8 +141,7 @@ fn show(loaded: &Loaded, rust_log: Option<String>, out: &mut impl Write) -> io::
                 (to_toml(&filter.into()), "RUST_LOG")
             }
             (Some(origin), _) => (value, origin.as_str()),
-            (None, _) if (key.default)().as_ref() == Some(&value) => (value, "default"),
-            (None, _) => (value, "the exemption of clusters from before TLS"),
+            (None, _) => (value, "default"),
         };
         let setting = format!("{} = {value}", key.path);
         writeln!(out, "{setting:<47} # {origin}")?;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_machine::{FIRST_LEVEL, LEVEL_PARTITIONS, LevelRange, release_of};
+use huntlog_machine::{FIRST_LEVEL, LevelRange};
 use huntlog_proto::peer;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, member_from_proto, member_to_proto, restored,
@@ -10,8 +10,6 @@ use huntlog_raft::{
 use huntlog_storage::{Identity, IdentityError, Storage};
 use parking_lot::Mutex;
 use prost::Message as _;
-
-use crate::config::may_be_exempt;
 
 /// Error of a data directory that the configured node cannot use.
 #[derive(Debug, thiserror::Error)]
@@ -87,6 +85,7 @@ pub fn load_or_mint(
         return Err(foreign("cluster", &identity.cluster_name, &cluster_name));
     }
     let adoption = peer::AdoptRequest::decode(identity.members.clone())?;
+    // An old directory with one partition does not store the number.
     let found = adoption.partition_count.max(1);
     let has_log = !identity.cluster_id.is_empty() || is_restored(storage);
     if has_log && found != partitions {
@@ -113,7 +112,6 @@ pub(crate) fn mint(
     partition_count: u32,
 ) -> Result<Identity, IdentityError> {
     let adoption = peer::AdoptRequest {
-        closed_by_default: true,
         partition_count,
         ..peer::AdoptRequest::default()
     };
@@ -138,7 +136,6 @@ pub(crate) fn mint_member(
 ) -> Result<(), IdentityError> {
     let bare = |(id, node): (&NodeId, &MemberNode)| member_to_proto(*id, &node.bare());
     let adoption = peer::AdoptRequest {
-        closed_by_default: true,
         partition_count,
         members: members.iter().map(bare).collect(),
         // The node must not found the partitions that are placed elsewhere.
@@ -235,27 +232,14 @@ impl NodeIdentity {
                 configured: cluster_id.to_owned(),
             });
         }
-        let has_several = self.partitions > 1;
-        if has_several {
-            // Lock out earlier releases, which would mistake partition 0 for the whole cluster.
-            let release = release_of(LEVEL_PARTITIONS).expect("this release reads it");
-            self.storage
-                .raise_data_version(LEVEL_PARTITIONS, release)
-                .map_err(IdentityError::Fatal)?;
-        }
         let stored = self.adoption()?;
         let is_new = current.cluster_id.is_empty() && !self.is_restored();
         let message = peer::AdoptRequest {
             alone: members.len() == 1 && (is_new || stored.alone),
-            partition_count: if has_several { self.partitions } else { 0 },
+            partition_count: self.partitions,
             members,
             exists,
-            // Omit the field at the first level, so that the bytes match those written by
-            // releases without feature levels.
-            feature_level: match founding_level {
-                FIRST_LEVEL => 0,
-                level => level,
-            },
+            feature_level: founding_level,
             ..stored
         };
         let joined = Identity {
@@ -266,15 +250,6 @@ impl NodeIdentity {
         if joined != current {
             self.storage.save_identity(&joined)?;
             *self.current.lock() = joined;
-        }
-        Ok(())
-    }
-
-    /// Records on disk that the node has started with TLS, which ends its exemption for plain
-    /// ports. Blocks.
-    pub fn end_exemption(&self) -> Result<(), IdentityFault> {
-        if may_be_exempt(&self.adoption()?) {
-            self.update(|adoption| adoption.closed_by_default = true)?;
         }
         Ok(())
     }

@@ -13,6 +13,7 @@
 mod bootstrap;
 mod client_port;
 mod consistency;
+mod founding;
 mod identity;
 mod leadership;
 mod liveness;
@@ -34,6 +35,7 @@ pub use consistency::digests::{
     Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
 };
 pub use consistency::fork::{Forked, respond_to_log_comparison};
+pub use founding::found_partition;
 pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
 pub(crate) use identity::{mint, mint_member, new_uuid};
 pub use leadership::balance::balance_leaders;
@@ -52,4 +54,4 @@ pub use placement::status::watch_placement;
 pub use pools::{follow_pools, reserve_pool, write_first_members};
 pub use roster::quorum::{QuorumLoss, keeps_quorum};
 pub use state::{ClusterState, OwnNode};
-pub use upgrade::{Raised, raise_to_founding_level};
+pub use upgrade::Raised;

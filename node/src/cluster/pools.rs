@@ -13,8 +13,8 @@ use futures::future::join_all;
 use huntlog_ids::{PARTITIONS_MAX, Pool};
 use huntlog_machine::groups::{Control, GroupChange, GroupCommand};
 use huntlog_machine::{
-    CommandResult, EncodedCommand, LEVEL_POOLS, PoolCommand, PoolRefusal, encode_group_command,
-    encode_pool_command,
+    CommandResult, EncodedCommand, PoolCommand, PoolRefusal, encode_group_command,
+    encode_pool_command, encode_raise_level,
 };
 use huntlog_proto::peer;
 use huntlog_raft::{Members, MembersChange, PartitionId, Purpose};
@@ -64,7 +64,6 @@ impl MemberChanger {
         force: bool,
     ) -> Result<AddedPool, MemberError> {
         let (permit, members) = self.begin(&first).await?;
-        self.require_level(&first, LEVEL_POOLS).await?;
         // An earlier attempt's entry may still be in flight. This one changes nothing in partition 0,
         // and is applied after it, so the founders of a listed pool are never chosen again.
         if let Err(cause) = change_pools(&first, &PoolCommand::Release(name.clone())).await {
@@ -175,7 +174,7 @@ impl MemberChanger {
             cause,
         };
         let vote = first.raft().state().vote;
-        let (after, decisions) = self.choose_founders(members, pool, first.level())?;
+        let (after, decisions) = self.choose_founders(members, pool)?;
         let mut result = match first
             .replica()
             .machine()
@@ -222,7 +221,6 @@ impl MemberChanger {
         &self,
         members: &Members,
         pool: &Pool,
-        level: u32,
     ) -> Result<(Members, Vec<Decision>), MemberError> {
         let new = BTreeSet::from_iter(pool.partitions().map(PartitionId));
         let (mut survey, mut after) = (self.state().survey(members), members.clone());
@@ -236,7 +234,7 @@ impl MemberChanger {
             if nodes < replicas as usize {
                 return Err(MemberError::TooFewNodes { nodes, replicas });
             }
-            survey.table.store(&mut after, level);
+            survey.table.store(&mut after);
         }
         for (id, node) in &mut after.nodes {
             let founds = |partition: &&PartitionId| match &node.assignment {
@@ -314,7 +312,7 @@ impl MemberChanger {
             .map(PartitionId)
             .all(|id| match members.is_placed() {
                 true => liveness.report_of(id).is_some_and(|report| report.settled),
-                false => partitions.get(id).is_ok_and(|it| it.is_founded()),
+                false => partitions.get(id).is_ok_and(|it| it.serves()),
             });
         let others = self.state().without_silent(members);
         let knows = |response: peer::HelloResponse| {
@@ -413,39 +411,41 @@ pub async fn write_first_members(cluster: Arc<ClusterState>, partition: Arc<Part
     }
 }
 
-/// Founds a pool's partition whenever this node leads it, until that is done.
-pub(super) async fn found_pool_partition(cluster: &ClusterState, partition: &Partition) {
-    let commands = async || {
-        let first = cluster.partitions().get(PartitionId(0)).ok()?;
-        first
-            .linearizable(Instant::now() + limits::HELLO_TIMEOUT)
-            .await
-            .ok()?;
-        let view = first.replica().machine().view().clone();
-        let mut commands: Vec<EncodedCommand> = Vec::new();
-        for group in view.groups().filter(|_| !planted!(PoolWithoutGroups)) {
-            let create = GroupChange::Create {
-                policy: (*group.policy).clone(),
-                start: Some(0),
-            };
-            let pause = group.paused.as_deref().map(|reason| GroupChange::Control {
-                request: 0,
-                control: Control::Pause(
-                    reason[..reason.floor_char_boundary(limits::GROUP_REASON_BYTES_MAX)].to_owned(),
-                ),
-            });
-            commands.extend([create].into_iter().chain(pause).map(|change| {
-                encode_group_command(&GroupCommand {
-                    group: group.name.to_string(),
-                    change,
-                })
-            }));
-        }
-        let pool = view.layout().pool_of(partition.id())?.clone();
-        commands.push(encode_pool_command(&PoolCommand::Add(pool)));
-        Some(commands)
-    };
-    partition
-        .found_partition(LEVEL_POOLS, async || commands().await.unwrap_or_default())
-        .await;
+/// Returns the commands that give a pool's partition the cluster's level and groups, and then its
+/// pool. `None` while partition 0 cannot be read.
+pub(super) async fn commands_to_found_pool(
+    cluster: &ClusterState,
+    partition: &Partition,
+) -> Option<Vec<EncodedCommand>> {
+    let first = cluster.partitions().get(PartitionId(0)).ok()?;
+    first
+        .linearizable(Instant::now() + limits::HELLO_TIMEOUT)
+        .await
+        .ok()?;
+    let view = first.replica().machine().view().clone();
+    let mut commands = Vec::new();
+    if partition.level() < view.level() {
+        commands.push(encode_raise_level(view.level()));
+    }
+    for group in view.groups().filter(|_| !planted!(PoolWithoutGroups)) {
+        let create = GroupChange::Create {
+            policy: (*group.policy).clone(),
+            start: Some(0),
+        };
+        let pause = group.paused.as_deref().map(|reason| GroupChange::Control {
+            request: 0,
+            control: Control::Pause(
+                reason[..reason.floor_char_boundary(limits::GROUP_REASON_BYTES_MAX)].to_owned(),
+            ),
+        });
+        commands.extend([create].into_iter().chain(pause).map(|change| {
+            encode_group_command(&GroupCommand {
+                group: group.name.to_string(),
+                change,
+            })
+        }));
+    }
+    let pool = view.layout().pool_of(partition.id())?.clone();
+    commands.push(encode_pool_command(&PoolCommand::Add(pool)));
+    Some(commands)
 }

@@ -1,7 +1,7 @@
 //! Hellos: requests outside Raft by which nodes exchange their identities, their clocks, and
 //! what they remember of each other's progress.
 
-use huntlog_machine::{FIRST_LEVEL, LevelRange};
+use huntlog_machine::LevelRange;
 use huntlog_proto::peer;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, Purpose,
@@ -81,12 +81,9 @@ pub(super) async fn response_in_time<T>(
 
 /// Returns the feature levels that the responding node's release reads.
 pub(super) fn reported_levels(response: &peer::HelloResponse) -> LevelRange {
-    match response.feature_level_max {
-        0 => LevelRange::UNTOLD,
-        max => LevelRange {
-            min: response.feature_level_min.max(FIRST_LEVEL),
-            max,
-        },
+    LevelRange {
+        min: response.feature_level_min,
+        max: response.feature_level_max,
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::{FIRST_LEVEL, release_of};
+use huntlog_machine::release_of;
 use huntlog_proto::peer;
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, Peers};
 use huntlog_storage::Storage;
@@ -193,12 +193,11 @@ impl ClusterState {
                 header.to_node_id, header.to_node_uuid, own.node_id, own.node_uuid
             ));
         }
-        let levels = header.feature_level_max.max(FIRST_LEVEL);
-        if levels < partition.level() {
+        let need = partition.level().max(partition.lowest_served_level());
+        if header.feature_level_max < need {
             return refuse(format!(
-                "the sender's release reads feature levels up to {levels}, and level {} is active; run release {} or a newer one on node {}",
-                partition.level(),
-                release_of(partition.level()).unwrap_or_default(),
+                "the sender's release lacks feature level {need}, which this node needs; run release {} or a newer one on node {}",
+                release_of(need).unwrap_or_default(),
                 header.from_node_id
             ));
         }

@@ -1,5 +1,4 @@
-//! Raising the feature level: at the request of an operator who ends an upgrade, or by the
-//! first leader of a new cluster.
+//! Raising the feature level, at the request of an operator who ends an upgrade.
 //!
 //! The leader asks every member, learners included, which levels its release supports. It
 //! proposes a level only if all members respond and support it, because a node stops at an entry
@@ -9,16 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use huntlog_machine::{
-    CommandResult, FIRST_LEVEL, LEVEL_PARTITIONS, LevelRange, encode_raise_level,
-};
+use huntlog_machine::{CommandResult, FIRST_LEVEL, LevelRange, encode_raise_level};
 use huntlog_raft::{Members, NodeId, PartitionId};
 
 use super::membership::changer::{Change, MemberChanger};
 use super::membership::checks::active_level;
 use super::membership::error::MemberError;
-use super::pools::found_pool_partition;
 use super::probe::reported_levels;
+use super::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 
@@ -204,52 +201,13 @@ async fn raise<T: Send + 'static>(
     }
 }
 
-/// Raises the feature level to the cluster's founding level as soon as this node leads.
-/// Returns once that level is in force, or when Raft stops.
-pub async fn raise_to_founding_level(changer: Arc<MemberChanger>, partition: Arc<Partition>) {
-    if partition.id().0 >= partition.count() {
-        found_pool_partition(changer.state(), &partition).await;
-        return follow_first_partition(&changer, &partition).await;
-    }
-    if partition.count() > 1 {
-        // No need to ask the members: a release without this level cannot join such a cluster.
-        let founding = changer
-            .state()
-            .identity()
-            .founding_level()
-            .unwrap_or(LEVEL_PARTITIONS);
-        partition
-            .found_partition(founding.max(LEVEL_PARTITIONS), async || Vec::new())
-            .await;
-        return follow_first_partition(&changer, &partition).await;
-    }
-    while partition.raft().watch().wait_to_lead().await.is_ok() {
-        let founding = changer.state().identity().founding_level();
-        let founding = founding.unwrap_or_else(|_| partition.level());
-        if partition.level() >= founding {
-            return;
-        }
-        let members = partition.raft().state().members();
-        let (told, silent) = changer.ask_levels(&members).await;
-        let raised = match check_levels(partition.level(), founding, told, silent) {
-            Ok(()) => raise(&partition, founding, ()).await,
-            refused => refused,
-        };
-        if let Err(error) = raised {
-            tracing::info!(%error, founding, "the level at which the cluster was formed is not active yet");
-            tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
-        }
-    }
-}
-
 /// Brings `partition` to the level of partition 0, whenever this node leads it. An operator
 /// finalizes partition 0, which proves that every member reads the level.
-async fn follow_first_partition(changer: &MemberChanger, partition: &Partition) {
-    let Ok(first) = changer.state().partitions().get(PartitionId(0)) else {
+pub(super) async fn follow_first_partition(cluster: &ClusterState, partition: &Partition) {
+    let Ok(first) = cluster.partitions().get(PartitionId(0)) else {
         return;
     };
-    while partition.id() != first.id()
-        && partition.level() < changer.state().identity().local().levels.max
+    while partition.id() != first.id() && partition.level() < cluster.identity().local().levels.max
     {
         let deadline = Instant::now() + limits::MEMBER_CHANGE_TIMEOUT;
         if !first

@@ -47,7 +47,8 @@ pub struct Compaction<'a> {
     pub left_out: &'a dyn Fn(String),
 }
 
-/// Checks that no member of the cluster can have a release that cannot read blanked entries.
+/// Checks that the log is at a level that has blanked entries. A directory that this release has never
+/// started can be below it.
 pub fn check_level(storage: &Storage, rules: &MachineRules) -> Result<(), CompactError> {
     let log = storage.partition(PartitionId(0));
     // The index stores the committed id. Without it, no erasure would count as applied.
@@ -58,7 +59,7 @@ pub fn check_level(storage: &Storage, rules: &MachineRules) -> Result<(), Compac
     match replica::committed_state(storage, &log, rules)?.level() {
         level if level >= LEVEL_ERASURE => Ok(()),
         level => Err(CompactError::Refused(format!(
-            "compaction needs feature level {LEVEL_ERASURE}, and this node has applied level {level}; start it, and run `huntctl cluster finalize`"
+            "compaction needs feature level {LEVEL_ERASURE}, and this node has applied level {level}; start the cluster with this release, which raises the level"
         ))),
     }
 }

@@ -11,7 +11,6 @@
 
 mod address;
 mod cluster_files;
-mod exemption;
 mod fault;
 #[cfg(test)]
 mod fuzz;
@@ -30,7 +29,6 @@ use std::collections::BTreeMap;
 
 pub use address::{Address, AddressError};
 pub use cluster_files::disagreements;
-pub(crate) use exemption::{ANY_HOST, may_be_exempt};
 pub use fault::{Fault, Faults, Severity};
 pub use keys::{
     AdminConfig, AuditConfig, ClusterConfig, Config, HttpConfig, KEYS, Key, ListenConfig,
@@ -69,8 +67,7 @@ impl Config {
             for value in &raw {
                 origins.insert(value.name.clone(), sources.origin(&text, value.place));
             }
-            let mut settings = keys::Settings::read(&raw, &mut findings);
-            exemption::apply(&raw, &mut settings, &mut findings);
+            let settings = keys::Settings::read(&raw, &mut findings);
             validate::check_listeners(&settings, &mut findings);
             validate::check_timers(&settings, &mut findings);
             validate::check_membership(&settings, &mut findings);

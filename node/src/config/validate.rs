@@ -148,7 +148,7 @@ fn has(file: &Option<(PathBuf, Location)>) -> bool {
     file.as_ref().is_none_or(|(it, _)| is_set(it))
 }
 
-pub(super) fn has_tls_files(Settings { tls, .. }: &Settings) -> bool {
+fn has_tls_files(Settings { tls, .. }: &Settings) -> bool {
     let files = [
         &tls.cert,
         &tls.key,
@@ -161,7 +161,7 @@ pub(super) fn has_tls_files(Settings { tls, .. }: &Settings) -> bool {
 }
 
 /// Returns the first listener that other machines can reach, with its key in `[listen]`.
-pub(super) fn exposed_listener(
+fn exposed_listener(
     Settings { listen, .. }: &Settings,
 ) -> Option<(&'static str, SocketAddr, Location)> {
     let listeners = [

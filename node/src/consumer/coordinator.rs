@@ -126,14 +126,14 @@ impl Coordinator {
             machine.view().group(&self.name).cloned(),
             machine.view().end_offset(),
         );
-        let (level, log_ms) = (machine.view().level(), machine.view().time_ms());
+        let log_ms = machine.view().time_ms();
         let erased_end = machine.view().erasure_end_offset();
         drop(machine);
         let state = state.ok_or_else(|| ApiError::unknown_group(&self.name))?;
         if state.incarnation != self.incarnation || self.ended.is_cancelled() {
             return Err(ApiError::WorkerDetached);
         }
-        dispatcher.observe(&state, end_offset, level, log_ms, replica.log_time_ms());
+        dispatcher.observe(&state, end_offset, log_ms, replica.log_time_ms());
         if dispatcher.observe_erasures(erased_end) {
             self.wakes[READER].notify_one();
         }

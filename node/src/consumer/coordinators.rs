@@ -179,7 +179,7 @@ pub(crate) async fn watch_groups(context: Arc<NodeContext>) {
         let partitions = context.partitions().serving();
         let views: Vec<_> = partitions
             .values()
-            .filter(|it| it.is_founded())
+            .filter(|it| it.serves())
             .map(|it| it.replica().machine().view().clone())
             .collect();
         let mut states: BTreeMap<&Arc<str>, Vec<_>> = BTreeMap::new();

@@ -473,9 +473,6 @@ impl ErrorMapping {
             MemberError::QuorumLoss { loss, .. } => table::QUORUM_AT_RISK
                 .with("answering", loss.answering())
                 .with("needed", loss.needed),
-            MemberError::LevelTooLow { have, need } => {
-                Self::level(table::LEVEL_TOO_LOW, *have, *need)
-            }
             MemberError::Unfit(_)
             | MemberError::NoRoom { .. }
             | MemberError::TooManyPartitions { .. } => table::INVALID.into(),

@@ -170,7 +170,7 @@ table! {
     LEAVING: CatchingUp, Unavailable, UNKNOWN, LATER, "the removal goes on by itself; retry to wait for it, or cancel it";
     POOL_EXISTS: PoolExists, AlreadyExists, NOT, NEVER, "choose another name";
     OLD_CONSUMERS: OldConsumers, FailedPrecondition, NOT, NEVER, "upgrade or stop them, or use force to add the pool anyway";
-    BACKUP_OMITS_POOLS: OldConsumers, FailedPrecondition, NOT, NEVER, "back up with release 0.10.0 or later";
+    BACKUP_OMITS_POOLS: OldConsumers, FailedPrecondition, NOT, NEVER, "back up with the huntctl of this release";
     POOL_UNFINISHED: PoolPending, Unavailable, UNKNOWN, LATER, "repeat the request to complete it";
     POOL_PENDING: PoolPending, Unavailable, NOT, SOON, "retry; if `huntctl pool add` was interrupted, repeat that";
     POOL_RESERVED: NotHere, FailedPrecondition, NOT, NEVER, "send the events to the pool once it is listed; if `huntctl pool add` was interrupted, repeat that";

@@ -5,7 +5,6 @@
 
 use huntlog_ids::{PartitionId, VectorCursor};
 use huntlog_json::{parse_effect_type, parse_event_type};
-use huntlog_machine::LEVEL_PUBLIC_EVENTS;
 use huntlog_proto::v1;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
@@ -74,12 +73,6 @@ impl Selection {
         );
         check_not_joined(exchange, &filter).await?;
         let is_public = exchange.query.flag("public_view")?;
-        if is_public {
-            let first = context.to_read(PartitionId(0))?;
-            first
-                .check_level(LEVEL_PUBLIC_EVENTS)
-                .map_err(ApiError::from)?;
-        }
         let filters = (0..layout.total()).filter_map(|partition| {
             let mut part = filter.clone();
             part.hunts

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `registry` | the partitions that run on this node |
 //! | `hosting` | whether a replica serves or is dormant |
+//! | `gate` | which commands the partition accepts |
 //! | `write` | proposing of commands, and the log's time |
 //! | `read` | reading of events, and read indexes |
 //! | `leadership` | leadership |
@@ -12,10 +13,10 @@
 mod activity;
 mod budgets;
 mod error;
+mod gate;
 mod gauges;
 mod hosting;
 mod leadership;
-mod level_check;
 mod quorum_contact;
 mod read;
 mod registry;
@@ -26,10 +27,10 @@ mod start;
 mod write;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use huntlog_machine::{Digest, DigestCheck, EncodedCommand, encode_partitions, encode_raise_level};
+use huntlog_machine::{Digest, DigestCheck, EncodedCommand};
 use huntlog_raft::{NodeId, PartitionId, RaftGroup};
 use huntlog_storage::Storage;
 use parking_lot::Mutex;
@@ -69,6 +70,7 @@ use write::Proposer;
 pub struct Partition {
     id: PartitionId,
     count: u32,
+    lowest_served_level: u32,
     /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
     /// machine's lock.
     founded: AtomicBool,
@@ -94,49 +96,6 @@ impl Partition {
     /// Returns the number of partitions that the cluster was formed with.
     pub fn count(&self) -> u32 {
         self.count
-    }
-
-    /// Whether the machine knows the number of partitions, and its pool. Until it does, it would
-    /// accept hunts of any partition, so no client command is proposed (I13).
-    pub fn is_founded(&self) -> bool {
-        if self.founded.load(Ordering::Relaxed) {
-            return true;
-        }
-        let machine = self.replica.machine();
-        let layout = machine.view().layout();
-        let founded = layout.original == self.count && self.id.0 < layout.total();
-        self.founded.store(founded, Ordering::Relaxed);
-        founded
-    }
-
-    /// Founds this partition, in a cluster with several. Whenever this node leads, it raises the
-    /// feature level to `level`, then proposes the number of partitions, then the commands of
-    /// `rest`. Returns once the partition is founded, or when Raft stops.
-    pub async fn found_partition<F>(&self, level: u32, rest: impl Fn() -> F)
-    where
-        F: Future<Output = Vec<EncodedCommand>>,
-    {
-        let mut raft = self.raft.watch();
-        while raft.wait_to_lead().await.is_ok() && !self.is_founded() {
-            let count = self.replica.machine().view().partition_count();
-            let commands = if self.level() < level {
-                vec![encode_raise_level(level)]
-            } else if count != self.count {
-                vec![encode_partitions(self.count)]
-            } else {
-                rest().await
-            };
-            let applied = async {
-                let mut last = None;
-                for command in commands {
-                    last = Some(self.proposer.submit(command, None).ok()?.await.ok()?.ok()?);
-                }
-                last
-            };
-            if applied.await.is_none() {
-                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
-            }
-        }
     }
 
     pub fn raft(&self) -> &RaftGroup {

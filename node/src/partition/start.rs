@@ -188,6 +188,7 @@ impl Partition {
         let partition = Arc::new(Self {
             id: parts.id,
             count: parts.count,
+            lowest_served_level: parts.rules.levels.lowest_served(),
             founded: AtomicBool::new(false),
             definitions_in_flight: Default::default(),
             lead: LeaderState::new(
@@ -246,7 +247,11 @@ impl Partition {
             partition: self.id,
         };
         tasks.spawn(self.read_index.clone().run(move || asker.clone().ask()));
-        tasks.spawn(write::propose_ticks(raft(), replica()));
+        tasks.spawn(write::propose_ticks(
+            raft(),
+            replica(),
+            self.lowest_served_level,
+        ));
         tasks.spawn(retention::take_snapshots(
             raft(),
             replica(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use huntlog_ids::pool_named_by;
-use huntlog_raft::Peers;
+use huntlog_raft::{PartitionId, Peers};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::call::Call;
@@ -200,18 +200,15 @@ impl NodeContext {
 
     pub(crate) fn check_started(&self) -> Result<(), ApiError> {
         match self.service() {
-            Service::Starting => Err(self.why_starting()),
+            Service::Starting => Err(self.why_unready(Condition::Forming, None)),
             _ => Ok(()),
         }
     }
 
-    /// Returns the reason why this node serves nothing yet.
-    pub(super) fn why_starting(&self) -> ApiError {
-        let forming = UnreadyReason {
-            kind: Condition::Forming,
-            partition: None,
-        };
-        match self.health.state().unready.remove(&forming) {
+    /// Returns the refusal of a request that comes too early, with what readiness says of `kind`.
+    pub(super) fn why_unready(&self, kind: Condition, partition: Option<PartitionId>) -> ApiError {
+        let reason = UnreadyReason { kind, partition };
+        match self.health.state().unready.remove(&reason) {
             Some(waiting) => ApiError::Waiting(waiting),
             None => ApiError::Starting,
         }

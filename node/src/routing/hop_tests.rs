@@ -110,7 +110,7 @@ async fn forwarded_until(
     session: &str,
     time: Duration,
 ) -> Result<Response<v1::AppendResponse>, Status> {
-    let nodes = Nodes::start_upgraded().await;
+    let nodes = Nodes::start(1).await;
     let mut asked = Request::new(());
     asked.set_timeout(time);
     let call = Call::new(asked.metadata(), Caller::local());

@@ -8,6 +8,7 @@ use super::context::{NodeContext, Service};
 use super::remote::RemoteNode;
 use crate::errors::ApiError;
 use crate::partition::{Absent, Partition, WriteError};
+use crate::telemetry::Condition;
 
 pub(crate) enum Route {
     /// This node, which leads.
@@ -19,9 +20,18 @@ pub(crate) enum Route {
 impl NodeContext {
     pub(crate) fn to_read(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         let partition = self.running(id)?;
-        match partition.is_dormant() {
-            true => Err(not_hosted(&partition)),
-            false => Ok(partition),
+        if partition.is_dormant() {
+            return Err(not_hosted(&partition));
+        }
+        self.check_serves(&partition)?;
+        Ok(partition)
+    }
+
+    /// Checks that this node's replica is founded, and at a level that this release serves.
+    pub(crate) fn check_serves(&self, partition: &Partition) -> Result<(), ApiError> {
+        match partition.serves() {
+            true => Ok(()),
+            false => Err(self.why_unready(Condition::CatchingUp, Some(partition.id()))),
         }
     }
 
@@ -36,7 +46,7 @@ impl NodeContext {
     /// Returns a partition, even if its replica here is dormant.
     pub(crate) fn running(&self, id: PartitionId) -> Result<Arc<Partition>, ApiError> {
         self.partitions().get(id).map_err(|absent| match absent {
-            Absent::Starting | Absent::Joining => self.why_starting(),
+            Absent::Starting | Absent::Joining => self.why_unready(Condition::Forming, None),
             Absent::Unknown => self.unknown_partition(id),
             Absent::Quarantined => ApiError::Quarantined(id),
         })

@@ -20,8 +20,8 @@ use super::watchers::{
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, measure_disk, pace_heartbeats, probe_clocks_on_demand,
-    probe_members, raise_to_founding_level, reconcile_members, refuse_stale_directory,
+    follow_members, follow_pools, form, found_partition, measure_disk, pace_heartbeats,
+    probe_clocks_on_demand, probe_members, reconcile_members, refuse_stale_directory,
     remember_peers, test_calls_to_leaders, watch_placement, write_first_members,
 };
 use crate::config::Config;
@@ -66,11 +66,7 @@ impl BringUp {
         for partition in partitions.all().values() {
             let mut own = Tasks::default();
             let health = self.context.health().clone();
-            own.spawn(become_ready(
-                partition.clone(),
-                cluster.identity().clone(),
-                health,
-            ));
+            own.spawn(become_ready(partition.clone(), cluster.clone(), health));
             self.attend(&mut tasks, own, partition);
         }
         if partitions.total() > 1 {
@@ -199,7 +195,7 @@ impl BringUp {
         tasks.spawn(watch_digests(partition(), cluster.clone()));
         tasks.spawn(watch_tasks(partition()));
         tasks.spawn(remember_peers(partition(), cluster.memory().clone()));
-        tasks.spawn(raise_to_founding_level(changer(), partition()));
+        tasks.spawn(found_partition(cluster.clone(), partition()));
         tasks.spawn(follow_hosting(cluster.clone(), partition()));
         if partition().id().0 >= partition().count() {
             tasks.spawn(write_first_members(cluster.clone(), partition()));
@@ -254,7 +250,7 @@ impl BringUp {
         let storage = || self.storage.clone();
         let health = || self.context.health().clone();
         let metrics = || self.context.metrics().clone();
-        tasks.spawn(pace_heartbeats(partitions(), peers(), self.timings()));
+        tasks.spawn(pace_heartbeats(partitions(), self.timings()));
         tasks.spawn(test_calls_to_leaders(cluster.clone(), self.timings()));
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
         tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));

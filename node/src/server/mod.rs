@@ -145,9 +145,6 @@ impl Node {
                     platform.feature_levels(),
                     u32::try_from(config.cluster.partitions).expect("it is validated"),
                 )?;
-                if has_tls {
-                    identity.end_exemption()?;
-                }
                 Ok((storage, Arc::new(identity)))
             };
             let (storage, identity) = match opened.await {

@@ -180,17 +180,12 @@ impl Nodes {
         waited.unwrap_or_else(|_| panic!("node {id} is not ready"));
     }
 
-    /// Waits until `id` has applied the cluster's initial feature level. After that, only the
-    /// test writes to the log.
-    async fn founded(&self, id: NodeId) {
-        let founding = self.running[&id].cluster.identity().founding_level();
-        let replica = self.partition(id).replica().clone();
-        let level = founding.expect("it decodes");
+    /// Waits until every partition serves on `id`. After that, only the test writes to the log.
+    pub(super) async fn founded(&self, id: NodeId) {
         let deadline = Instant::now() + TIMEOUT;
-        assert!(replica.wait_level(level, deadline).await);
         for partition in self.running[&id].cluster.partitions().all().values() {
             let mut applied = partition.replica().tail().watch();
-            while !partition.is_founded() {
+            while !partition.serves() {
                 let changed = tokio::time::timeout_at(deadline.into(), applied.changed());
                 changed.await.expect("in time").expect("it runs");
             }

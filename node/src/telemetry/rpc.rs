@@ -137,7 +137,7 @@ struct StatusLabels {
     code: &'static str,
 }
 
-/// The only value of the label `side`, by which queries for releases 0.1.0 and 0.2.0 select.
+/// The only value of the label `side`.
 const SIDE: &str = "server";
 
 impl MethodLabels {

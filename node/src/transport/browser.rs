@@ -6,8 +6,6 @@ use http::header::{HOST, ORIGIN};
 use http::uri::Authority;
 use http::{HeaderValue, Request};
 
-use crate::config::ANY_HOST;
-
 fn hosts_of<B>(request: &Request<B>) -> impl Iterator<Item = &[u8]> {
     let target = request.uri().authority().map(|it| it.as_str().as_bytes());
     let hosts = request.headers().get_all(HOST).iter();
@@ -23,7 +21,7 @@ pub(crate) fn is_known_host<B>(request: &Request<B>, names: &[String]) -> bool {
                 .host()
                 .trim_matches(['[', ']'])
                 .to_ascii_lowercase();
-            let is_listed = names.iter().any(|it| *it == name || it == ANY_HOST);
+            let is_listed = names.contains(&name);
             !host.contains(&b'@')
                 && (is_listed || name == "localhost" || name.parse::<IpAddr>().is_ok())
         })

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use huntlog_machine::{
-    Batch, EncodedCommand, Event, EventKind, EventType, ExpectedRevision, FIRST_LEVEL,
-    HuntDefinition, KeyWindow, LEVEL_GROUPS, LEVEL_RULINGS, encode_batch,
+    Batch, EncodedCommand, Event, EventKind, ExpectedRevision, HuntDefinition, KeyWindow,
+    encode_batch,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
 
-use super::definition::{definition_from_proto, definition_level};
+use super::definition::definition_from_proto;
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{ruling_from_proto, ruling_level};
+use super::ruling::ruling_from_proto;
 use super::session::check_session;
 use super::time::{duration_from_proto, timestamp_from_proto};
 use super::work::acks_from_proto;
@@ -85,34 +85,6 @@ fn within_limit(command: EncodedCommand) -> Result<EncodedCommand, InvalidReques
         );
     }
     faults.finish(command)
-}
-
-/// Returns the lowest feature level that allows everything in `batch`.
-pub fn level_needed(batch: &v1::Batch) -> u32 {
-    use v1::event::Kind;
-    let levels = batch
-        .events
-        .iter()
-        .filter_map(|event| match event.kind.as_ref()? {
-            Kind::Announced(_) => Some(EventType::Announced.level()),
-            Kind::HuntCreated(created) => created.definition.as_ref().map(definition_level),
-            Kind::PlayerRegistered(it) if it.hidden || it.early_by.is_some() => Some(LEVEL_RULINGS),
-            kind => ruling_level(kind),
-        });
-    let of_acks = (!batch.acks.is_empty()).then_some(LEVEL_GROUPS);
-    let of_state = |one: &v1::ExpectedRevision| {
-        matches!(
-            one.expected,
-            Some(v1::expected_revision::Expected::StateExactly(_))
-        )
-        .then_some(LEVEL_RULINGS)
-    };
-    levels
-        .chain(of_acks)
-        .chain((!batch.idempotency_key.is_empty()).then(|| key_window(batch).level()))
-        .chain(batch.expected_revisions.iter().filter_map(of_state))
-        .max()
-        .unwrap_or(FIRST_LEVEL)
 }
 
 /// Checks the size of each event of a request, and their total size.

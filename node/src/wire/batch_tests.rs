@@ -235,10 +235,6 @@ fn an_announcement_has_a_length_limit_and_needs_its_level() {
     let level = |events| batch_command(batch(events)).expect("valid").command.level();
     assert_eq!(level(vec![custom(3)]), 1);
     assert_eq!(level(vec![custom(3), announced("", "x")]), 2);
-    let rulings = every_ruling().into_iter().map(|ruling| vec![ruling]);
-    for events in [vec![custom(3)], every_kind()].into_iter().chain(rulings) {
-        assert_eq!(level_needed(&batch(events.clone())), level(events));
-    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
     Policy, Selection,
 };
-use huntlog_machine::{LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, Timestamp, composed};
+use huntlog_machine::{Timestamp, composed};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
@@ -47,15 +47,6 @@ pub(crate) enum GroupRequest {
 }
 
 impl GroupRequest {
-    pub(crate) fn level(&self) -> u32 {
-        match self {
-            Self::Create(policy, _) | Self::Update(policy) => policy.level(),
-            Self::Delete | Self::Reset { .. } => LEVEL_GROUPS,
-            Self::Control { control, .. } => control.level(),
-            Self::AcknowledgeLoss { .. } => LEVEL_GROUP_CONTROLS,
-        }
-    }
-
     /// Returns the hunt that a control names, with the player if it names one.
     pub(crate) fn target(&self) -> Option<(&str, &str)> {
         let Self::Control { control, .. } = self else {

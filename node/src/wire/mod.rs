@@ -34,7 +34,7 @@ use huntlog_validation::{definition, faults, time};
 
 pub(crate) use answer_hashing::{definition_in, has_plain_answers};
 pub(crate) use batch::key_window;
-pub use batch::{NamedCommand, batch_command, batch_from_proto, level_needed};
+pub use batch::{NamedCommand, batch_command, batch_from_proto};
 pub use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};

@@ -4,10 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CLUES_MAX, HINTS_PER_CLUE_MAX};
-use huntlog_machine::{
-    AnswerRule, Claim, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS,
-    LEVEL_ERASURE, LEVEL_RULINGS, Progress, Ruling, RulingKind, Timestamp,
-};
+use huntlog_machine::{AnswerRule, Claim, Progress, Ruling, RulingKind, Timestamp};
 use huntlog_proto::v1::{self, event::Kind};
 
 use super::definition::{
@@ -24,39 +21,33 @@ pub(super) const REASSESSED_CLUES_MAX: usize = 2 * CLUES_MAX;
 
 /// Returns the field of `Event` that holds `kind`, if that is a ruling.
 pub(super) fn ruling_field(kind: &Kind) -> Option<&'static str> {
-    field_of(kind).map(|(field, ..)| field)
+    field_of(kind).map(|(field, _)| field)
 }
 
-/// Returns the feature level that a log needs to hold `kind`, if that is a ruling.
-pub(super) fn ruling_level(kind: &Kind) -> Option<u32> {
-    field_of(kind).map(|(_, _, level)| level)
-}
-
-/// Returns the field of `Event` that holds a ruling, whether the ruling concerns a player, and its
-/// feature level.
-fn field_of(kind: &Kind) -> Option<(&'static str, bool, u32)> {
+/// Returns the field of `Event` that holds a ruling, and whether the ruling concerns a player.
+fn field_of(kind: &Kind) -> Option<(&'static str, bool)> {
     Some(match kind {
-        Kind::AnswersChanged(_) => ("answers_changed", false, LEVEL_RULINGS),
-        Kind::ClueChanged(_) => ("clue_changed", false, LEVEL_RULINGS),
-        Kind::ClueCredited(_) => ("clue_credited", true, LEVEL_RULINGS),
-        Kind::ClueRevoked(_) => ("clue_revoked", true, LEVEL_RULINGS),
-        Kind::PointsAdjusted(_) => ("points_adjusted", true, LEVEL_RULINGS),
-        Kind::AttemptsGranted(_) => ("attempts_granted", true, LEVEL_RULINGS),
-        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true, LEVEL_RULINGS),
-        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false, LEVEL_RULINGS),
-        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false, LEVEL_RULINGS),
-        Kind::ClueReleased(_) => ("clue_released", false, LEVEL_RULINGS),
-        Kind::PlayerReinstated(_) => ("player_reinstated", true, LEVEL_CORRECTIONS),
-        Kind::ProgressCorrected(_) => ("progress_corrected", true, LEVEL_CORRECTIONS),
-        Kind::TreasureCorrected(_) => ("treasure_corrected", true, LEVEL_CORRECTIONS),
-        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false, LEVEL_CORRECTIONS),
-        Kind::DefinitionReplaced(_) => ("definition_replaced", false, LEVEL_CORRECTIONS),
-        Kind::DefinitionAmended(_) => ("definition_amended", false, LEVEL_AMENDMENTS),
-        Kind::PlayerRenamed(_) => ("player_renamed", true, LEVEL_AMENDMENTS),
-        Kind::HuntReopened(_) => ("hunt_reopened", false, LEVEL_AMENDMENTS),
-        Kind::PlayerErased(_) => ("player_erased", true, LEVEL_ERASURE),
-        Kind::HuntDeleted(_) => ("hunt_deleted", false, LEVEL_ERASURE),
-        Kind::PlayerReassessed(_) => ("player_reassessed", true, LEVEL_CORRECTION_EFFECTS),
+        Kind::AnswersChanged(_) => ("answers_changed", false),
+        Kind::ClueChanged(_) => ("clue_changed", false),
+        Kind::ClueCredited(_) => ("clue_credited", true),
+        Kind::ClueRevoked(_) => ("clue_revoked", true),
+        Kind::PointsAdjusted(_) => ("points_adjusted", true),
+        Kind::AttemptsGranted(_) => ("attempts_granted", true),
+        Kind::PlayerVisibilityChanged(_) => ("player_visibility_changed", true),
+        Kind::ScoreboardFrozen(_) => ("scoreboard_frozen", false),
+        Kind::ScoreboardThawed(_) => ("scoreboard_thawed", false),
+        Kind::ClueReleased(_) => ("clue_released", false),
+        Kind::PlayerReinstated(_) => ("player_reinstated", true),
+        Kind::ProgressCorrected(_) => ("progress_corrected", true),
+        Kind::TreasureCorrected(_) => ("treasure_corrected", true),
+        Kind::HuntRescheduled(_) => ("hunt_rescheduled", false),
+        Kind::DefinitionReplaced(_) => ("definition_replaced", false),
+        Kind::DefinitionAmended(_) => ("definition_amended", false),
+        Kind::PlayerRenamed(_) => ("player_renamed", true),
+        Kind::HuntReopened(_) => ("hunt_reopened", false),
+        Kind::PlayerErased(_) => ("player_erased", true),
+        Kind::HuntDeleted(_) => ("hunt_deleted", false),
+        Kind::PlayerReassessed(_) => ("player_reassessed", true),
         _ => return None,
     })
 }
@@ -108,7 +99,7 @@ pub(super) fn ruling_from_proto(
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
 ) -> Option<(Ruling, bool)> {
-    let (field, has_player, _) = field_of(&kind)?;
+    let (field, has_player) = field_of(&kind)?;
     let path = format_args!("{path}.{field}");
     let mut clue = clue_of_ruling(&mut kind).map(std::mem::take);
     if let Some(clue) = &clue {

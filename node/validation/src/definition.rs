@@ -4,8 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::{
-    AnswerRule, Clue, FIRST_LEVEL, Hint, HuntDefinition, LEVEL_CASE_FOLDING, LEVEL_RANKS,
-    LEVEL_RULINGS, Lockout, RequiredCount, Treasure, derived_salt,
+    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure, derived_salt,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -202,25 +201,6 @@ pub fn hashes_from_proto(
         })
     };
     hashes.iter().enumerate().map(convert).collect()
-}
-
-/// Returns the feature level that a log needs to hold a definition.
-pub fn definition_level(definition: &v1::HuntDefinition) -> u32 {
-    let any_clue = |has: fn(&v1::Clue) -> bool| definition.clues.iter().any(has);
-    if definition.allow_negative_points || any_clue(|it| it.r#match != 0) {
-        LEVEL_RANKS
-    } else if definition.freeze_at.is_some()
-        || definition.time_per_solve.is_some()
-        || any_clue(|it| {
-            it.lockout.is_some() || it.unlock_after.is_some() || it.requires_count.is_some()
-        })
-    {
-        LEVEL_RULINGS
-    } else if definition.answer_rule > 1 {
-        LEVEL_CASE_FOLDING
-    } else {
-        FIRST_LEVEL
-    }
 }
 
 /// Returns the encoded size of a definition as a node sends it, with all answer hashes.

@@ -350,7 +350,7 @@ fn an_unsupported_level_error_names_the_required_release() {
 
     // If the machine supports only level 1, its error names the first release that supports
     // level 2.
-    replica.machine.accept_levels(LevelRange::UNTOLD);
+    replica.machine.accept_levels(LevelRange { min: 1, max: 1 });
     let entry = replica.entry(6, &[encode_raise_level(2)]);
     let error = replica.apply_entry(entry).expect_err("not known");
     assert!(error.to_string().contains("release 0.2.0"), "{error}");

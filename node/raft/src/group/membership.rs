@@ -73,7 +73,7 @@ impl RaftGroup {
             }
         }
         // openraft would change one voter in a single step, and stop sending it the log at once. A
-        // joint step lets it learn of the change, as the rest of the node and earlier releases expect.
+        // joint step lets it learn of the change, as the rest of the node expects.
         let mut configs = vec![before, after];
         configs.dedup();
         let is_joint = configs.len() > 1;

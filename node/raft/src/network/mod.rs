@@ -203,8 +203,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         if planted!(OldResponseConfirmsRead) && just_responded() {
             return Ok(Ok(request.prev_log_id));
         }
-        self.send_beat(&request, self.network.peers.coalesces_beats())
-            .await
+        self.send_beat(&request, true).await
     }
 
     fn stream_append<'s, S>(

@@ -145,13 +145,3 @@ async fn a_response_counts_only_for_its_own_request() {
         assert_eq!(link.network.contacts.of_node(LEADER, PEER), Some(expected));
     }
 }
-
-#[test]
-fn a_single_partition_uses_the_shared_heartbeat_stream_once_all_releases_have_it() {
-    let peers = Peers::new(LocalIdentity::default(), Arc::new(Tcp));
-    let after = [1, 3, 4].map(|level| {
-        peers.note_level(level);
-        peers.coalesces_beats()
-    });
-    assert_eq!(after, [false, false, true]);
-}

@@ -3,7 +3,7 @@
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use huntlog_backup::{entry_id, known_digest, log_id};
-use huntlog_machine::{LEVEL_FORKS, encode_backup_time};
+use huntlog_machine::encode_backup_time;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::{self, read_log_response::Part};
 use huntlog_raft::{LogId, PartitionId};
@@ -92,8 +92,6 @@ impl AdminApi {
     ) -> RpcResult<v1::RecordBackupResponse> {
         let partition = self.context.to_write(PartitionId(0)).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            let leader_level = partition.check_leaders_level(leader.id, LEVEL_FORKS);
-            leader_level.map_err(refused)?;
             return forward!(self.record_backup(request), partition, leader, call);
         }
         let receiver = partition.submit(encode_backup_time(request.forget));

@@ -52,7 +52,9 @@ impl AdminApi {
             let message = "this change applies to the whole cluster, so the partition must be 0";
             return Err(InvalidRequest::of_field("partition", message).into());
         }
-        self.context.to_write(PartitionId(0))
+        let first = self.context.to_write(PartitionId(0))?;
+        self.context.check_serves(&first)?;
+        Ok(first)
     }
 
     pub(super) async fn init(
@@ -106,7 +108,7 @@ impl AdminApi {
             let formed = partition.raft().watch().wait_for(formed).await;
             formed.map_err(|_| ApiError::Dropped)?;
             let mut marks = partition.replica().tail().watch();
-            while !partition.is_founded() {
+            while !partition.serves() {
                 marks.changed().await.map_err(|_| ApiError::Dropped)?;
             }
         }

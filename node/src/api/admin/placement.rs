@@ -1,6 +1,5 @@
 //! The calls about placement and pools.
 
-use huntlog_machine::{LEVEL_PLACEMENT, LEVEL_POOLS};
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_raft::{NodeId, PartitionId};
@@ -23,9 +22,6 @@ impl AdminApi {
         let (replicas, heal_after) = placement_from_proto(&request).map_err(refused)?;
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
-            first
-                .check_leaders_level(leader.id, LEVEL_PLACEMENT)
-                .map_err(refused)?;
             return forward!(self.set_placement(request), first, leader, call);
         }
         let placed = within(
@@ -79,9 +75,6 @@ impl AdminApi {
         check_new_pool(&request).map_err(refused)?;
         let first = self.partition_of_members(0).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
-            first
-                .check_leaders_level(leader.id, LEVEL_POOLS)
-                .map_err(refused)?;
             return forward!(self.add_pool(request), first, leader, call);
         }
         // On a task of its own, so that a cancelled call cannot end it between two steps.

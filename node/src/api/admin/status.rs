@@ -34,7 +34,7 @@ pub(super) fn partition_status(partition: &Partition, health: &HealthState) -> v
         role: role_to_proto(raft.role).into(),
         term: vote.term,
         leader_id: leader.map_or(0, |id| id.0),
-        ready: health.is_live() && unready_reasons.is_empty() && partition.is_founded(),
+        ready: health.is_live() && unready_reasons.is_empty() && partition.serves(),
         unready_reasons,
         members: members_to_proto(partition),
         last_log_index: progress.last_log_index.unwrap_or(0),

@@ -1,6 +1,5 @@
 //! The calls that raise the feature level, and that accept a jump of the log's time.
 
-use huntlog_machine::{FIRST_LEVEL, LEVEL_RESULT_LIMITS, LevelRange};
 use huntlog_proto::v1;
 use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_raft::PartitionId;
@@ -8,9 +7,8 @@ use tonic::Response;
 
 use super::AdminApi;
 use super::members::{RpcResult, forward, within};
-use crate::cluster::{Change, MemberError};
+use crate::cluster::Change;
 use crate::errors::refused;
-use crate::partition::WriteError;
 use crate::routing::{Call, Route};
 use crate::wire::{time_to_accept, timestamp_of_ms};
 
@@ -24,16 +22,6 @@ impl AdminApi {
             .partition_of_members(request.partition)
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            // A leader that supports only the first level does not know this call.
-            let leader_level = partition.check_leaders_level(leader.id, FIRST_LEVEL + 1);
-            leader_level.map_err(|error| match error {
-                WriteError::FeatureLevel { have, .. } => refused(MemberError::LevelsDiffer {
-                    have,
-                    need: self.changer.state().identity().local().levels.max,
-                    unable: vec![(leader.id, String::new(), LevelRange::UNTOLD)],
-                }),
-                error => refused(error),
-            })?;
             return forward!(self.finalize_upgrade(request), partition, leader, call);
         }
         let raised = within(&call, self.changer.finalize(&partition)).await?;
@@ -55,12 +43,9 @@ impl AdminApi {
             .to_write(PartitionId(request.partition))
             .map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
-            // Only releases that support feature level 3 implement this call, so check the
-            // leader's release first.
-            let leader_level = partition.check_leaders_level(leader.id, LEVEL_RESULT_LIMITS);
-            leader_level.map_err(refused)?;
             return forward!(self.accept_time(request), partition, leader, call);
         }
+        self.context.check_serves(&partition).map_err(refused)?;
         let (time_ms, moved) = within(&call, partition.accept_time(until_ms)).await?;
         Ok(Response::new(v1::AcceptTimeResponse {
             log_time: Some(timestamp_of_ms(time_ms)),

@@ -275,7 +275,7 @@ where
         let (context, connection) = (&self.context, self.connection.as_ref());
         let admitted = admit_append(context, &self.caller, connection, batch, &trace, has_share)?;
         let (served, batch) = (admitted.partition, admitted.batch);
-        match route_append(&served, &batch, self.forwarded)? {
+        match route_append(&served, self.forwarded)? {
             Route::Local => {
                 let order = DefinitionOrder::of(&served, &batch)?;
                 let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;

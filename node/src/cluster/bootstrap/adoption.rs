@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_machine::FIRST_LEVEL;
 use huntlog_proto::peer;
 use huntlog_raft::{MemberNode, NodeId, PROTOCOL_VERSION, Peers, Purpose, member_from_proto};
 
@@ -54,11 +53,10 @@ pub fn take_adoption(
             own.cluster_name
         ));
     }
-    if request.partition_count.max(1) != own.partitions {
+    if request.partition_count != own.partitions {
         return refuse(format!(
             "this node has cluster.partitions = {}, the cluster has {}",
-            own.partitions,
-            request.partition_count.max(1)
+            own.partitions, request.partition_count
         ));
     }
     let members: BTreeMap<NodeId, MemberNode> = request
@@ -74,7 +72,7 @@ pub fn take_adoption(
         ));
     }
     let refused = |fault: IdentityFault| tonic::Status::failed_precondition(fault.to_string());
-    let level = request.feature_level.max(FIRST_LEVEL);
+    let level = request.feature_level;
     if level > own.levels.max {
         return refuse(format!(
             "this node's release reads feature levels up to {}, the cluster has {level}",

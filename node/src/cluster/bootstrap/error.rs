@@ -27,7 +27,7 @@ pub enum FormationError {
         expected: NodeId,
     },
     #[error(
-        "the node at {address} has cluster.partitions = {found}, this node has {expected}; give all nodes the same number (releases before 0.4.0 always have 1)"
+        "the node at {address} has cluster.partitions = {found}, this node has {expected}; give all nodes the same number"
     )]
     Partitions {
         address: String,
@@ -58,9 +58,9 @@ pub enum FormationError {
     )]
     NotAMember { cluster_id: String, node_id: NodeId },
     #[error(
-        "the initial members have no feature level in common: {0}; run releases with a common level on all nodes"
+        "the release of the node at {address} lacks feature level {need}, which this release needs; run the same release on all nodes before the cluster is formed"
     )]
-    Levels(String),
+    Outdated { address: String, need: u32 },
     #[error(
         "the initial members belong to two clusters, {0} and {1}; correct cluster.initial_members"
     )]

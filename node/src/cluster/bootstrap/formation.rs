@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::{FIRST_LEVEL, LevelRange};
+use huntlog_machine::FIRST_LEVEL;
 use huntlog_proto::peer;
 use huntlog_raft::{
     LocalIdentity, MemberNode, NodeId, PROTOCOL_VERSION, PartitionId, Peers, restored,
@@ -31,7 +31,7 @@ use tokio::sync::watch;
 use super::adoption::give_cluster;
 use super::error::FormationError;
 use crate::cluster::identity::{NodeIdentity, UuidMismatch, new_uuid};
-use crate::cluster::probe::{Recipient, probe_peer, reported_levels};
+use crate::cluster::probe::{Recipient, probe_peer};
 use crate::partition::{Partition, Partitions};
 
 /// Pause between two rounds of asking the initial members.
@@ -46,28 +46,11 @@ pub(in crate::cluster) struct Round {
     pub(in crate::cluster) members: BTreeMap<NodeId, peer::MemberNode>,
     /// The other members, each with the reason why it did not respond.
     pub(in crate::cluster) missing: Vec<String>,
-    /// The feature levels that each member reads.
-    levels: BTreeMap<NodeId, LevelRange>,
+    /// The highest feature level that all responding members support. A new cluster starts at it.
+    pub(in crate::cluster) level: u32,
     /// The existing cluster that a member has reported, if any, and its members. This node
     /// is one of them.
     pub(in crate::cluster) cluster: Option<(String, Vec<peer::MemberNode>)>,
-}
-
-impl Round {
-    /// Returns the highest feature level that all responding members support. The new cluster
-    /// starts at that level.
-    pub(in crate::cluster) fn common_level(&self) -> Result<u32, FormationError> {
-        let highest = self.levels.values().map(|levels| levels.max).min();
-        let level = highest.unwrap_or(FIRST_LEVEL);
-        if self.levels.values().all(|levels| levels.contains(level)) {
-            return Ok(level);
-        }
-        let each = self.levels.iter();
-        let each: Vec<_> = each
-            .map(|(id, levels)| format!("node {id} reads level {levels}"))
-            .collect();
-        Err(FormationError::Levels(each.join(", ")))
-    }
 }
 
 /// Waits until this node belongs to a cluster. The node forms one with the `initial`
@@ -119,9 +102,8 @@ pub async fn form(
             break;
         }
         if coordinator && round.members.len() == initial.len() {
-            let level = round.common_level()?;
             let members = round.members.into_values().collect();
-            identity.join(&new_uuid(), members, false, level)?;
+            identity.join(&new_uuid(), members, false, round.level)?;
             break;
         }
         if !reported && started.elapsed() > REPORT_AFTER {
@@ -160,7 +142,7 @@ pub(in crate::cluster) async fn ask_around(
     let mut round = Round {
         members: BTreeMap::new(),
         missing: Vec::new(),
-        levels: BTreeMap::from([(own.node_id, own.levels)]),
+        level: own.levels.max,
         cluster: None,
     };
     for (id, node, response) in responses {
@@ -172,7 +154,7 @@ pub(in crate::cluster) async fn ask_around(
                 continue;
             }
             Some(Ok(response)) => {
-                round.levels.insert(id, reported_levels(&response));
+                round.level = round.level.min(response.feature_level_max);
                 check_response(own, id, &node.peer_address, &response)?;
                 if !response.cluster_id.is_empty() {
                     check_membership(own, &response)?;
@@ -227,10 +209,16 @@ fn check_response(
             expected: id,
         });
     }
-    if response.partition_count.max(1) != own.partitions {
+    if response.feature_level_max < own.levels.lowest_served() {
+        return Err(FormationError::Outdated {
+            address: address.to_owned(),
+            need: own.levels.lowest_served(),
+        });
+    }
+    if response.partition_count != own.partitions {
         return Err(FormationError::Partitions {
             address: address.to_owned(),
-            found: response.partition_count.max(1),
+            found: response.partition_count,
             expected: own.partitions,
         });
     }

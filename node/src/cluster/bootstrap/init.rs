@@ -79,9 +79,8 @@ impl ClusterState {
             return Err(InitError::Silent(round.missing));
         }
         let warnings = self.check_client_ports(&round).await?;
-        let level = round.common_level()?;
         let members = round.members.into_values().collect();
-        self.adopt_cluster(&new_uuid(), members, false, level)?;
+        self.adopt_cluster(&new_uuid(), members, false, round.level)?;
         Ok(Initialized::Now(warnings))
     }
 

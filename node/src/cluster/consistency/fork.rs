@@ -90,11 +90,7 @@ pub(in crate::cluster) async fn compare_log(
         };
         response_in_time(client.compare_log(request)).await
     };
-    let theirs = match ask(Vec::new()).await {
-        // Releases before 0.7.0 lack the method.
-        Err(status) if status.code() == tonic::Code::Unimplemented => return Ok(None),
-        response => response?.entries,
-    };
+    let theirs = ask(Vec::new()).await?.entries;
     let Some(ours) = find_other(log, &theirs).await else {
         return Ok(None);
     };

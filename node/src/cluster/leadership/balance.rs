@@ -88,7 +88,7 @@ pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mu
 /// elected. A copy in progress keeps its leader, which was chosen for its history.
 fn can_take(partition: &Partition, node: NodeId) -> bool {
     let (lead, members) = (partition.lead(), partition.raft().state().members());
-    partition.is_founded()
+    partition.serves()
         && !members.joint
         && members.voters.contains(&node)
         && lead.quorum().holds()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_raft::{Peers, RaftTimings};
+use huntlog_raft::RaftTimings;
 
 use crate::partition::Partitions;
 
@@ -12,14 +12,13 @@ use crate::partition::Partitions;
 ///
 /// Idle groups skip every other round, which halves their cost, if three heartbeats still fit
 /// into a lease.
-pub async fn pace_heartbeats(partitions: Arc<Partitions>, peers: Arc<Peers>, timings: RaftTimings) {
+pub async fn pace_heartbeats(partitions: Arc<Partitions>, timings: RaftTimings) {
     let mut rounds = tokio::time::interval(Duration::from_millis(timings.heartbeat_ms));
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let may_skip = timings.election_max_ms >= 6 * timings.heartbeat_ms;
     for is_odd in [false, true].into_iter().cycle() {
         rounds.tick().await;
         for partition in partitions.all().values() {
-            peers.note_level(partition.level());
             if !(may_skip && is_odd && partition.is_idle()) {
                 partition.raft().pace_timers(partition.is_dormant());
             }

@@ -16,7 +16,7 @@ use crate::partition::Partition;
 pub(crate) struct LeaderReport {
     /// The leader's term and id, and the log index of its newest membership.
     pub position: LogId,
-    /// Whether that membership is committed and not joint, and the partition is founded.
+    /// Whether that membership is committed and not joint, and the partition serves.
     pub(in crate::cluster) settled: bool,
     pub(in crate::cluster) level: u32,
     /// The voters of the newest membership, and of the newest committed one.
@@ -36,7 +36,7 @@ impl LeaderReport {
                 node_id: state.vote.node_id,
                 index: newest.log_id?.index,
             },
-            settled: newest.log_id == committed.log_id && !newest.joint && partition.is_founded(),
+            settled: newest.log_id == committed.log_id && !newest.joint && partition.serves(),
             level: partition.level(),
             learners: newest
                 .nodes

@@ -8,7 +8,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use huntlog_machine::FIRST_LEVEL;
 use huntlog_proto::peer;
 use huntlog_proto::resolver;
 use huntlog_raft::{
@@ -161,7 +160,7 @@ impl MemberChanger {
         // In one step, so that no replica moves to another node first.
         if let Some(old) = leaving {
             mark_leaving(&mut survey, old, Some(id), &[id].into())?;
-            survey.table.store(&mut after, partition.level());
+            survey.table.store(&mut after);
         }
         let change = MembersChange::Update(after.nodes);
         self.propose(permit, partition, change, &members).await?;
@@ -208,18 +207,15 @@ impl MemberChanger {
             })
     }
 
-    /// Checks that the responding node reads the feature level in force. In a new cluster
-    /// whose founding level is not in force yet, the node must read the founding level.
+    /// Checks that the responding node reads the feature level in force.
     async fn check_newcomer_level(
         &self,
         partition: &Partition,
         address: &str,
         response: &peer::HelloResponse,
     ) -> Result<(), MemberError> {
-        let founding = self.state.identity().founding_level();
         let levels = reported_levels(response);
-        let in_force = active_level(partition, levels.max).await?;
-        let level = founding.unwrap_or(FIRST_LEVEL).max(in_force);
+        let level = active_level(partition, levels.max).await?;
         match levels.contains(level) {
             true => Ok(()),
             false => Err(MemberError::NewcomerLevel {
@@ -227,19 +223,6 @@ impl MemberChanger {
                 levels,
                 level,
             }),
-        }
-    }
-
-    /// Checks that the feature level `need` is in force. This node has then applied everything that
-    /// earlier leaders committed.
-    pub(in crate::cluster) async fn require_level(
-        &self,
-        partition: &Partition,
-        need: u32,
-    ) -> Result<(), MemberError> {
-        match active_level(partition, need).await? {
-            have if have < need => Err(MemberError::LevelTooLow { have, need }),
-            _ => Ok(()),
         }
     }
 
@@ -446,7 +429,7 @@ impl MemberChanger {
         members: &Members,
     ) -> Result<(), MemberError> {
         let mut after = members.clone();
-        table.store(&mut after, first.level());
+        table.store(&mut after);
         match update(members, after) {
             Some(change) => self.propose(permit, first, change, members).await,
             None => Ok(()),

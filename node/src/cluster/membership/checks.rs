@@ -119,11 +119,10 @@ pub(in crate::cluster) fn check_newcomer(
             response.cluster_name, own.cluster_name
         ));
     }
-    if response.partition_count.max(1) != own.partitions {
+    if response.partition_count != own.partitions {
         return wrong(format!(
             "has cluster.partitions = {}, this cluster has {}",
-            response.partition_count.max(1),
-            own.partitions
+            response.partition_count, own.partitions
         ));
     }
     if response.node_id != id.0 {

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::LEVEL_PLACEMENT;
 use huntlog_raft::{Members, MembersChange, NodeId, PartitionId, ProposeError};
 
 use super::changer::{Change, MemberChanger};
+use super::checks::active_level;
 use super::checks::count_staying;
 use super::error::MemberError;
 use super::reconcile::Step;
@@ -53,7 +53,8 @@ impl MemberChanger {
         heal_after: Option<Duration>,
     ) -> Result<Placed, MemberError> {
         let (permit, members) = self.begin(first).await?;
-        self.require_level(first, LEVEL_PLACEMENT).await?;
+        // The table must cover the pools that earlier leaders have added.
+        active_level(first, first.level()).await?;
         let responding = self.state().refresh_reports(&members).await;
         let mut survey = self.state().survey(&members);
         let mut after = members.clone();
@@ -90,7 +91,7 @@ impl MemberChanger {
             false => {
                 // While all nodes still have everything, the choice among them costs no copy.
                 self.state().record_decisions(&survey.plan());
-                survey.table.store(&mut after, first.level());
+                survey.table.store(&mut after);
                 self.propose(permit, first, MembersChange::Update(after.nodes), &members)
                     .await?;
                 tracing::info!(replicas, ?heal_after, "the placement was set");
@@ -111,7 +112,8 @@ impl MemberChanger {
         let mut raft = first.raft().watch();
         while raft.wait_to_lead().await.is_ok() {
             tokio::time::sleep(limits::PLACEMENT_INTERVAL).await;
-            if first.lead().quorum().holds()
+            if first.serves()
+                && first.lead().quorum().holds()
                 && let Ok((_permit, members)) = self.begin(&first).await
                 && let Err(error) = self.take_placement_step(&first, &members).await
             {
@@ -131,7 +133,7 @@ impl MemberChanger {
         let mut survey = self.state().survey(members);
         self.state().record_decisions(&survey.plan());
         let mut after = members.clone();
-        survey.table.store(&mut after, first.level());
+        survey.table.store(&mut after);
         self.forget_founders(&mut after);
         if let Some(change) = update(members, after) {
             return first.raft().change_members(change, members.log_id).await;

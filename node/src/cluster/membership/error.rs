@@ -150,8 +150,6 @@ pub enum MemberError {
         /// The leader's last index.
         last: u64,
     },
-    #[error("this needs feature level {need}, and level {have} is active")]
-    LevelTooLow { have: u32, need: u32 },
     #[error("{0}")]
     Unfit(&'static str),
     #[error(
@@ -190,11 +188,8 @@ pub enum MemberError {
 }
 
 fn in_words(unable: &[(NodeId, String, LevelRange)]) -> String {
-    let words = unable
-        .iter()
-        .map(|(id, release, levels)| match release.as_str() {
-            "" => format!("node {id} reads level {levels}"),
-            release => format!("node {id}, of release {release}, reads level {levels}"),
-        });
+    let words = unable.iter().map(|(id, release, levels)| {
+        format!("node {id}, of release {release}, reads level {levels}")
+    });
     words.collect::<Vec<_>>().join("; ")
 }

@@ -33,9 +33,7 @@ impl Survey {
 
     /// Returns the offset at which the history of `node` begins, if it has reported one.
     pub(super) fn first_offset(&self, partition: PartitionId, node: NodeId) -> Option<u64> {
-        let history = self.history(partition, node)?;
-        let served = Some(history.earliest_offset).filter(|it| *it != u64::MAX);
-        history.stored_offset.or(served)
+        self.history(partition, node)?.stored_offset
     }
 
     /// Returns whether the retention of `node` is known to keep as much as that of `other`.
@@ -48,9 +46,7 @@ impl Survey {
             // After an outage, a replica returns to its pool's own nodes, and to their retention.
             Some(_) if self.rejoins_pool(partition, node, other) => true,
             Some(other) => keeps_as_much(own, other),
-            // Release 0.10.0 does not report its retention, which may keep everything.
-            None if self.nodes[&other].responds => own == Retention::default(),
-            // The retention of a lost node may be unknown before level 11, and it must be replaceable.
+            // A lost node's row may have been stored without a retention, and it must be replaceable.
             None => (self.voters_of(partition).iter())
                 .filter_map(retention)
                 .all(|other| keeps_as_much(own, other)),
@@ -128,7 +124,7 @@ impl Survey {
         }
         if self.table.rows[&to].retention.is_none() {
             return Some(format!(
-                "node {to} has not reported how much history it keeps, as release 0.10.0 does not"
+                "node {to} has not reported how much history it keeps"
             ));
         }
         if !self.retains(partition, to, from) {
@@ -191,13 +187,8 @@ impl Survey {
     pub(in crate::cluster) fn copy_bytes(&self, partition: PartitionId, to: NodeId) -> Option<u64> {
         let voters = self.voters_of(partition);
         let sources = voters.iter().filter(|id| self.nodes[id].responds);
-        let measured = sources.clone();
-        let measured = measured.filter_map(|id| Some((*id, self.stored(partition, *id)?)));
-        let Some((source, whole)) = measured.max_by_key(|(_, it)| it.log_bytes) else {
-            // Release 0.10.0 measures nothing. The target still refuses entries when it is full.
-            let is_old = |id: &NodeId| self.table.rows[id].retention.is_none();
-            return sources.clone().all(is_old).then_some(0);
-        };
+        let measured = sources.filter_map(|id| Some((*id, self.stored(partition, *id)?)));
+        let (source, whole) = measured.max_by_key(|(_, it)| it.log_bytes)?;
         // An earlier copy that begins before the source's history may share nothing with it.
         let overlaps = self.first_offset(partition, to) >= self.first_offset(partition, source)
             || (self.table.rows.get(&to)).is_some_and(|it| it.partitions.contains(&partition));

@@ -101,7 +101,7 @@ pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition
     let (started, mut needed_at) = (Instant::now(), Instant::now());
     loop {
         let report = LeaderReport::of(&partition);
-        let is_founding = report.is_some() && !partition.is_founded();
+        let is_founding = report.is_some() && !partition.serves();
         if let Some(report) = report.filter(|it| cluster.liveness().note_report(id, it.clone())) {
             // Dropping the set ends the announcements that this one supersedes.
             sending = JoinSet::new();

@@ -102,11 +102,8 @@ impl Survey {
     ) -> Self {
         let members = voters.iter().filter(|id| self.nodes.contains_key(id));
         self.voters.insert(partition, members.copied().collect());
-        for (id, node) in &mut self.nodes {
-            if node.responds {
-                // A planner of release 0.10.0 chooses nodes of that release, and never gives up.
-                self.table.row_mut(*id).retention.get_or_insert_default();
-            } else if !node.stalls.contains_key(&PartitionId(0)) {
+        for node in self.nodes.values_mut() {
+            if !node.responds && !node.stalls.contains_key(&PartitionId(0)) {
                 // Only this node's link may be cut, so the other's history is not lost.
                 node.state.standing = Standing::Silent;
             }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use huntlog_machine::LEVEL_MOVE_HISTORY;
 use huntlog_raft::{Assignment, Members, MembersChange, NodeId, PartitionId};
 
 /// The table, with a row for every member.
@@ -60,15 +59,13 @@ impl Table {
         self.rows.get_mut(&node).expect("every member has a row")
     }
 
-    /// Writes the table into `members`, as far as every release that reads `level` understands it.
-    pub(in crate::cluster) fn store(&self, members: &mut Members, level: u32) {
+    /// Writes the table into `members`.
+    pub(in crate::cluster) fn store(&self, members: &mut Members) {
         for (id, node) in &mut members.nodes {
             let row = &self.rows[id];
             node.assignment = Some(Box::new(Assignment {
                 replicas: self.replicas,
                 heal_after: self.heal_after,
-                retention: row.retention.filter(|_| level >= LEVEL_MOVE_HISTORY),
-                successor: row.successor.filter(|_| level >= LEVEL_MOVE_HISTORY),
                 ..row.clone()
             }));
         }

@@ -30,8 +30,8 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use huntlog_machine::Limits;
 use huntlog_machine::groups::{ConsumerGroup, Key, Replayed};
-use huntlog_machine::{LEVEL_GROUPS, Limits};
 use huntlog_proto::encoded::Events;
 use huntlog_proto::v1;
 
@@ -51,8 +51,6 @@ pub(super) struct Dispatcher {
     end_offset: u64,
     /// The offset after the last erasure, as last observed.
     erased_end: u64,
-    /// The active feature level, as last observed.
-    level: u32,
     /// The group's loss, as last measured. It includes what the state does not have yet.
     loss: v1::GroupLoss,
     keys_max: usize,
@@ -102,7 +100,6 @@ impl Dispatcher {
             log_ms: 0,
             end_offset: state.floor,
             erased_end: 0,
-            level: LEVEL_GROUPS,
             loss: v1::GroupLoss::default(),
             keys_max: limits.group_keys_max as usize,
             keys_hard_max: limits.group_keys_hard_max(),
@@ -130,17 +127,16 @@ impl Dispatcher {
         &self.state
     }
 
-    /// Takes in the newest state of the same incarnation, the log's end, level and time, and the
+    /// Takes in the newest state of the same incarnation, the log's end and time, and the
     /// clock's time.
     pub(super) fn observe(
         &mut self,
         state: &Arc<ConsumerGroup>,
         end_offset: u64,
-        level: u32,
         log_ms: u64,
         now_ms: u64,
     ) {
-        (self.log_ms, self.end_offset, self.level) = (log_ms, end_offset, level);
+        (self.log_ms, self.end_offset) = (log_ms, end_offset);
         let is_set_back = now_ms < std::mem::replace(&mut self.now_ms, now_ms);
         for Replay { stage, .. } in self.replays.values_mut() {
             if matches!(*stage, ReplayStage::Waiting(at_ms) if at_ms <= now_ms || is_set_back) {

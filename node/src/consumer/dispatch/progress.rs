@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use huntlog_machine::LEVEL_GROUP_CONTROLS;
 use huntlog_machine::groups::{Failure, Key, KeyProgress, Settle, Stopping};
 use huntlog_machine::limits::SHARDS;
 
@@ -191,7 +190,6 @@ impl Dispatcher {
         };
         let (name, _) = self.workers.iter().find(|(name, worker)| {
             worker.is_stopping
-                && self.level >= LEVEL_GROUP_CONTROLS
                 && worker.is_proven()
                 && shards.can_retain(name, worker.in_flight)
                 && has_more(name)

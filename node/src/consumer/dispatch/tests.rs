@@ -171,7 +171,6 @@ impl World {
         self.dispatcher.observe(
             &state_of(&self.machine),
             self.machine.view().end_offset(),
-            self.machine.view().level(),
             self.machine.view().time_ms(),
             self.now_ms,
         );

@@ -2,7 +2,6 @@
 //! follow without a success between them, the fault is the worker's, and it gets nothing for a
 //! while.
 
-use huntlog_machine::LEVEL_GROUP_CONTROLS;
 use huntlog_machine::groups::{Failure, Key};
 
 use super::workers::StreamHandle;
@@ -39,7 +38,6 @@ impl Dispatcher {
             return;
         }
         let (now_ms, read_to) = (self.now_ms, self.read_to);
-        let keys_wait = self.level >= LEVEL_GROUP_CONTROLS;
         let queue = self.mark_dirty(&receipt.key);
         queue.times_unavailable = queue.times_unavailable.saturating_add(1);
         let is_new = queue.times_unavailable == 1;
@@ -48,7 +46,7 @@ impl Dispatcher {
             if let Some(replay) = self.replays.get_mut(&receipt.first_offset) {
                 replay.stage = ReplayStage::Waiting(now_ms + key_wait_ms);
             }
-        } else if keys_wait && queue.position(read_to) == receipt.first_offset {
+        } else if queue.position(read_to) == receipt.first_offset {
             let failure = Failure {
                 attempt: Failure::UNCOUNTED,
                 park: false,
@@ -66,7 +64,7 @@ impl Dispatcher {
             return;
         };
         worker.unavailable_keys = worker.unavailable_keys.saturating_add(is_new.into());
-        if !keys_wait || (is_new && worker.unavailable_keys >= limits::UNAVAILABLE_KEYS_MAX) {
+        if is_new && worker.unavailable_keys >= limits::UNAVAILABLE_KEYS_MAX {
             let is_backing_off = worker.backoff_until_ms > now_ms;
             worker.backoffs = worker.backoffs.saturating_add((!is_backing_off).into());
             let backoff_ms = delay_ms.unwrap_or(wait_ms(worker.backoffs));

@@ -16,8 +16,12 @@ const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end,
 /// or idempotency keys have to age. No tick is needed if another entry has already advanced the
-/// log's time that far.
-pub(in crate::partition) async fn propose_ticks(raft: RaftGroup, replica: Arc<Replica>) {
+/// log's time that far. Below `lowest_served_level`, nothing is due (I51).
+pub(in crate::partition) async fn propose_ticks(
+    raft: RaftGroup,
+    replica: Arc<Replica>,
+    lowest_served_level: u32,
+) {
     let mut state = raft.watch();
     let mut marks = replica.tail().watch();
     loop {
@@ -28,6 +32,7 @@ pub(in crate::partition) async fn propose_ticks(raft: RaftGroup, replica: Arc<Re
                 .into_iter()
                 .chain(view.keys_due_ms())
                 .min()
+                .filter(|_| view.level() >= lowest_served_level)
         };
         let leads = state.state().leads();
         // A new leader asks for the clocks here, before the first write needs them.

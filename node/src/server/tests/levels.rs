@@ -1,8 +1,9 @@
 //! Feature levels of whole nodes: how they are chosen, refused, raised and stored.
 
-use huntlog_machine::{ApplyError, FIRST_LEVEL, LATEST_LEVEL, LevelRange, encode_raise_level};
+use huntlog_machine::{
+    ApplyError, FIRST_LEVEL, LATEST_LEVEL, LOWEST_SERVED_LEVEL, LevelRange, encode_raise_level,
+};
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
-use huntlog_proto::v1::admin_service_client::AdminServiceClient;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::{peer, v1};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION};
@@ -21,10 +22,19 @@ impl Platform for Release {
     }
 }
 
-const OLD: LevelRange = LevelRange::UNTOLD;
+const fn up_to(max: u32) -> LevelRange {
+    LevelRange {
+        min: FIRST_LEVEL,
+        max,
+    }
+}
+
+/// A release whose level this one does not serve.
+const OUTDATED: LevelRange = up_to(LOWEST_SERVED_LEVEL - 1);
+const OLD: LevelRange = up_to(LOWEST_SERVED_LEVEL);
 const NEW: LevelRange = LevelRange::SUPPORTED;
 /// The first release that reads the latest level.
-const RELEASE: &str = "0.12.0";
+const RELEASE: &str = "0.15.0";
 
 async fn start(levels: &[LevelRange]) -> Nodes {
     let platforms = (1..).zip(levels).map(|(id, levels)| {
@@ -45,25 +55,29 @@ fn unknown_level(failure: &NodeError) -> Option<u32> {
 }
 
 impl Nodes {
-    /// Starts a cluster of one that the first release has formed, and this one runs.
-    pub(crate) async fn start_upgraded() -> Self {
-        let mut nodes = start(&[OLD]).await;
-        nodes.restart(NodeId(1), NEW).await;
-        let mut service = nodes.context(NodeId(1)).watch_service();
-        let serving = service.wait_for(|it| *it == crate::routing::Service::Serving);
-        serving.await.expect("it runs");
-        nodes
-    }
-
     /// Starts `id` again, under a release that reads `levels`.
-    async fn restart(&mut self, id: NodeId, levels: LevelRange) {
+    async fn switch(&mut self, id: NodeId, levels: LevelRange) {
         if self.running.contains_key(&id) {
             self.stop(id).await;
         }
         self.platforms.insert(id, Arc::new(Release(levels)));
         let count = self.platforms.len() as u64;
         self.start_node(id, count).await;
+    }
+
+    /// Does the same as [`Self::switch`], and waits until the node serves.
+    async fn restart(&mut self, id: NodeId, levels: LevelRange) {
+        self.switch(id, levels).await;
         self.ready(id).await;
+        self.founded(id).await;
+    }
+
+    /// Waits until `id` gives a reason for being unready that contains `words`.
+    async fn unready_saying(&self, id: NodeId, words: &str) {
+        let mut health = self.context(id).health().watch();
+        let said = health.wait_for(|it| it.unready.values().any(|why| why.contains(words)));
+        let said = tokio::time::timeout(TIMEOUT, said).await;
+        assert!(said.is_ok(), "node {id} does not say: {words}");
     }
 
     /// Hands leadership to node 1 or 2, if node 3 has it.
@@ -113,24 +127,6 @@ impl Nodes {
     }
 }
 
-fn announcement(session: &str, epoch: u64, sequence: u64) -> EncodedCommand {
-    encode_batch(&huntlog_machine::Batch {
-        session: session.to_owned(),
-        epoch,
-        sequence,
-        expected: Vec::new(),
-        events: vec![Event {
-            hunt: "nowhere".to_owned(),
-            player: String::new(),
-            occurred_at: None,
-            kind: EventKind::Announced {
-                clue: String::new(),
-                text: "the well is dry".to_owned(),
-            },
-        }],
-    })
-}
-
 async fn epoch(nodes: &Nodes) -> u64 {
     match nodes.write(opening("s")).await {
         Ok(CommandResult::SessionOpened { epoch, .. }) => epoch,
@@ -156,26 +152,32 @@ async fn a_cluster_forms_at_the_highest_level_that_all_members_support() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_level_rises_once_all_members_support_it() {
     let mut nodes = start(&[NEW, NEW, OLD]).await;
-    let epoch = epoch(&nodes).await;
-    nodes.level_on_all(FIRST_LEVEL).await;
+    nodes.level_on_all(OLD.max).await;
+    epoch(&nodes).await;
 
-    // Until the new level is in force, commands that need it are refused, and not written.
-    let refused = nodes.write(announcement("s", epoch, 1)).await;
+    // Until the new level is in force, commands that need it are refused.
+    let refused = nodes.partition(nodes.leader()).check_level(LATEST_LEVEL);
     assert!(
-        matches!(refused, Err(WriteError::FeatureLevel { have: 1, need: 2 })),
+        matches!(
+            refused,
+            Err(WriteError::FeatureLevel {
+                have: LOWEST_SERVED_LEVEL,
+                need: LATEST_LEVEL
+            })
+        ),
         "{refused:?}"
     );
     // A leader of the old release would not know the new level, so node 3 must not lead.
     nodes.have_a_new_one_lead().await;
     let refused = nodes.finalize().await.expect_err("node 3 is too old");
     assert!(
-        matches!(&refused, MemberError::LevelsDiffer { have: 1, need: LATEST_LEVEL, unable } if unable.len() == 1 && unable[0].0 == NodeId(3)),
+        matches!(&refused, MemberError::LevelsDiffer { have: LOWEST_SERVED_LEVEL, need: LATEST_LEVEL, unable } if unable.len() == 1 && unable[0].0 == NodeId(3)),
         "{refused}"
     );
 
     // Node 3 can be upgraded and downgraded again, as long as the level is not in force.
     nodes.restart(NodeId(3), NEW).await;
-    assert_eq!(nodes.data_version(NodeId(3)), FIRST_LEVEL);
+    assert_eq!(nodes.data_version(NodeId(3)), OLD.max);
     nodes.restart(NodeId(3), OLD).await;
     nodes.restart(NodeId(3), NEW).await;
 
@@ -184,7 +186,7 @@ async fn the_level_rises_once_all_members_support_it() {
     nodes.stop(away).await;
     let refused = nodes.finalize().await.expect_err("a member is away");
     assert!(
-        matches!(&refused, MemberError::LevelSilent { have: 1, need: LATEST_LEVEL, silent } if silent.len() == 1 && silent[0].0 == away),
+        matches!(&refused, MemberError::LevelSilent { have: LOWEST_SERVED_LEVEL, need: LATEST_LEVEL, silent } if silent.len() == 1 && silent[0].0 == away),
         "{refused}"
     );
     nodes.restart(away, NEW).await;
@@ -200,14 +202,9 @@ async fn the_level_rises_once_all_members_support_it() {
     for id in 1..=3 {
         nodes
             .partition(NodeId(id))
-            .check_level(2)
+            .check_level(LATEST_LEVEL)
             .expect("in force");
     }
-    let written = nodes.write(announcement("s", epoch, 1)).await;
-    assert!(
-        matches!(written, Ok(CommandResult::Batch(_))),
-        "{written:?}"
-    );
     let again = nodes.finalize().await.expect("it is in force");
     assert_eq!(again.change, Change::AlreadyMade);
 
@@ -219,7 +216,7 @@ async fn the_level_rises_once_all_members_support_it() {
     let started = Node::start_on(Arc::new(Release(OLD)), config, metrics).await;
     let error = started.err().expect("the directory is of a later release");
     assert!(
-        matches!(&error, NodeError::Open(OpenError::Version { found: LATEST_LEVEL, supported: 1, release, .. }) if release == RELEASE),
+        matches!(&error, NodeError::Open(OpenError::Version { found: LATEST_LEVEL, supported: LOWEST_SERVED_LEVEL, release, .. }) if release == RELEASE),
         "{error}"
     );
     nodes.restart(node, NEW).await;
@@ -234,25 +231,21 @@ async fn a_request_is_not_forwarded_to_a_leader_below_its_level() {
     nodes.have_the_third_lead().await;
     nodes.ready(NodeId(1)).await;
     let follower = nodes.partition(NodeId(1));
-    let old = follower.check_leaders_level(NodeId(3), 2);
+    let old = follower.check_leaders_level(NodeId(3), LATEST_LEVEL);
     assert!(
-        matches!(old, Err(WriteError::FeatureLevel { have: 1, need: 2 })),
+        matches!(
+            old,
+            Err(WriteError::FeatureLevel {
+                have: LOWEST_SERVED_LEVEL,
+                need: LATEST_LEVEL
+            })
+        ),
         "{old:?}"
     );
-    let unheard = follower.check_leaders_level(NodeId(9), 2);
+    let unheard = follower.check_leaders_level(NodeId(9), LATEST_LEVEL);
     assert!(matches!(unheard, Err(WriteError::NoLeader)), "{unheard:?}");
-    let ordinary = follower.check_leaders_level(NodeId(9), FIRST_LEVEL);
-    ordinary.expect("every leader reads the first level");
-
-    let server = format!("http://{}:7650", address(NodeId(1), &nodes.dir));
-    let client = AdminServiceClient::connect(server).await;
-    let request = v1::FinalizeUpgradeRequest { partition: 0 };
-    let refused = client.expect("it listens").finalize_upgrade(request).await;
-    let refused = refused.expect_err("node 3 is too old");
-    assert!(
-        refused.message().contains("node 3 reads level 1"),
-        "{refused}"
-    );
+    let ordinary = follower.check_leaders_level(NodeId(9), OLD.max);
+    ordinary.expect("every leader reads the active level");
     nodes.stop_all().await;
 }
 
@@ -302,11 +295,7 @@ async fn a_snapshot_of_a_later_level_is_refused_or_raises_the_data_version() {
     nodes.start_node(NodeId(3), 3).await;
     let failure = nodes.failure(NodeId(3)).await;
     assert_eq!(unknown_level(&failure), Some(LATEST_LEVEL), "{failure}");
-    assert_eq!(
-        nodes.data_version(NodeId(3)),
-        FIRST_LEVEL,
-        "nothing was kept"
-    );
+    assert_eq!(nodes.data_version(NodeId(3)), OLD.max, "nothing was kept");
     nodes.stop(NodeId(3)).await;
     nodes.restart(NodeId(3), NEW).await;
     nodes.level_on_all(LATEST_LEVEL).await;
@@ -356,14 +345,11 @@ fn hunt_with_an_attempt(epoch: u64, sequence: u64, hunt: &str) -> v1::Batch {
     }
 }
 
-/// I3: a leader recognises a repeated batch, even if the first copy was encoded by another
-/// release or at another feature level.
+/// I3: a leader recognises a repeated batch, even if the first copy was encoded by a release
+/// that did not normalise ids.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_attempt_is_recognised_across_releases_and_levels() {
-    let before = LevelRange { min: 1, max: 2 };
-    let mut nodes = start(&[NEW, NEW, before]).await;
-    nodes.level_on_all(2).await;
-    nodes.have_a_new_one_lead().await;
+    let mut nodes = start(&[up_to(FIRST_LEVEL)]).await;
     let epoch = epoch(&nodes).await;
     let append = async |nodes: &Nodes, batch| {
         let leader = format!("http://{}:7650", address(nodes.leader(), &nodes.dir));
@@ -386,17 +372,10 @@ async fn a_repeated_attempt_is_recognised_across_releases_and_levels() {
         player.solved_clues().next().is_some()
     };
     let first = hunt_with_an_attempt(epoch, 1, "old");
-    assert!(!append(&nodes, first.clone()).await);
+    let unchecked = crate::wire::batch_command(first.clone()).expect("valid");
+    nodes.write(unchecked.command).await.expect("appended");
 
-    nodes.have_the_third_lead().await;
-    assert!(
-        append(&nodes, first.clone()).await,
-        "through the other release"
-    );
-
-    nodes.restart(NodeId(3), NEW).await;
-    nodes.finalize().await.expect("all are new");
-    nodes.level_on_all(LATEST_LEVEL).await;
+    nodes.restart(NodeId(1), NEW).await;
     assert!(append(&nodes, first).await, "at the next level");
     assert!(
         !solved(&nodes, "old", "Ame\u{301}lie"),
@@ -435,15 +414,89 @@ async fn peers_that_do_not_support_the_level_are_refused() {
         };
         client.read_index(request).await
     };
-    // 0 stands for a release that does not report its levels.
-    let refused = ask(0).await.expect_err("it does not read level 2");
+    let refused = ask(OLD.max).await.expect_err("it does not read the level");
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
-    let in_force = format!("level {LATEST_LEVEL} is active");
-    for part in ["up to 1", &in_force, RELEASE, "node 7"] {
+    let lacks = format!("lacks feature level {LATEST_LEVEL}");
+    for part in [&lacks, RELEASE, "node 7"] {
         assert!(refused.message().contains(part), "{refused}");
     }
     ask(LATEST_LEVEL)
         .await
         .expect("it is not known, and may ask");
+    nodes.stop_all().await;
+}
+
+/// I51. The operator upgrades one node at a time, from a release that is too old for that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_directory_is_raised_only_once_the_old_nodes_have_stopped() {
+    let mut nodes = start(&[OUTDATED; 3]).await;
+    nodes.have_a_new_one_lead().await;
+    nodes.switch(NodeId(3), NEW).await;
+    nodes.unready_saying(NodeId(3), "node 1, node 2.").await;
+    let read = nodes.context(NodeId(3)).to_read(PartitionId(0));
+    let refusal = read.err().expect("it does not serve").to_string();
+    assert!(refusal.contains("Stop them all"), "{refusal}");
+    nodes.restart(NodeId(3), OUTDATED).await;
+
+    for id in [2, 3] {
+        nodes.switch(NodeId(id), NEW).await;
+    }
+    nodes.unready_saying(NodeId(2), ": node 1.").await;
+    nodes.ready(NodeId(2)).await;
+    for id in [2, 3].map(NodeId) {
+        let refused = nodes.partition(id).submit(opening("s"));
+        assert!(matches!(refused, Err(WriteError::NoLeader)));
+        assert_eq!(nodes.data_version(id), OUTDATED.max);
+    }
+
+    nodes.stop(NodeId(1)).await;
+    nodes.level_on_all(LOWEST_SERVED_LEVEL).await;
+    epoch(&nodes).await;
+    nodes.restart(NodeId(1), NEW).await;
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_cannot_raise_the_level_gives_way_to_a_quorum_of_old_nodes() {
+    let mut nodes = start(&[OUTDATED; 3]).await;
+    nodes.have_the_third_lead().await;
+    for id in 1..=3 {
+        nodes.stop(NodeId(id)).await;
+    }
+    // Node 3 refuses its vote to node 1, so only node 3 can win.
+    nodes.switch(NodeId(1), OUTDATED).await;
+    nodes.switch(NodeId(3), NEW).await;
+    nodes.ready(NodeId(3)).await;
+
+    nodes.switch(NodeId(2), OUTDATED).await;
+    nodes.ready(NodeId(2)).await;
+    nodes.stop(NodeId(3)).await;
+    nodes.level_on_all(OUTDATED.max).await;
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_of_the_previous_release_below_the_level_asks_for_finalize() {
+    let mut nodes = start(&[OLD, OLD, OUTDATED]).await;
+    nodes.have_a_new_one_lead().await;
+    nodes.switch(NodeId(3), NEW).await;
+    nodes.unready_saying(NodeId(3), "finalize` first").await;
+    nodes.restart(NodeId(3), OLD).await;
+    nodes.finalize().await.expect("all support the level");
+    nodes.restart(NodeId(3), NEW).await;
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_cluster_is_formed_with_an_outdated_member() {
+    let mut nodes = start(&[]).await;
+    let outdated = Arc::new(Release(OUTDATED));
+    nodes.platforms.insert(NodeId(2), outdated);
+    for id in [1, 2] {
+        nodes.start_node(NodeId(id), 2).await;
+    }
+    let failure = nodes.failure(NodeId(1)).await.to_string();
+    let lacks = format!("lacks feature level {LOWEST_SERVED_LEVEL}");
+    assert!(failure.contains(&lacks), "{failure}");
     nodes.stop_all().await;
 }

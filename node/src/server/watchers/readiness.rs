@@ -3,22 +3,21 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::cluster::NodeIdentity;
+use crate::cluster::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 use crate::server::error::NodeError;
 use crate::telemetry::{Condition, Health};
 
-/// Waits until the node is ready: the leader has confirmed a read index after the start, and
-/// this node has applied up to it. In a new cluster, also waits a limited time for the initial
-/// feature level to take effect.
+/// Waits until the node is ready: the leader has confirmed a read index after the start, this node
+/// has applied up to it, and the partition serves.
 pub(in crate::server) async fn become_ready(
     partition: Arc<Partition>,
-    identity: Arc<NodeIdentity>,
+    cluster: Arc<ClusterState>,
     health: Health,
 ) -> Result<(), NodeError> {
     tokio::select! {
-        ready = catch_up(&partition, &identity, &health) => ready?,
+        ready = catch_up(&partition, &cluster, &health) => ready?,
         // It serves again only after it has caught up as a learner.
         () = partition.until_dormant() => {}
     }
@@ -28,24 +27,17 @@ pub(in crate::server) async fn become_ready(
 
 async fn catch_up(
     partition: &Partition,
-    identity: &NodeIdentity,
+    cluster: &ClusterState,
     health: &Health,
 ) -> Result<(), NodeError> {
+    let mut warned = None;
     loop {
         let deadline = Instant::now() + limits::READ_INDEX_TIMEOUT;
-        match partition.linearizable(deadline).await {
-            Ok(_) if !partition.is_founded() => {
-                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await
-            }
-            Ok(mark) => {
-                let founding = identity.founding_level()?;
-                let deadline = Instant::now() + limits::MEMBER_CHANGE_TIMEOUT;
-                if !partition.replica().wait_level(founding, deadline).await {
-                    tracing::warn!(
-                        founding,
-                        "the feature level at which the cluster was formed is not active yet"
-                    );
-                }
+        let confirmed = partition.linearizable(deadline).await;
+        let has_members = !partition.raft().state().members().nodes.is_empty();
+        let (have, need) = (partition.level(), partition.lowest_served_level());
+        let message = match confirmed {
+            Ok(mark) if partition.serves() => {
                 tracing::info!(
                     partition = partition.id().0,
                     end_offset = mark.end_offset,
@@ -53,16 +45,23 @@ async fn catch_up(
                 );
                 return Ok(());
             }
-            Err(error) => {
-                let has_members = !partition.raft().state().members().nodes.is_empty();
-                let message = match !has_members && identity.was_added()? {
-                    true => "no leader has sent this new node the members; if `huntctl member list` does not show it, repeat `huntctl member add`".to_owned(),
-                    false => error.to_string(),
-                };
-                health.report(Condition::CatchingUp, Some(partition.id()), message);
-                tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
+            Ok(_) if have < need => format!(
+                "feature level {have} is active, and this release needs level {need}. A leader of this release raises the level. If the leader runs an earlier one, upgrade it too, or start this node with its former release and run `huntctl cluster finalize` first"
+            ),
+            Ok(_) => "the leader has yet to found the partition".to_owned(),
+            Err(_) if !has_members && cluster.identity().was_added()? => {
+                "no leader has sent this new node the members; if `huntctl member list` does not show it, repeat `huntctl member add`".to_owned()
             }
+            Err(error) => error.to_string(),
+        };
+        let outdated = cluster.describe_outdated_members(partition);
+        if let Some(advice) = outdated.as_ref().filter(|_| outdated != warned) {
+            tracing::warn!(partition = partition.id().0, "{advice}");
         }
+        warned.clone_from(&outdated);
+        let message = outdated.unwrap_or(message);
+        health.report(Condition::CatchingUp, Some(partition.id()), message);
+        tokio::time::sleep(limits::RETRY_DELAY_NO_LEADER).await;
     }
 }
 

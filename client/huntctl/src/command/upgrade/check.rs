@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::nodes::{NodeReport, statuses};
 use huntlog_client::proto;
+use huntlog_machine::LOWEST_SERVED_LEVEL;
 use serde_json::json;
 
 use super::levels::{Levels, in_words, range, unreachable_members};
@@ -13,9 +14,6 @@ use crate::output::{self, Format};
 
 /// The maximum lag of any voter, in log entries, at which a node may still be taken down.
 const LAG_ENTRIES_MAX: u64 = 1_000;
-
-/// The lowest feature level at which this release serves a partition.
-pub(super) const LOWEST_SERVED_LEVEL: u32 = huntlog_machine::LATEST_LEVEL - 1;
 
 /// The result of checking whether a node may be taken down and started under another
 /// release.

@@ -1,7 +1,8 @@
 use crate::nodes::NodeReport;
 use huntlog_client::{CallError, proto};
+use huntlog_machine::LOWEST_SERVED_LEVEL;
 
-use super::check::{LOWEST_SERVED_LEVEL, judge};
+use super::check::judge;
 use super::levels::{Levels, unreachable_members};
 
 /// The level of the previous release, and that of this one.

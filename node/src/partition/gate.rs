@@ -1,6 +1,8 @@
-//! Checks that the feature level allows a command, before the command is proposed.
+//! Whether a partition serves, and whether its feature level allows a command.
 
-use huntlog_machine::{FIRST_LEVEL, LEVEL_PLACEMENT};
+use std::sync::atomic::Ordering;
+
+use huntlog_machine::EncodedCommand;
 use huntlog_raft::NodeId;
 
 use super::{Partition, WriteError};
@@ -11,20 +13,55 @@ impl Partition {
         self.replica.level()
     }
 
+    pub fn lowest_served_level(&self) -> u32 {
+        self.lowest_served_level
+    }
+
+    /// Whether the machine knows the number of partitions, and its pool. Until it does, it would
+    /// accept hunts of any partition (I13).
+    pub fn is_founded(&self) -> bool {
+        if self.founded.load(Ordering::Relaxed) {
+            return true;
+        }
+        let machine = self.replica.machine();
+        let layout = machine.view().layout();
+        let founded = layout.original == self.count && self.id.0 < layout.total();
+        self.founded.store(founded, Ordering::Relaxed);
+        founded
+    }
+
+    /// Whether the partition takes requests, as far as this node has applied the log. Below the
+    /// lowest served level, a new hunt would keep that level's rules for ever (I51).
+    pub fn serves(&self) -> bool {
+        self.is_founded()
+            && (self.level() >= self.lowest_served_level || planted!(ServesBelowLevel))
+    }
+
+    /// Proposes the `commands` that a partition needs before it serves, one after the other. Returns
+    /// whether all were applied.
+    pub async fn found(&self, commands: Vec<EncodedCommand>) -> bool {
+        for command in commands {
+            let Ok(result) = self.proposer.submit(command, None) else {
+                return false;
+            };
+            if !matches!(result.await, Ok(Ok(_))) {
+                return false;
+            }
+        }
+        true
+    }
+
     /// Checks that the log may hold commands of the feature level `need`.
     ///
     /// # Errors
     /// [`WriteError::FeatureLevel`], when a lower level is in force. [`WriteError::NoLeader`],
-    /// while the level in force is uncertain or the partition is not founded.
+    /// while the level in force is uncertain or the partition does not serve.
     pub fn check_level(&self, need: u32) -> Result<(), WriteError> {
-        if !self.is_founded() {
+        if !self.serves() {
             return Err(WriteError::NoLeader);
         }
-        if need == FIRST_LEVEL || planted!(AppliedBelowLevel) {
-            return Ok(());
-        }
         let have = self.level();
-        if need <= have {
+        if need <= have || planted!(AppliedBelowLevel) {
             return Ok(());
         }
         // A leader that has applied nothing of its own term may not know a level that an
@@ -38,7 +75,7 @@ impl Partition {
         }
     }
 
-    /// Checks that the leader `id` supports the feature level `need`. A leader of an older
+    /// Checks that the leader `id` supports the feature level `need`. A leader of the previous
     /// release would drop the fields that it does not know, and accept the rest.
     ///
     /// # Errors
@@ -47,16 +84,12 @@ impl Partition {
     pub fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
         let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
         let have = elsewhere.unwrap_or_else(|| self.level());
-        // Every leader supports the level in force.
-        if need <= have {
+        // Every leader supports the level in force, and no peer lacks the lowest served level.
+        if need <= have.max(self.lowest_served_level) {
             return Ok(());
         }
         if elsewhere.is_some() {
-            // With placement that level is at least 10, but a new partition may still report less.
-            return match need <= LEVEL_PLACEMENT {
-                true => Ok(()),
-                false => Err(WriteError::FeatureLevel { have, need }),
-            };
+            return Err(WriteError::FeatureLevel { have, need });
         }
         let connection = self.raft.peer_raft().leader_connection();
         let connection = connection.borrow();

@@ -16,8 +16,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use crate::history::{Append, KEYED_PREFIX, Op, Recorder};
 use crate::values::{PendingBatch, value_event};
 
-/// The refusals that hold for every copy of a request, however late it arrives. FEATURE_LEVEL is
-/// not among them: the simulation's middlebox can repeat a request after the level has risen.
+/// The refusals that hold for every copy of a request, however late it arrives.
 const FINAL: [ErrorReason; 3] = [
     ErrorReason::KeyReused,
     ErrorReason::KeysFull,

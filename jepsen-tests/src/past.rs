@@ -312,12 +312,11 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             session: "historian-amends".to_owned(),
             ..Default::default()
         };
-        request.confirmation = match self.client.amend(request.clone(), |_| {}).await {
-            Err(CallError::Refused(refusal)) if refusal.code == tonic::Code::Unimplemented => {
-                return Ok(false);
-            }
-            preview => preview?.confirmation,
-        };
+        request.confirmation = self
+            .client
+            .amend(request.clone(), |_| {})
+            .await?
+            .confirmation;
         Ok(self.client.amend(request, |_| {}).await?.complete)
     }
 
@@ -330,7 +329,6 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             feature_level: 12,
             ..Default::default()
         };
-        let has_effects = self.has_correction_effects().await?;
         let before = self.open_clues().await?;
         let (mut events, mut outcomes) = (Vec::new(), Vec::new());
         // A what-if lists only the first batch of a large amendment.
@@ -353,19 +351,8 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
                 break;
             }
         }
-        if has_effects {
-            self.check_effects(before, &events, outcomes).await?;
-        }
+        self.check_effects(before, &events, outcomes).await?;
         Ok(!events.is_empty())
-    }
-
-    /// Returns whether the hunt's partition is at feature level 12.
-    async fn has_correction_effects(&self) -> Result<bool, Stop> {
-        let partitions = self.client.status().await?.partitions;
-        let own = partitions
-            .iter()
-            .find(|status| status.partition == self.client.partition());
-        Ok(own.is_some_and(|status| status.feature_level >= 12))
     }
 
     /// Returns each player's open clues, as pairs of ids.

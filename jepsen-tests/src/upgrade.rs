@@ -1,4 +1,4 @@
-//! A rolling upgrade of a real cluster under load, from the binaries of an earlier release to
+//! A rolling upgrade of a real cluster under load, from the binaries of the previous release to
 //! those of this one. The nodes are upgraded one by one, the leader last, and one node is also
 //! downgraded and upgraded again. Then the upgrade is finalized. Before and after finalizing,
 //! the run also checks that operations invalid at that stage are refused.
@@ -8,10 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
-use huntlog_machine::{
-    LATEST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CASE_FOLDING, LEVEL_CORRECTIONS, LEVEL_ERASURE,
-    LEVEL_GROUP_CONTROLS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_POOLS, LEVEL_RULINGS,
-};
+use huntlog_machine::LATEST_LEVEL;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Deserialize;
@@ -23,7 +20,7 @@ use tokio::time::Instant;
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::specs;
 use crate::node::{ProcessError, binary};
-use crate::run::RESTARTED;
+use crate::run::STOPPED;
 use crate::run::expected_failures::ExpectedFailures;
 
 /// The number of events that the load appends per second.
@@ -45,53 +42,18 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The exit status of `huntlog-node` for unusable data.
 const EXIT_DATA: i32 = 4;
 
-/// Events of level 1, which create the hunt and the player that [`NEW_EVENTS`] name.
+/// Events that create a hunt and a player, for [`NEW_EVENTS`] to name.
 const OLD_EVENTS: [&str; 4] = [
     r#"{"hunt":"old","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}]}}}"#,
     r#"{"hunt":"old","hunt_opened":{}}"#,
     r#"{"hunt":"old","player":"ada","player_registered":{}}"#,
     r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
 ];
-/// Arguments of `huntctl event append`, with the feature level that each needs. They are split at
-/// spaces.
-const NEW_EVENTS: [(u32, &str); 8] = [
-    (
-        LEVEL_CASE_FOLDING,
-        r#"{"hunt":"new","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}],"answer_rule":2}}}"#,
-    ),
-    (
-        LEVEL_RULINGS,
-        r#"{"hunt":"old","clue_released":{"clue":"a"}}"#,
-    ),
-    (
-        LEVEL_CORRECTIONS,
-        r#"{"hunt":"old","player":"ada","player_reinstated":{}}"#,
-    ),
-    (
-        LEVEL_KEYS,
-        r#"--key new {"hunt":"old","player":"bob","player_registered":{}}"#,
-    ),
-    (
-        LEVEL_AMENDMENTS,
-        r#"{"hunt":"old","player":"ada","player_renamed":{"display_name":"Ada"}}"#,
-    ),
-    (
-        LEVEL_ERASURE,
-        r#"{"hunt":"old","player":"ada","player_erased":{}}"#,
-    ),
-    (LEVEL_ERASURE, r#"{"hunt":"new","hunt_deleted":{}}"#),
-    (
-        LEVEL_KEY_WINDOWS,
-        r#"--key short --short-window {"hunt":"old","player":"cy","player_registered":{}}"#,
-    ),
-];
-/// Commands of huntctl with the feature level that each needs. They would change the cluster under
-/// the load, so only their refusal is checked.
-const NEW_COMMANDS: [(u32, &str); 3] = [
-    (LEVEL_GROUPS, "group create new"),
-    (LEVEL_GROUP_CONTROLS, "group create new --on-rejected park"),
-    (LEVEL_POOLS, "pool add new --partitions 1"),
-];
+/// Arguments of `huntctl event append` that need the newest feature level. They are split at spaces.
+const NEW_EVENTS: [&str; 0] = [];
+/// Commands of huntctl that need the newest feature level. They would change the cluster under the
+/// load, so only their refusal is checked.
+const NEW_COMMANDS: [&str; 0] = [];
 
 #[derive(Debug, Clone)]
 pub struct Plan {
@@ -169,7 +131,7 @@ pub async fn execute(plan: &Plan) -> Result<Report, UpgradeError> {
     // Without a new feature level, finalize changes nothing, and shuts no release out.
     let has_new_level = upgrade.active_level().await? < LATEST_LEVEL;
     upgrade.roll(has_new_level).await?;
-    upgrade.finalize().await?;
+    upgrade.finalize(has_new_level).await?;
     if has_new_level {
         upgrade.refuse_old().await?;
     }
@@ -388,7 +350,7 @@ impl Upgrade {
         Ok((load, flowing_ns))
     }
 
-    /// Returns the active feature level, or 0 if the leader's release does not report one.
+    /// Returns the active feature level.
     async fn active_level(&self) -> Result<u32, UpgradeError> {
         let leader = self.cluster.leader().await?;
         let status = async || self.cluster.replica(leader, 0).await;
@@ -492,27 +454,26 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Checks that every feature above the active level is refused.
+    /// Checks that every feature of the newest level is refused.
     async fn refuse_new(&self) -> Result<(), UpgradeError> {
-        let active = self.active_level().await?;
-        let events = NEW_EVENTS.map(|(level, event)| (level, append_command(event)));
-        let commands = NEW_COMMANDS.map(|(level, line)| (level, line.split(' ').collect()));
-        for (level, arguments) in events.into_iter().chain(commands) {
-            if level > active {
-                let needs = format!("needs feature level {level},");
-                check_refused(self.ask(&arguments).await, &[&needs, "nothing was applied"])?;
-            }
+        let events = NEW_EVENTS.map(append_command);
+        let commands = NEW_COMMANDS.map(|line| line.split(' ').collect());
+        let needs = format!("needs feature level {LATEST_LEVEL},");
+        for arguments in events.into_iter().chain(commands) {
+            check_refused(self.ask(&arguments).await, &[&needs, "nothing was applied"])?;
         }
         Ok(())
     }
 
     /// Finalizes the upgrade. Checks that new features are refused before, and that [`NEW_EVENTS`]
     /// are accepted afterwards.
-    async fn finalize(&mut self) -> Result<(), UpgradeError> {
+    async fn finalize(&mut self, has_new_level: bool) -> Result<(), UpgradeError> {
         for event in OLD_EVENTS {
             self.ask_with_retries(&["event", "append", event]).await?;
         }
-        self.refuse_new().await?;
+        if has_new_level {
+            self.refuse_new().await?;
+        }
         let began = Instant::now();
         self.ask_with_retries(&["cluster", "finalize"]).await?;
         let took = began.elapsed();
@@ -522,7 +483,7 @@ impl Upgrade {
         if !told.contains(&wanted) {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }
-        for (_, event) in NEW_EVENTS {
+        for event in NEW_EVENTS {
             self.ask_with_retries(&append_command(event)).await?;
         }
         self.steps.push(("finalized".to_owned(), took));
@@ -576,7 +537,7 @@ impl Upgrade {
             .iter()
             .map(|node| node.spec().id)
             .collect();
-        expected_failures.begin(&ids, &RESTARTED, SystemTime::UNIX_EPOCH);
+        expected_failures.begin(&ids, &STOPPED, SystemTime::UNIX_EPOCH);
         for node in self.cluster.nodes() {
             let (id, log) = (node.spec().id, node.log());
             let unexplained = expected_failures.of_log(id);

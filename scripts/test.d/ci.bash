@@ -36,7 +36,7 @@ lint() {
     shellcheck --external-sources scripts/{image,package,python} scripts/test.d/{fuzz-http,grpc-clients,http-clients,one-machine} \
         scripts/measure/{ageing,capacity,compact,console,failover,game-day,kafka,measure.bash,notifier,recovery,scaling,sizing} \
         cluster-configs/one-machine/copy-to-bucket client/examples/go/generate.sh
-    shellcheck --external-sources --check-sourced scripts/test scripts/test.d/{cap-lints,check-packages,lint-protos} .ci/{install,publish,run}
+    shellcheck --external-sources --check-sourced scripts/test scripts/test.d/{build-release,cap-lints,check-packages,lint-protos} .ci/{install,publish,run}
     # The skipped rule compares selectors that never match the same element.
     jepsen-tests/browser/node_modules/.bin/biome lint --error-on-warnings \
         --skip style/noDescendingSpecificity client/huntctl/src/console/assets client/python/examples/static \

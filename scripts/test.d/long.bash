@@ -2,11 +2,8 @@
 # `scripts/test --all`: the parts that take too long for every change.
 
 parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http grpc console notifier bugs seeds matrix disks catch-up ageing)
-release_parts=(older-upgrades packages)
+release_parts=(packages)
 chosen=()
-
-# Prints the lines of scripts/releases, but for this tree's version, from which there is no upgrade.
-earlier_releases() { grep -v -e '^#' -e "^v$(grep -m 1 -oP '^version = "\K[^"]+' Cargo.toml) " scripts/releases; }
 
 test_clusters() {
     build_tests
@@ -60,15 +57,6 @@ find_with_test() {
         { echo "$output"$'\n'"test: no test has found $2" >&2; return 1; }
 }
 
-# upgrade_from LINES: upgrades from the earlier releases that this sed program leaves.
-upgrade_from() {
-    local name
-    for name in $(earlier_releases | sed "$1" | cut -d ' ' -f 1); do
-        scripts/upgrade "$name"
-        scripts/upgrade "$name" --kills "$seed"
-    done
-}
-
 # Names a missing tool at the start, and not hours later.
 require_tools_of() {
     [[ ! $1 =~ ^(conditions|notifier|upgrade)$ ]] || has promtool || lacks "Prometheus for the part $1; run .ci/install"
@@ -98,16 +86,13 @@ long() {
             "$target/debug/huntlog-jepsen" matrix --short --out "$scratch/short"
             ;;
         upgrade)
-            # Tests also need the last releases without fast failover, level 12 and AmendmentService.
-            upgrade_from "1b; /^v0.1[012].0 /b; \$b; d"
+            scripts/upgrade
+            scripts/upgrade --kills "$seed"
+            # A test restarts a cluster of a release that is too old, one node at a time.
+            scripts/test.d/build-release v0.10.0 >/dev/null
             jepsen-tests/python/environment "$target/python"
-            test_clusters --include-ignored --nocapture upgrade:: version_skew_is \
-                --skip write_the --skip older_releases
+            test_clusters --include-ignored --nocapture upgrade:: version_skew_is --skip write_the
             test_release_clusters released::
-            ;;
-        older-upgrades)
-            upgrade_from "1d; \$d"
-            test_clusters --ignored older_releases
             ;;
         conditions)
             [[ -d /sys/fs/cgroup/memory ]] || skip "a memory limit, which needs cgroup v1" memory_near_the_cgroup

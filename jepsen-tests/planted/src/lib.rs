@@ -94,6 +94,10 @@ bugs! {
     LevelOfTheRelease "level-of-the-release" => "I12, I7, liveness",
     /// The digest covers the feature level while the cluster is still at level 1.
     DigestCoversTooEarly "digest-covers-too-early" => "I12 on the earlier release; liveness",
+    /// A partition serves before its leader has raised the feature level.
+    ServesBelowLevel "serves-below-level" => "I51",
+    /// A leader raises an old log's level while members of the old release still run.
+    RaiseIgnoresOldNodes "raise-ignores-old-nodes" => "I12 on the old release",
     /// The response to one partition's heartbeat counts for all.
     BeatAcksEveryGroup "beat-acks-every-group" => "I15",
     /// A node exits once one partition has removed it, though others still need its vote.

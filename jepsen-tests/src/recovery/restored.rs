@@ -50,8 +50,8 @@ pub struct OldClients {
     cluster_id: String,
     /// `None` once these clients have been told of a restore.
     subscription: Option<Subscription>,
-    /// The worker, and its delivery; `None` below the feature level of groups.
-    worker: Option<(Worker, Delivery)>,
+    /// The worker, and its delivery.
+    worker: (Worker, Delivery),
 }
 
 type Worker = JoinSet<Result<(), CallError>>;
@@ -101,14 +101,7 @@ impl Recovery {
     /// # Errors
     /// When the cluster does not serve them.
     pub async fn start_clients(&self, client: &Client) -> Result<OldClients, StepError> {
-        let has_group = match self.create_group(client).await {
-            Err(error)
-                if refusal(&error).is_some_and(|it| it.reason == ErrorReason::FeatureLevel) =>
-            {
-                false
-            }
-            created => created.map(|()| true)?,
-        };
+        self.create_group(client).await?;
         let mut producers = Vec::new();
         for partition in 0..self.partitions {
             let producer = self.open(client, partition).await?;
@@ -118,10 +111,7 @@ impl Recovery {
             self.note_token(producer.epoch());
             producers.push(producer);
         }
-        let worker = match has_group {
-            true => Some(self.take_delivery(client).await?),
-            false => None,
-        };
+        let worker = self.take_delivery(client).await?;
         Ok(OldClients {
             producers,
             cluster_id: client.cluster_id().await?,
@@ -222,16 +212,15 @@ impl Recovery {
 
         let (_worker, delivery) = self.take_delivery(client).await?;
         self.judged(check::above(delivery.fence, old_max));
-        if let Some((_, delivery)) = &old.worker {
-            let session = format!("group/{GROUP}/{WORKER}-before");
-            let producer = client.at(0).session(&session).await?;
-            let acks = vec![delivery.receipt.clone()];
-            let acked = producer.append_acknowledging(self.batch(0, 2), Vec::new(), acks);
-            let acked = acked.await?.await;
-            let refused = acked.as_ref().err().and_then(refusal_of_append);
-            if refused.is_none_or(|it| it.reason != ErrorReason::AckStale) {
-                self.judged(Err(format!("I24: an old fence got {acked:?}")));
-            }
+        let (_, delivery) = &old.worker;
+        let session = format!("group/{GROUP}/{WORKER}-before");
+        let producer = client.at(0).session(&session).await?;
+        let acks = vec![delivery.receipt.clone()];
+        let acked = producer.append_acknowledging(self.batch(0, 2), Vec::new(), acks);
+        let acked = acked.await?.await;
+        let refused = acked.as_ref().err().and_then(refusal_of_append);
+        if refused.is_none_or(|it| it.reason != ErrorReason::AckStale) {
+            self.judged(Err(format!("I24: an old fence got {acked:?}")));
         }
         Ok(())
     }
@@ -306,12 +295,11 @@ impl Recovery {
             return Ok(());
         };
         let cut = Some(plan[0].cut());
-        if let Some((worker, _)) = &mut old.worker {
-            let ended = timeout(TIMEOUT, worker.join_next())
-                .await?
-                .expect("it has a task")?;
-            self.judged(check::told("I25", "a worker", of_call(&ended, 0), cut));
-        }
+        let (worker, _) = &mut old.worker;
+        let ended = timeout(TIMEOUT, worker.join_next())
+            .await?
+            .expect("it has a task")?;
+        self.judged(check::told("I25", "a worker", of_call(&ended, 0), cut));
         let read = timeout(TIMEOUT, subscription.next()).await?;
         self.judged(check::told("I25", "a subscription", of_call(&read, 0), cut));
         for (it, producer) in plan.iter().zip(&old.producers) {

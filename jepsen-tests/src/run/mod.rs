@@ -36,7 +36,7 @@ pub(crate) use external::External;
 pub use faults::{Fault, Mix, Nemesis};
 pub use finding::Finding;
 pub use links::{LinkError, Links};
-pub(crate) use nemesis::RESTARTED;
+pub(crate) use nemesis::STOPPED;
 pub use plan::{Plan, Workload};
 pub use report::{Outcome, Spread, Summary};
 

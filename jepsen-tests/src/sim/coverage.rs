@@ -84,6 +84,8 @@ pub(super) struct Coverage {
     pub(super) announced: u64,
     /// Batches refused because the feature level they need was not in force.
     pub(super) levels_refused: u64,
+    /// Clusters that were started on the directories of a level that is not served.
+    pub(super) old_directories: u64,
     /// Leader changes, not counting each partition's first leader.
     pub(super) leader_changes: u64,
     /// Checks that found two partitions with different leaders.
@@ -256,6 +258,7 @@ impl Coverage {
             ("given_up", self.given_up),
             ("announced", self.announced),
             ("levels_refused", self.levels_refused),
+            ("old_directories", self.old_directories),
             ("leader_changes", self.leader_changes),
             ("leaders_apart", self.leaders_apart),
             ("successions", self.successions),

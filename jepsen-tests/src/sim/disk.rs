@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::{LogId, NodeId};
-use huntlog_machine::LATEST_LEVEL;
+use huntlog_machine::{CommandRef, EntryRef, LATEST_LEVEL};
 use huntlog_proto::peer::Membership;
+use huntlog_raft::entry_data;
 use huntlog_storage::{
     Crash, LogEntry, OpenReport, Options, PartitionId, PartitionLog, SimFiles, SimIndex, Storage,
 };
@@ -498,6 +499,14 @@ async fn drive(storage: Storage, disk: Disk, work: Arc<Notify>) {
     }
 }
 
+fn raised_level(entry: &LogEntry) -> Option<u32> {
+    let entry = EntryRef::decode(entry_data(&entry.payload).ok()??).ok()?;
+    match entry.commands().next()?.decode().ok()? {
+        CommandRef::RaiseLevel { level, .. } => Some(level),
+        _ => None,
+    }
+}
+
 /// Records the entries that `node` appends as a leader, at once even if its disk is slow.
 async fn watch_stamps(storage: Storage, disk: Disk, node: NodeId, appended: Arc<Notify>) {
     let last_of = |id| Some((id, storage.partition(id).last()?));
@@ -521,6 +530,7 @@ async fn watch_stamps(storage: Storage, disk: Disk, node: NodeId, appended: Arc<
                     index: entry.id.index,
                     stamp_ms: stamp_of(&entry)?,
                     stamped_ms: earliest_ms..=now_ms,
+                    raises_to: raised_level(&entry),
                 })
             }));
         }

@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 
 use super::disk::Disk;
 use super::kind::WorldKind;
+use super::nemesis::{NEW, Upgrade};
 use super::net::{Net, Pair, Port, Socket};
 use super::request_faults::RequestFaultInjector;
 use crate::liveness::Graph;
@@ -61,9 +62,8 @@ pub(super) struct Setup {
     pub(super) profiles: BTreeMap<u64, Profile>,
     pub(super) limits: Limits,
     pub(super) raft: RaftConfig,
-    /// The feature levels that the release before the upgrade reads; `None` in a world
-    /// without an upgrade.
-    pub(super) upgraded_from: Option<LevelRange>,
+    /// The upgrade that the world goes through, if any.
+    pub(super) upgrade: Option<Upgrade>,
     /// The partitions, with the pool that is added during the run.
     pub(super) layout: Layout,
     pub(super) balance_after_seconds: u64,
@@ -72,6 +72,16 @@ pub(super) struct Setup {
 }
 
 impl Setup {
+    /// Returns the level at which the cluster is formed.
+    pub(super) fn founding_level(&self) -> u32 {
+        self.upgrade.map_or(NEW, Upgrade::release).max
+    }
+
+    /// Whether the previous release and this one run side by side.
+    pub(super) fn is_mixed(&self) -> bool {
+        self.upgrade == Some(Upgrade::Rolling)
+    }
+
     pub(super) fn profile_of(&self, id: u64) -> Profile {
         self.profiles.get(&id).cloned().unwrap_or(Profile {
             retention_bytes: self.retention_bytes,

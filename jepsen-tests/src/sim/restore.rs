@@ -82,6 +82,7 @@ fn replace_cluster(
     random: &mut Random,
 ) -> Result<Restored, StepError> {
     world.nodes.clear();
+    world.served.restored = NEW.max;
     world.skip_time(random);
     // A restored cluster has no placement, and its log has other members.
     world.setup.kind = WorldKind::Plain;

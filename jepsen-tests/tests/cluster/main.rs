@@ -21,6 +21,7 @@ mod external_runs;
 mod failover;
 mod foreign_nodes;
 mod forks;
+mod founding;
 mod game_day;
 mod groups;
 mod held_links;

@@ -1,13 +1,13 @@
 //! Stored data directories with a placement table, a pool and idempotency keys.
 //!
-//! Each released level from 11 on has one, written by its own release. `write_the_fixture` writes that of the
-//! programs in JEPSEN_BINARIES, by default this tree's.
+//! Each released level from 11 on has one, written by its own release. `write_the_fixture` writes
+//! that of the programs in JEPSEN_BINARIES, by default this tree's.
 
 use std::fs;
 use std::time::UNIX_EPOCH;
 
 use huntlog_jepsen::Cluster;
-use huntlog_machine::LATEST_LEVEL;
+use huntlog_machine::{LATEST_LEVEL, LOWEST_SERVED_LEVEL};
 use serde_json::{Value, json};
 
 use crate::support::{
@@ -111,9 +111,11 @@ async fn stored_placement_and_keys_survive_an_upgrade() {
 
         for is_finalized in [false, true] {
             start_nodes(&mut cluster).await;
-            if is_finalized {
-                assert_eq!(level(&cluster).await, LATEST_LEVEL);
-            }
+            let expected = match is_finalized {
+                true => LATEST_LEVEL,
+                false => written_level.max(LOWEST_SERVED_LEVEL),
+            };
+            assert_eq!(level(&cluster).await, expected);
             // A forgotten key would raise its hunt's revision.
             for key in ["in-snapshot", "in-log"] {
                 append_keyed(&cluster, key, written_level).await;

@@ -1,5 +1,5 @@
 //! Data directories across releases. This release opens a directory that an older one
-//! wrote, with all its data. Each earlier release opens a directory that this release wrote,
+//! wrote, with all its data. The previous release opens a directory that this release wrote,
 //! until the upgrade is finalized.
 //!
 //! `tests/data` has a directory for each data version, which is the same as the feature
@@ -8,20 +8,18 @@
 //! --test cluster -- --ignored write_the_fixture`.
 
 use std::fs;
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use futures::{StreamExt as _, stream};
 use huntlog_jepsen::Cluster;
-use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL};
+use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL, LOWEST_SERVED_LEVEL};
 use serde_json::{Value, json};
 
 use crate::erasure::restart_compacted;
 use crate::support::{
-    Answer, LONG_TIMERS, Load, ask, assert_contains, assert_fixture_content, bring_up,
-    check_all_nodes, content, ends_saying, fixture, huntctl_on, old_release, on_fixture,
-    prepare_release, previous_release, released_level, run, run_text, start_nodes, take_snapshot,
-    tar, until, upgrade_node,
+    Answer, Load, assert_contains, assert_fixture_content, bring_up, check_all_nodes, content,
+    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare_release, previous_release,
+    released_level, run, run_text, start_nodes, take_snapshot, tar, try_get, until, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -31,7 +29,6 @@ async fn create_hunt(cluster: &Cluster) {
     run(cluster, &line).await.done();
 }
 
-/// Appends an event that a log of feature level 1 must not contain.
 async fn announce(cluster: &Cluster) -> Answer {
     let event = r#"{"hunt":"told","announced":{"clue":"well","text":"It is not the well"}}"#;
     Answer::of(huntctl_on(cluster, "event append").arg(event)).await
@@ -136,64 +133,26 @@ async fn a_directory_of_each_data_version_opens_with_all_its_data() {
     let opens = async |version: u32| {
         let mut cluster = on_fixture(version);
         assert_eq!(data_version(&mut cluster).await, version);
-        start_nodes(&mut cluster).await;
+        assert_eq!(start(&mut cluster).await, version.max(LOWEST_SERVED_LEVEL));
         assert_fixture_content(&cluster, version).await;
         let log = cluster.node(1).log();
         assert!(log.contains(r#""index":"Replayed"#), "not rebuilt: {log}");
         run(&cluster, "cluster finalize").await.done();
         assert_fixture_content(&cluster, version).await;
+        cluster.node(1).kill().await.expect("killed");
+        assert_eq!(data_version(&mut cluster).await, LATEST_LEVEL);
     };
     let versions = stream::iter(FIRST_LEVEL..=released_level());
     versions.for_each_concurrent(3, opens).await;
 }
 
-/// An event that needs a new level is refused before that level is in force, and accepted
-/// afterwards. The directory moves to the new data version and keeps its data.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn finalize_raises_the_data_version_of_a_directory() {
-    let mut cluster = on_fixture(1);
-    assert_eq!(start(&mut cluster).await, 1);
-    create_hunt(&cluster).await;
-    let told = announce(&cluster).await.refused("FEATURE_LEVEL");
-    assert_contains!(told, "nothing was applied", "level 2", "level 1");
-    let before = content(&cluster).await;
-    cluster.node(1).stop().await.expect("stopped");
-    assert_eq!(data_version(&mut cluster).await, 1, "nothing new is in it");
-
-    start(&mut cluster).await;
-    run(&cluster, "cluster finalize").await.done();
-    run(&cluster, "cluster finalize").await.done();
-    announce(&cluster).await.done();
-    take_snapshot(&cluster, 1).await;
-    cluster.node(1).kill().await.expect("killed");
-    assert_eq!(data_version(&mut cluster).await, LATEST_LEVEL);
-    assert_eq!(start(&mut cluster).await, LATEST_LEVEL);
-    let after = content(&cluster).await;
-    assert_eq!(
-        after["events"].as_u64(),
-        before["events"].as_u64().map(|n| n + 1)
-    );
-}
-
-/// An earlier release can read a directory written by this release until the upgrade is
-/// finalized. After that, the earlier release refuses the directory and says why.
+/// The previous release can read a directory written by this release until the upgrade is
+/// finalized. After that, it refuses the directory and says why.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
-    give_directory_back(&old_release("v0.1.0"), 1).await;
-    give_directory_back(&old_release(&previous_release()), LATEST_LEVEL - 1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "scripts/test --all older-upgrades"]
-async fn older_releases_read_a_directory_until_it_is_finalized() {
-    for (name, level) in [("v0.2.0", 2), ("v0.3.0", 3), ("v0.4.0", 4)] {
-        give_directory_back(&old_release(name), level).await;
-    }
-}
-
-async fn give_directory_back(old: &Path, level: u32) {
-    let mut cluster = on_fixture(level);
+    let old = &old_release(previous_release());
+    let mut cluster = on_fixture(released_level());
     start(&mut cluster).await;
     // The directory gets every kind of file that a node writes: entries, records,
     // snapshots, the identity.
@@ -224,8 +183,8 @@ async fn give_directory_back(old: &Path, level: u32) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
 async fn finalize_raises_every_partition_of_the_release_before() {
-    let (previous, name) = (LATEST_LEVEL - 1, previous_release());
-    let mut cluster = prepare_release(&name, 3, 4);
+    let (previous, name) = (released_level(), previous_release());
+    let mut cluster = prepare_release(name, 3, 4);
     assert_eq!(start(&mut cluster).await, previous);
     for id in 1..=3 {
         cluster.node(id).stop().await.expect("stopped");
@@ -246,37 +205,49 @@ async fn finalize_raises_every_partition_of_the_release_before() {
     raised.await.expect("in every partition");
 }
 
-/// 0.10.0 runs another version of openraft. With the third voter down, a transfer needs the old
-/// leader's own vote, and an election needs a vote across the releases.
+/// Restarts the node `id` with this release, and waits until its readiness and its log name the
+/// `outdated` members.
+async fn upgrade_too_early(cluster: &mut Cluster, id: u64, outdated: &str) {
+    let node = cluster.node(id);
+    node.stop().await.expect("stopped");
+    node.set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
+    node.start().expect("started");
+    let address = node.spec().admin_address();
+    let advice = format!("do not support: {outdated}. Stop them all");
+    let says = async || {
+        let readiness = try_get(&address, "/readyz").await?;
+        readiness.contains(&advice).then_some(())
+    };
+    until(cluster, &advice, says).await;
+    assert_contains!(cluster.node(id).log(), &advice);
+}
+
+/// I51: an operator restarts one node at a time, although the release is too old for that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
-async fn leadership_moves_to_and_from_the_release_before() {
-    let old = old_release("v0.10.0");
-    let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
-    cluster.node(1).set_program(&old);
-    start(&mut cluster).await;
-    let (load, endpoints) = (Load::start(&cluster, 2).await, cluster.endpoints());
-    cluster.node(3).stop().await.expect("stopped");
-    for to in [1, 2, 1, 2] {
-        let transfer = format!("leader transfer --to {to}");
-        assert_eq!(ask(&endpoints, &transfer).await.done()["leader_id"], to);
+async fn nodes_that_are_upgraded_too_early_wait_and_can_go_back() {
+    for partitions in [1, 2] {
+        let mut cluster = prepare_release("v0.10.0", 3, partitions);
+        assert_eq!(start(&mut cluster).await, 10);
+        let load = Load::start(&cluster, 2).await;
         load.progress(&cluster, 50).await;
-    }
-    // A node that has missed entries cannot win, so it has to vote for the other one.
-    let mut down = 3;
-    for (killed, winner) in [(2, 1), (1, 3)] {
-        cluster.node(killed).kill().await.expect("killed");
-        cluster.node(down).start().expect("started");
+        upgrade_too_early(&mut cluster, 3, "node 1, node 2").await;
         load.progress(&cluster, 50).await;
-        assert_eq!(cluster.leader().await.expect("a leader"), winner);
-        down = killed;
+        upgrade_too_early(&mut cluster, 2, "node 1").await;
+
+        for id in [2, 3] {
+            cluster.node(id).stop().await.expect("stopped");
+            cluster.node(id).set_program(&old_release("v0.10.0"));
+        }
+        assert_eq!(start(&mut cluster).await, 10);
+        load.progress(&cluster, 50).await;
+
+        upgrade_too_early(&mut cluster, 3, "node 1, node 2").await;
+        upgrade_too_early(&mut cluster, 2, "node 1").await;
+        cluster.node(1).stop().await.expect("stopped");
+        load.progress(&cluster, 50).await;
+        upgrade_node(&mut cluster, 1).await;
+        assert_eq!(start(&mut cluster).await, LOWEST_SERVED_LEVEL);
+        check_all_nodes(&cluster, &load.finish().await).await;
     }
-    // The old node in turn has to vote for a new one.
-    cluster.node(2).kill().await.expect("killed");
-    cluster.node(1).start().expect("started");
-    cluster.node(3).kill().await.expect("killed");
-    cluster.node(3).start().expect("started");
-    load.progress(&cluster, 50).await;
-    bring_up(&mut cluster, 2).await;
-    check_all_nodes(&cluster, &load.finish().await).await;
 }

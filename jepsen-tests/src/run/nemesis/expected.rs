@@ -64,8 +64,6 @@ const RAFT_STOPS: &[LogPattern] = &[
     pattern("failed to send RaftMsg to RaftCore", ANYTHING),
     pattern("failed to receive from RaftCore", ANYTHING),
     pattern("failed to report metrics, error: watch channel", ANYTHING),
-    // Releases before 0.11.0 query its state for a stale read.
-    pattern("openraft::raft::Raft<_, _>::with_raft_state: ", ANYTHING),
     pattern(
         "openraft::raft::raft_inner::RaftInner<_>::recv_msg: error",
         ANYTHING,
@@ -135,16 +133,10 @@ static EMPTIED_NODE: Expected = Expected {
     statuses: &[DATA],
     errors: &[EMPTIED, RAFT_STOPS],
 };
-/// A node of this release is stopped gracefully.
-static STOPPED: Expected = Expected {
+/// A node is stopped gracefully.
+pub(crate) static STOPPED: Expected = Expected {
     statuses: &[],
     errors: &[],
-};
-/// Nodes of this release and of earlier ones are stopped gracefully. Releases before 0.3.0
-/// log more errors while they stop.
-pub(crate) static RESTARTED: Expected = Expected {
-    statuses: &[],
-    errors: &[RAFT_STOPS],
 };
 /// The node must neither exit nor log an error.
 static NOTHING: Expected = Expected {

@@ -21,7 +21,7 @@ use std::time::{Duration, SystemTime};
 use rand::RngExt as _;
 use tokio::time::{Instant, sleep, sleep_until};
 
-pub(crate) use expected::{MEMBER_LEAVES, MEMBERS_CHANGE, RESTARTED};
+pub(crate) use expected::{MEMBER_LEAVES, MEMBERS_CHANGE, STOPPED};
 pub(crate) use injector::Injector;
 
 use super::faults::{Fault, Mix, Nemesis};

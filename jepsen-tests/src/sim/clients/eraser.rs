@@ -102,7 +102,7 @@ impl Eraser {
     }
 
     /// Plays a hunt, and erases a player, the hunt, or both. Returns `None` if a fault gets in the
-    /// way, or the feature level is too low.
+    /// way.
     async fn play_round(&self, shared: &Shared, ip: IpAddr, random: &mut Random) -> Option<()> {
         let round = self.rounds.fetch_add(1, Ordering::Relaxed);
         let hunt = shared.hunt_here(&format!("erasing-{round}"));

@@ -127,9 +127,7 @@ fn is_keys_full(response: &Result<Appended, AppendError>) -> bool {
 /// that names the other window is recognised.
 async fn try_reserve(shared: &Shared, client: &Client) -> Option<Call> {
     let pause = || vec![event::hunt_paused(&shared.hunt_here("reserve"))];
-    // A short key also shows that the level with the reserve is active.
     let short = client.with_short_keys();
-    short.append_keyed("level", pause()).await.ok()?;
     let response = client.append_keyed("reserve", pause()).await;
     let mut violation = is_keys_full(&response)
         .then(|| "I43: custom events have taken the key of a pause".to_owned());
@@ -163,12 +161,10 @@ fn note(shared: &Shared, call: Call) -> bool {
         }
         Err(error) => {
             shared.judge_append(error);
-            let is_below_level = is_refused(error, ErrorReason::FeatureLevel);
             let mut coverage = shared.coverage.lock();
             coverage.keys_reused += u64::from(is_refused(error, ErrorReason::KeyReused));
             coverage.keys_full += u64::from(is_refused(error, ErrorReason::KeysFull));
-            coverage.levels_refused += u64::from(is_below_level);
-            is_below_level || is_final(error)
+            is_final(error)
         }
     }
 }

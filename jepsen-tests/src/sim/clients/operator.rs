@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use huntlog_client::proto::{ErrorReason, Event, HuntDefinition, NodeAddress, Treasure};
+use huntlog_client::proto::{Event, HuntDefinition, NodeAddress, Treasure};
 use huntlog_client::{AppendError, CallError, Client, event};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -89,7 +89,7 @@ impl Order {
             Self::Add { node } => Some(format!("node {node} is added")),
             Self::Remove { node } => Some(format!("node {node} is removed")),
             Self::Place { .. } => Some("placement is on".to_owned()),
-            // With placement the cluster promotes by itself, and a new cluster raises its own level.
+            // With placement the cluster promotes by itself, and an old cluster raises its own level.
             Self::Promote { .. } | Self::Finalize => None,
             Self::TransferLeader | Self::Snapshot { .. } | Self::Drain { .. } => None,
         }
@@ -184,7 +184,6 @@ impl Operator {
         while let Err(error) = client.add_pool(&pool.name, pool.count, true).await {
             tracing::info!(%error, "the pool is not added yet");
             shared.judge_call(&error);
-            raise_level_for(client, &error).await;
             tokio::time::sleep(AGAIN).await;
         }
     }
@@ -228,7 +227,6 @@ impl Operator {
                 tracing::info!(?order, %error, "not done");
                 // A removal outlasts its call, so only a success tells which members there will be.
                 if shared.kind.is_placed() && order.changes_members() {
-                    raise_level_for(client, &error).await;
                     tokio::time::sleep(AGAIN).await;
                     self.order(order);
                 }
@@ -326,15 +324,6 @@ impl Operator {
                 start(Fault::Member, &[*node]);
             }
         }
-    }
-}
-
-/// Finalizes if `error` asks for it. A new cluster is below its level if its first leader was deposed
-/// early.
-async fn raise_level_for(client: &Client, error: &CallError) {
-    if matches!(error, CallError::Refused(refusal) if refusal.reason == ErrorReason::FeatureLevel) {
-        // The caller's next attempt shows what came of it.
-        let _ = client.finalize_upgrade().await;
     }
 }
 

@@ -38,11 +38,6 @@ impl LevelsRise {
         self.judge()
     }
 
-    /// Returns the highest level that a node has reported.
-    pub(in crate::sim) fn highest(&self) -> u32 {
-        self.seen.keys().next_back().copied().unwrap_or(0)
-    }
-
     /// Records that the entry at `index` needs `level`.
     pub(in crate::sim) fn needed(&mut self, level: u32, index: u64) -> Result<(), String> {
         let lowest = self.needed.entry(level).or_insert(index);

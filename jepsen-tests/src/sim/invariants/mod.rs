@@ -25,6 +25,7 @@ mod remembered;
 mod replicated;
 mod retained;
 mod same_state;
+mod served_level;
 mod stamped_entry;
 mod true_stamps;
 
@@ -49,6 +50,7 @@ pub(super) use remembered::Remembered;
 pub(super) use replicated::{REPLICAS, replicated};
 pub(super) use retained::{Kept, NodeHistory, covered, longest_retained, retained, unpinned};
 pub(super) use same_state::SameState;
+pub(super) use served_level::ServedLevel;
 pub(super) use true_stamps::{NewEntry, TrueStamps};
 
 /// A node's report of its own state.

@@ -23,6 +23,8 @@ pub(in crate::sim) struct NewEntry {
     pub(in crate::sim) stamp_ms: u64,
     /// The true times at which it can have been stamped.
     pub(in crate::sim) stamped_ms: RangeInclusive<u64>,
+    /// The feature level that its first command raises the log to.
+    pub(in crate::sim) raises_to: Option<u32>,
 }
 
 /// The true time of each entry, by its partition, log index and stamp. A restore or a compaction
@@ -116,6 +118,7 @@ mod tests {
             index: seconds,
             stamp_ms: true_ms.saturating_add_signed(error_ms),
             stamped_ms: true_ms..=true_ms,
+            raises_to: None,
         };
         checker.see(&entry, Duration::ZERO)
     }

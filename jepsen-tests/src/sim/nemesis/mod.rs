@@ -30,7 +30,7 @@ use crate::names::name_of;
 use placement::Moving;
 pub(super) use placement::heal_after;
 use releases::upgrade_all;
-pub(super) use releases::{NEW, earlier_release};
+pub(super) use releases::{NEW, Upgrade, leave_old_release};
 
 /// The time between two faults.
 const PACE: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_millis(2_500);
@@ -122,7 +122,7 @@ pub(super) struct Nemesis {
 impl Nemesis {
     pub(super) fn new(world: &World, favoured: Option<Fault>) -> Self {
         let mut random = Random::new(world.seed, 3);
-        let mixed = world.setup.upgraded_from.is_some();
+        let mixed = world.setup.is_mixed();
         let happens = |fault: &Fault| match fault {
             Fault::OnePartitionQuorum | Fault::OnePartitionLeader => world.cutter().is_some(),
             _ => !fault.upgrades() && !Fault::OF_MOVES.contains(fault),

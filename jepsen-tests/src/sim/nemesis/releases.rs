@@ -1,6 +1,8 @@
-//! Injected upgrades: running mixed releases, and raising the feature level.
+//! Injected upgrades: running mixed releases, opening old directories, and raising the feature level.
 
-use huntlog_machine::{FIRST_LEVEL, LATEST_LEVEL, LevelRange};
+use std::time::Duration;
+
+use huntlog_machine::{FIRST_LEVEL, LEVEL_PARTITIONS, LOWEST_SERVED_LEVEL, LevelRange};
 use huntlog_storage::Crash;
 
 use super::{Hit, Nemesis};
@@ -11,28 +13,67 @@ use crate::sim::world::World;
 /// The feature levels that the current release reads.
 pub(in crate::sim) const NEW: LevelRange = LevelRange::SUPPORTED;
 
-/// Picks an earlier release at random and returns its feature levels. The simulation
-/// imitates it by limiting the current code to those levels. `scripts/upgrade` tests the
-/// real releases.
-pub(in crate::sim) fn earlier_release(random: &mut Random) -> LevelRange {
-    let earlier: Vec<u32> = (FIRST_LEVEL..LATEST_LEVEL).collect();
+const PREVIOUS: LevelRange = release(LOWEST_SERVED_LEVEL);
+
+/// Imitates an earlier release, by limiting the current code to its levels. `scripts/upgrade` and the
+/// fixtures test the real releases.
+const fn release(max: u32) -> LevelRange {
     LevelRange {
         min: FIRST_LEVEL,
-        max: *random.pick(&earlier),
+        max,
     }
 }
 
-impl Nemesis {
-    /// Makes healing complete the upgrade, in a world that has one.
-    pub(in crate::sim) fn insist_on_upgrade(&mut self, world: &World) {
-        self.ends_upgraded = world.setup.upgraded_from.is_some();
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sim) enum Upgrade {
+    /// From the previous release, node by node and under faults.
+    Rolling,
+    /// From a level that this release does not serve. The faults begin with the new nodes' start.
+    FromOldDirectory { level: u32 },
+}
+
+impl Upgrade {
+    pub(in crate::sim) fn draw(partitions: u32, random: &mut Random) -> Option<Self> {
+        let oldest = match partitions {
+            1 => FIRST_LEVEL,
+            _ => LEVEL_PARTITIONS,
+        };
+        let level = *random.pick(&Vec::from_iter(oldest..LOWEST_SERVED_LEVEL));
+        let old = Self::FromOldDirectory { level };
+        *random.pick(&[None, None, Some(Self::Rolling), Some(old)])
     }
 
+    /// Returns the release that forms the cluster.
+    pub(in crate::sim) fn release(self) -> LevelRange {
+        match self {
+            Self::Rolling => PREVIOUS,
+            Self::FromOldDirectory { level } => release(level),
+        }
+    }
+}
+
+/// Lets the old release work for a while, and then restarts every node with this one. An operator who
+/// goes `one_by_one` must not make the remaining nodes exit.
+pub(in crate::sim) fn leave_old_release(world: &mut World, one_by_one: bool, random: &mut Random) {
+    let ids = Vec::from_iter(world.nodes.keys().copied());
+    for (position, id) in ids.into_iter().enumerate() {
+        if position == 0 || one_by_one {
+            world.run_until(Duration::from_millis(500 + random.below(3_000)), |_| false);
+        }
+        world.crash_node(id, *random.pick(&[Crash::Process, Crash::Power]));
+        world.nodes.get_mut(&id).expect("listed").next_levels = Some(NEW);
+        world.start_node(id);
+    }
+    world.common().coverage.lock().old_directories += 1;
+}
+
+impl Nemesis {
     /// Draws the feature levels that a new node reads.
     pub(super) fn levels_of_newcomer(&mut self, world: &World) -> LevelRange {
-        let earlier = world.setup.upgraded_from;
-        let earlier = earlier.filter(|_| !self.finalizing && self.random.one_in(2));
-        earlier.unwrap_or(NEW)
+        match world.setup.is_mixed() && !self.finalizing && self.random.one_in(2) {
+            true => PREVIOUS,
+            false => NEW,
+        }
     }
 
     /// Restarts a node with the other release: an upgrade or a downgrade. No node is downgraded
@@ -41,7 +82,7 @@ impl Nemesis {
         let other = match world.nodes.get(&id)?.levels == NEW {
             false => NEW,
             true if self.finalizing => return None,
-            true => world.setup.upgraded_from?,
+            true => PREVIOUS,
         };
         self.swap(world, id, other)
     }
@@ -102,8 +143,8 @@ mod tests {
 
     #[test]
     fn worlds_are_upgraded_from_every_earlier_level() {
-        let highest = |seed| earlier_release(&mut Random::new(seed, 5)).max;
-        let drawn: BTreeSet<u32> = (1..=100).map(highest).collect();
-        assert!(drawn.into_iter().eq(FIRST_LEVEL..LATEST_LEVEL));
+        let upgrades = (1..=400).filter_map(|seed| Upgrade::draw(1, &mut Random::new(seed, 5)));
+        let drawn: BTreeSet<u32> = upgrades.map(|it| it.release().max).collect();
+        assert!(drawn.into_iter().eq(FIRST_LEVEL..NEW.max));
     }
 }

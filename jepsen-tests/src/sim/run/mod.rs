@@ -25,7 +25,7 @@ use super::faults::Fault;
 use super::interpose;
 use super::invariants::{REPLICAS, streams_bounded};
 use super::kind::WorldKind;
-use super::nemesis::{NEW, Nemesis, earlier_release};
+use super::nemesis::{NEW, Nemesis, Upgrade, leave_old_release};
 use super::net::LinkQuality;
 use super::node::Setup;
 use super::random::Random;
@@ -94,6 +94,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     let mut nodes = if five { 5 } else { 3 };
     let partitions = plan.partitions.unwrap_or(*random.pick(&[1, 1, 2, 4]));
     let mut of_groups = Random::new(plan.seed, 6);
+    let mut of_upgrade = Random::new(plan.seed, 5);
     let mut setup = Setup {
         kind,
         zones: 0,
@@ -109,9 +110,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             ..limits(&mut random)
         },
         raft: timers(&mut random),
-        // No earlier release can be a member of a cluster with several partitions.
-        upgraded_from: (partitions == 1 && random.one_in(2))
-            .then(|| earlier_release(&mut Random::new(plan.seed, 5))),
+        upgrade: Upgrade::draw(partitions, &mut of_upgrade),
         layout: Layout::new(partitions),
         balance_after_seconds: *random.pick(&[0, 1, 3, 10]),
     };
@@ -177,11 +176,11 @@ pub fn run(plan: Plan) -> (Outcome, History) {
     );
     let ids: Vec<u64> = (1..=nodes).collect();
     *world.common().members.lock() = ids.clone();
-    let earlier = world.setup.upgraded_from;
+    let (upgrade, is_mixed) = (world.setup.upgrade, world.setup.is_mixed());
     for id in &ids {
         // Node 1 is always old, so that the cluster is formed at the old release's level.
-        let old = earlier.filter(|_| *id == 1 || random.one_in(2));
-        world.add_node(*id, &ids, old.unwrap_or(NEW));
+        let old = upgrade.filter(|_| *id == 1 || !is_mixed || random.one_in(2));
+        world.add_node(*id, &ids, old.map_or(NEW, Upgrade::release));
     }
     world.add_operators(0..original);
     let ready = world.run_until(Duration::from_secs(30), |world| {
@@ -224,6 +223,14 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         let setup = &stages.world.setup;
         if !has_request_faults && !setup.has_few_sessions() && setup.retention_bytes.is_none() {
             stages.check_liveness(Frozen::Graph, &mut of_liveness);
+        }
+        if let Some(Upgrade::FromOldDirectory { .. }) = upgrade {
+            // The middlebox could lose every hello to an old node, which would then count as stopped.
+            let one_by_one = !has_request_faults;
+            leave_old_release(&mut stages.world, one_by_one, &mut of_upgrade);
+        }
+        for group in 0..stages.world.groups.len() {
+            stages.add_historian(group);
         }
         stages.add_group(&mut of_groups);
         archiver = stages.add_archiver(&mut of_backups);
@@ -556,7 +563,6 @@ impl Stages {
                 }),
             );
         }
-        self.nemesis.insist_on_upgrade(&self.world);
         self.scenario = Some(scenario);
     }
 
@@ -601,7 +607,7 @@ impl Stages {
             return None;
         }
         let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
-        let game = Arc::new(clients::Game::new(setup.upgraded_from.is_none(), random));
+        let game = Arc::new(clients::Game::new(random));
         self.world.add_client(group, game.clone());
         Some((group, game))
     }
@@ -690,14 +696,21 @@ impl Stages {
             };
             self.world.add_client(group, Arc::new(claimer));
         }
-        // Skip these clients in worlds that forget sessions: their sessions could evict another
+        // Skip this client in worlds that forget sessions: its session could evict another
         // client's.
         let has_room = !forgets && !self.world.setup.has_few_sessions();
         if has_room && self.random.one_in(6 * u64::from(partitions)) {
             let disk = Mutex::new(clients::UnlockerDisk::new(self.own()));
             self.world.add_client(group, Arc::new(Unlocker { disk }));
         }
-        if has_room && self.random.one_in(2 * u64::from(partitions)) {
+    }
+
+    /// Adds the client that asks about the past, unless its session could evict another client's.
+    fn add_historian(&mut self, group: usize) {
+        let setup = &self.world.setup;
+        let forgets = self.world.groups[group].shared.forgotten.is_some();
+        let has_room = !forgets && !setup.has_few_sessions();
+        if has_room && self.random.one_in(2 * u64::from(setup.layout.total())) {
             let historian = clients::Historian::new(self.own());
             self.world.add_client(group, Arc::new(historian));
         }
@@ -717,15 +730,7 @@ impl Stages {
         if !self.replace_hung_disk() {
             return;
         }
-        // A leader that was added later does not know the level at which the cluster was formed.
         let is_placed = self.world.setup.kind.is_placed();
-        if self.scenario.is_some()
-            && !is_placed
-            && self.world.setup.upgraded_from.is_none()
-            && self.world.common().coverage.lock().members_added > 0
-        {
-            self.world.operator().order(clients::Order::Finalize);
-        }
         self.world.phase.send_replace(Phase::Healed);
         self.scenario.iter().for_each(|scenario| scenario.heal());
         let answered = |world: &mut World| {

@@ -69,7 +69,7 @@ pub(super) fn draw(setup: &mut Setup, random: &mut Random) -> u64 {
     if setup.kind.is_placed() && setup.retention_bytes.is_none() && setup.snapshot_every >= RARE {
         setup.snapshot_every = NO_TIMED_SNAPSHOTS;
     }
-    setup.upgraded_from = None;
+    setup.upgrade = None;
     // The clients that span partitions need sessions that last.
     let usual = Limits::default();
     setup.limits.session_idle_ms = usual.session_idle_ms;

@@ -111,7 +111,7 @@ fn draw_setup(random: &mut Random) -> Setup {
         profiles: BTreeMap::new(),
         limits: Limits::default(),
         raft: timers(random),
-        upgraded_from: None,
+        upgrade: None,
         layout: Layout::new(*random.pick(&[1, 2, 2, 3])),
         balance_after_seconds: *random.pick(&[0, 3]),
         look_ahead_bytes: 1 << 20,

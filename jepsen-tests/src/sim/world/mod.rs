@@ -27,7 +27,7 @@ use super::disk::Disk;
 use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
-use super::invariants::{Deletions, Explained, TrueStamps, damage_reported};
+use super::invariants::{Deletions, Explained, ServedLevel, TrueStamps, damage_reported};
 use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
@@ -68,6 +68,7 @@ pub(super) struct World {
     /// Nodes that were told that they are no longer members.
     reported_removed: BTreeSet<u64>,
     stamps: TrueStamps,
+    pub(super) served: ServedLevel,
     pub(super) violations: Vec<String>,
 }
 
@@ -121,6 +122,7 @@ impl World {
             .into_iter()
             .zip(0..)
             .map(|(operator, partition)| Group::new(shared.of_partition(partition), operator));
+        let served = ServedLevel::new(setup.founding_level());
         Self {
             seed,
             now: Duration::ZERO,
@@ -138,6 +140,7 @@ impl World {
             judged: (0, Duration::ZERO),
             reported_removed: BTreeSet::new(),
             stamps: TrueStamps::default(),
+            served,
             violations: Vec::new(),
         }
     }
@@ -417,7 +420,7 @@ impl World {
             self.note_leaders();
         }
         self.judge_errors();
-        self.judge_stamps();
+        self.judge_new_entries();
         self.note_deletions();
         self.note_failed_syncs();
         self.darken_broken();

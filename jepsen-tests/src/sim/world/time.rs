@@ -22,8 +22,8 @@ impl World {
         interpose::skip_time(Duration::from_secs(seconds));
     }
 
-    /// Judges the stamps of the entries that leaders have appended in this tick (I49).
-    pub(super) fn judge_stamps(&mut self) {
+    /// Judges the entries that leaders have appended in this tick: their stamps (I49) and level (I51).
+    pub(super) fn judge_new_entries(&mut self) {
         // In the other worlds, three of the nodes can be the only voters.
         let tolerated = match self.setup.kind {
             WorldKind::Timed => (self.nodes.len() - 1) / 2,
@@ -33,7 +33,11 @@ impl World {
         let errors = self.nodes.iter().map(error_of);
         self.stamps.see_clocks(errors, tolerated, self.now);
         for (id, node) in &self.nodes {
-            for entry in node.disk.take_new_entries() {
+            let entries = node.disk.take_new_entries();
+            if let Err(text) = self.served.see(&entries, node.levels.max) {
+                self.violations.push(format!("{text}, on node {id}"));
+            }
+            for entry in entries {
                 match self.stamps.see(&entry, node.started) {
                     Ok(applied) => {
                         self.common().coverage.lock().stamps_judged += u64::from(applied)

@@ -129,7 +129,7 @@ async fn assert_unchanged(cluster: &mut Cluster, version: u32) {
 async fn a_compaction_below_its_level_is_refused() {
     let mut cluster = on_fixture(LEVEL_ERASURE - 1);
     let refused = compact(&cluster, 1, &[]).await;
-    assert_contains!(refused.error, "`huntctl cluster finalize`");
+    assert_contains!(refused.error, "start the cluster with this release");
     refused.failed(4, "needs feature level 11");
     assert_unchanged(&mut cluster, LEVEL_ERASURE - 1).await;
 }

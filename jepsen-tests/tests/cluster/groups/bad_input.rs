@@ -8,7 +8,7 @@ use huntlog_client::proto::{
 use tonic::{Code, Status, Streaming};
 
 use super::Stage;
-use crate::support::{NOT_APPLIED, ask, assert_refusal, channel_to, on_fixture, start_nodes};
+use crate::support::{NOT_APPLIED, assert_refusal, channel_to};
 
 async fn attach(
     stage: &Stage,
@@ -149,25 +149,4 @@ async fn every_fault_of_a_policy_is_named() {
     ] {
         stage.ask(words).await.refused(reason);
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_wait_for_their_feature_level() {
-    let mut cluster = on_fixture(4);
-    start_nodes(&mut cluster).await;
-    let endpoints = cluster.endpoints();
-    for words in [
-        "create g",
-        "get g",
-        "list",
-        "pause g",
-        "delete g",
-        "work g --exec true",
-    ] {
-        ask(&endpoints, &format!("group {words}"))
-            .await
-            .refused("FEATURE_LEVEL");
-    }
-    ask(&endpoints, "cluster finalize").await.done();
-    ask(&endpoints, "group create g").await.done();
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::Cluster;
+use huntlog_machine::LOWEST_SERVED_LEVEL;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -12,8 +13,8 @@ use crate::partitions::start_three;
 use crate::placement::{POOLS, Settings, ZONE, add_node, start_placed};
 use crate::support::{
     LONG_TIMERS, Load, ask, ask_text, assert_contains, edit_file, events_at, from_end, get,
-    make_node_3_differ, old_release, on_fixture, relay, run, start_waiting_with, started_by, until,
-    with_node,
+    make_node_3_differ, old_release, on_fixture, previous_release, relay, run, start_waiting_with,
+    started_by, until, with_node,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,9 +107,12 @@ async fn a_node_of_another_cluster_is_detected() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn an_unfinished_upgrade_is_detected() {
-    let monitored = MonitoredCluster::admit(on_fixture(1)).await;
+    let monitored = MonitoredCluster::admit(on_fixture(LOWEST_SERVED_LEVEL)).await;
     monitored
-        .finds(UpgradeNotFinalized, "level 1 is active")
+        .finds(
+            UpgradeNotFinalized,
+            &format!("level {LOWEST_SERVED_LEVEL} is active"),
+        )
         .await;
 }
 
@@ -116,12 +120,12 @@ async fn an_unfinished_upgrade_is_detected() {
 #[ignore = "scripts/test --all upgrade"]
 async fn version_skew_is_detected() {
     let mut cluster = Cluster::prepare(3, "").expect("files");
-    cluster.node(3).set_program(&old_release("v0.1.0"));
+    cluster
+        .node(3)
+        .set_program(&old_release(previous_release()));
     let monitored = MonitoredCluster::admit(cluster).await;
-    monitored.finds(VersionSkew, "0.1.0 on node 3").await;
-    monitored
-        .finds(PartialAnswer, "0.1.0, has no diagnostics")
-        .await;
+    let skew = format!("{} on node 3", previous_release().trim_start_matches('v'));
+    monitored.finds(VersionSkew, &skew).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,8 +9,8 @@ use super::failures::{ROUND_EVENTS, assert_rounds_arrived};
 use super::sink::Sink;
 use super::{PORT, Stage};
 use crate::support::{
-    ask, last_release, no_node_logged_an_error, old_release, prepare_release, previous_release,
-    start_nodes, upgrade_node,
+    ask, no_node_logged_an_error, old_release, prepare_release, previous_release, start_nodes,
+    upgrade_node,
 };
 
 /// Returns the texts of the announcements in both partitions.
@@ -30,12 +30,7 @@ async fn announcements(stage: &Stage) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
 async fn webhooks_and_a_groups_effects_go_on_through_an_upgrade_with_kills() {
-    for release in BTreeSet::from([previous_release().as_str(), last_release()]) {
-        upgrade_with_kills(release).await;
-    }
-}
-
-async fn upgrade_with_kills(release: &str) {
+    let release = previous_release();
     let mut stage = Stage::start_on(prepare_release(release, 3, 2), false).await;
     let old = old_release(release);
     let new = std::mem::replace(&mut stage.program, old.with_file_name("huntlog-notifier"));

@@ -11,7 +11,7 @@ use crate::support::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
 async fn a_placed_cluster_keeps_its_replicas_through_an_upgrade_and_then_heals() {
-    let mut cluster = prepare_release(&previous_release(), 4, 4);
+    let mut cluster = prepare_release(previous_release(), 4, 4);
     start_nodes(&mut cluster).await;
     let load = Load::start(&cluster, 2).await;
     load.progress(&cluster, 50).await;

@@ -5,7 +5,6 @@ mod amendments;
 mod audit;
 pub(crate) mod callers;
 mod connections;
-mod exemption;
 mod handshakes;
 mod hostile;
 mod matrix;

@@ -30,8 +30,9 @@ pub(crate) fn old_release(name: &str) -> PathBuf {
     let mut releases = RELEASES.lines();
     let release = releases.find_map(|line| line.strip_prefix(name)?.trim().split_once(' '));
     let (commit, _level) = release.expect("a known release");
-    in_target(&format!("upgrade/{commit}/target/release/huntlog-node"))
-        .unwrap_or_else(|| panic!("this test needs {name}, which `scripts/upgrade {name}` builds"))
+    in_target(&format!("upgrade/{commit}/target/release/huntlog-node")).unwrap_or_else(|| {
+        panic!("this test needs {name}, which `scripts/test.d/build-release {name}` builds")
+    })
 }
 
 /// The feature level of the last release. Every level up to it has fixtures.
@@ -40,19 +41,13 @@ pub(crate) fn released_level() -> u32 {
     level.and_then(|it| it.parse().ok()).expect("a level")
 }
 
-/// The name of the last release before this version, whatever its feature level.
-pub(crate) fn last_release() -> &'static str {
+/// The name of the last release before this version.
+pub(crate) fn previous_release() -> &'static str {
     let names = RELEASES.lines().filter_map(|line| line.split(' ').next());
     names
         .rev()
         .find(|name| *name != concat!("v", env!("CARGO_PKG_VERSION")))
         .expect("an earlier release")
-}
-
-/// The name of the first release with the feature level before the latest.
-pub(crate) fn previous_release() -> String {
-    let version = huntlog_machine::release_of(huntlog_machine::LATEST_LEVEL - 1);
-    format!("v{}", version.expect("a release"))
 }
 
 /// The path of libfaketime, which shifts a process's clock.

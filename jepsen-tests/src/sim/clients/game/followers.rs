@@ -18,7 +18,6 @@ use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
-use tonic_types::StatusExt as _;
 
 use super::Shared;
 use super::filters::Selection;
@@ -30,11 +29,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// Messages, each with its events and the offset to resume from.
 type Pages = BoxStream<'static, Result<(Vec<CommittedEvent>, u64), Status>>;
-
-fn lacks_level(status: &Status) -> bool {
-    let info = status.get_details_error_info();
-    info.is_some_and(|info| info.reason == "FEATURE_LEVEL")
-}
 
 pub(super) struct Follower {
     selection: Selection,
@@ -81,8 +75,6 @@ impl Follower {
             };
             match status.code() {
                 Code::OutOfRange if shared.gives_up => break,
-                // Some filters need a level that a cluster of an earlier release may never get.
-                _ if lacks_level(&status) => break,
                 Code::OutOfRange
                 | Code::InvalidArgument
                 | Code::PermissionDenied

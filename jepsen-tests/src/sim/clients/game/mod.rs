@@ -35,8 +35,6 @@ const FOLLOWERS: usize = 6;
 const PLAYERS: [&str; 8] = ["ada", "bo", "cy", "di", "ed", "flo", "gus", "hal"];
 
 pub(in crate::sim) struct Game {
-    /// Whether every node can amend. An earlier release cannot.
-    amends: bool,
     disk: Mutex<Disk>,
 }
 
@@ -49,14 +47,14 @@ struct Disk {
 }
 
 impl Game {
-    pub(in crate::sim) fn new(amends: bool, random: Random) -> Self {
+    pub(in crate::sim) fn new(random: Random) -> Self {
         let disk = Mutex::new(Disk {
             random,
             rounds: 0,
             is_busy: false,
             last_played: None,
         });
-        Self { amends, disk }
+        Self { disk }
     }
 
     fn fork_random(&self) -> Random {
@@ -71,8 +69,8 @@ impl Game {
         let (ending, end) = watch::channel(None);
         let playing = async {
             // The readers are judged even if a fault ends the play.
-            match twins.play(&client, self.amends, self.fork_random()).await {
-                Ok(()) => shared.coverage.lock().twins_compared += u64::from(self.amends),
+            match twins.play(&client, self.fork_random()).await {
+                Ok(()) => shared.coverage.lock().twins_compared += 1,
                 Err(stop) => abandon(shared, &stop),
             }
             let log = read_log(&client, twins.start_offset).await?;

@@ -9,7 +9,6 @@ use futures::future::{Either, select};
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::what_if_request::Change;
 use huntlog_client::{CallError, Client, Producer, event, proto};
-use huntlog_machine::LEVEL_RULINGS;
 use tokio::time::sleep;
 
 use super::{PLAYERS, Shared, lists};
@@ -30,9 +29,6 @@ pub(super) struct Twins {
     /// The offset of the first event of either.
     pub(super) start_offset: u64,
     amended: proto::HuntDefinition,
-    /// Whether the hunt may have begun below level 6, as in a new cluster that has lost a node before
-    /// it could raise its level. The manual asks organisers to pause such a hunt for an amendment.
-    needs_pause: bool,
     producer: Producer,
 }
 
@@ -119,7 +115,6 @@ impl Twins {
             events.extend(PLAYERS.map(|player| event::player_registered(id, player, "")));
         }
         let producer = client.session("game").await?;
-        let needs_pause = shared.seen.lock().levels.highest() < LEVEL_RULINGS;
         let appended = producer.append_batch(events).await?.await?;
         let outcomes = appended.outcomes.ok_or(Stop::OutcomesDropped)?;
         let Some(Outcome::Accepted(first)) = &outcomes[0].outcome else {
@@ -132,41 +127,28 @@ impl Twins {
             twin,
             start_offset: first.offset,
             amended,
-            needs_pause,
             producer,
         })
     }
 
-    /// Plays both hunts. If it `amends`, it compares them at the end.
-    pub(super) async fn play(
-        &self,
-        client: &Client,
-        amends: bool,
-        mut random: Random,
-    ) -> Result<(), Stop> {
+    /// Plays both hunts, amends one during play, and compares them at the end.
+    pub(super) async fn play(&self, client: &Client, mut random: Random) -> Result<(), Stop> {
         self.play_batches(8 + random.below(8), 100, draw_play, &mut random)
             .await?;
-        if !amends {
-            return Ok(());
-        }
-        if self.needs_pause {
-            self.amend(client).await?;
-        } else {
-            let amending = pin!(self.amend(client));
-            let playing = self
-                .play_batches(
-                    BATCHES_DURING_AMENDMENT_MAX,
-                    2,
-                    draw_play_and_claims,
-                    &mut random,
-                )
-                .boxed();
-            match select(amending, playing).await {
-                Either::Left((amended, _)) => amended?,
-                Either::Right((played, amending)) => {
-                    played?;
-                    amending.await?;
-                }
+        let amending = pin!(self.amend(client));
+        let playing = self
+            .play_batches(
+                BATCHES_DURING_AMENDMENT_MAX,
+                2,
+                draw_play_and_claims,
+                &mut random,
+            )
+            .boxed();
+        match select(amending, playing).await {
+            Either::Left((amended, _)) => amended?,
+            Either::Right((played, amending)) => {
+                played?;
+                amending.await?;
             }
         }
         // The session orders this batch after one that is still in flight.

@@ -129,7 +129,7 @@ groups:
           severity: critical
         annotations:
           summary: "A partition's table of idempotency keys is full"
-          description: "New keys for custom events get `KEYS_FULL`. From feature level 12 on, guesses and organisers' events go on from a reserve. Send frequent events with `Idempotency-Window: short`, several in a request, or in a session. Only time frees keys: a restart or a deleted hunt does not."
+          description: "New keys for custom events get `KEYS_FULL`. Guesses and organisers' events go on from a reserve. Send frequent events with `Idempotency-Window: short`, several in a request, or in a session. Only time frees keys: a restart or a deleted hunt does not."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#keys_full
       - alert: HuntlogKeysFilling
@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: "A reader, subscriber or worker does not cover the pools"
-          description: "It misses the events of all hunts in pools. Upgrade the client that the message names. A program with generated stubs must cover the pools' partitions, and send the header `huntlog-knows-pools`."
+          description: "It misses the events of all hunts in pools. Correct the client that the message names. A program with generated stubs must cover the pools' partitions, and send the header `huntlog-knows-pools`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#old_consumers
       - alert: HuntlogNoQuorum
@@ -319,7 +319,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node responds, but some of its metrics are missing"
-          description: "Most conditions cannot be seen on that node. If it refuses the doctor, give a certificate or a token with the role `operator`. If its release has no diagnostics, upgrade it. Otherwise it is overloaded or stalled."
+          description: "Most conditions cannot be seen on that node. If it refuses the doctor, give a certificate or a token with the role `operator`. Otherwise it is overloaded or stalled."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#partial_answer
       - alert: HuntlogOtherCluster
@@ -789,7 +789,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node uses most of the memory that its machine or cgroup has"
-          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players, sessions and idempotency keys. Below feature level 12, each retained log entry also takes 65 bytes."
+          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players, sessions and idempotency keys."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#memory_near_limit
       - alert: HuntlogDescriptorsNearLimit

@@ -20,6 +20,8 @@ pub(crate) fn definition() -> HuntDefinition {
             answers: vec!["a".to_owned()],
             ..Clue::default()
         }],
+        // The simulation also creates it at the first feature level, which has no other rule.
+        answer_rule: 1,
         ..HuntDefinition::default()
     }
 }

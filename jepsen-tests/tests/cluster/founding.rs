@@ -50,7 +50,7 @@ async fn insist<T>(
 async fn play(cluster: &Cluster) {
     let opening = OpenSessionRequest {
         session: "early".to_owned(),
-        nonce: "early".into(),
+        nonce: "any nonce".into(),
         ..OpenSessionRequest::default()
     };
     let open = async |mut client: Events| client.open_session(opening.clone()).await;

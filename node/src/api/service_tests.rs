@@ -490,10 +490,13 @@ async fn a_hunt_filter_distinguishes_unicode_forms() {
     let epoch = cluster.open("s", 1).await.epoch;
     let hunts = ["Fa\u{308}hre", "F\u{e4}hre"];
     let events = hunts.map(created).to_vec();
-    cluster
-        .append(batch(epoch, 1, events))
-        .await
-        .expect("applied");
+    // Only an old log can have both, since a leader now normalises new ids.
+    let unchecked = crate::wire::batch_command(batch(epoch, 1, events)).expect("valid");
+    let result = cluster
+        .partition
+        .submit(unchecked.command)
+        .expect("it leads");
+    result.await.expect("it runs").expect("applied");
     for (hunt, offset) in hunts.into_iter().zip(0_u64..) {
         let filtered = v1::ReadRequest {
             filter: Some(v1::Filter {

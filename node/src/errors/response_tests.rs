@@ -46,7 +46,7 @@ fn member_errors() -> Vec<MemberError> {
     let set = |ids: &[u64]| BTreeSet::from_iter(ids.iter().copied().map(NodeId));
     let loss = keeps_quorum(&set(&[1, 2, 3]), &set(&[1, 3]), &set(&[1, 2]));
     let (have, need, id, reads) = (1, 2, TWO, |max| LevelRange { min: 1, max });
-    let unable = vec![(id, String::new(), reads(1)), (NodeId(3), "0.2.0".into(), reads(2))];
+    let unable = vec![(id, "0.1.0".into(), reads(1)), (NodeId(3), "0.2.0".into(), reads(2))];
     vec![
         QuorumLoss { change: "removing node 2".into(), loss: loss.expect_err("2 is needed") },
         CatchingUp { id, matched: 10, last: 5_000 },

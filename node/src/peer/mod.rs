@@ -396,8 +396,6 @@ impl PeerServer {
         };
         let (report, layout) = (self.state.report().await, self.state.partitions().layout());
         Ok(Response::new(peer::HelloResponse {
-            feature_level_min: own.levels.min,
-            feature_level_max: own.levels.max,
             release: env!("CARGO_PKG_VERSION").to_owned(),
             asker_removed: same_cluster
                 && self.state.partitions().have_removed(NodeId(asker.node_id)),

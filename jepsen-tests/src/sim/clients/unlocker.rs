@@ -66,7 +66,7 @@ impl Disk {
             .chain((0..KEYS).map(|number| clue(key(number), Vec::new())));
         let definition = HuntDefinition {
             clues: clues.collect(),
-            ..HuntDefinition::default()
+            ..crate::values::definition()
         };
         let solved = |player: u64, clue: &str| {
             event::clue_attempted(hunt, &player.to_string(), clue, "water")

@@ -38,7 +38,9 @@ impl Upgrade {
             1 => FIRST_LEVEL,
             _ => LEVEL_PARTITIONS,
         };
-        let level = *random.pick(&Vec::from_iter(oldest..LOWEST_SERVED_LEVEL));
+        // An imitation of level 2 would also serve the level before, and so never raise its log.
+        let levels = (oldest..LOWEST_SERVED_LEVEL).filter(|level| *level != 2);
+        let level = *random.pick(&Vec::from_iter(levels));
         let old = Self::FromOldDirectory { level };
         *random.pick(&[None, None, Some(Self::Rolling), Some(old)])
     }
@@ -142,9 +144,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn worlds_are_upgraded_from_every_earlier_level() {
+    fn worlds_are_upgraded_from_the_earlier_levels() {
         let upgrades = (1..=400).filter_map(|seed| Upgrade::draw(1, &mut Random::new(seed, 5)));
         let drawn: BTreeSet<u32> = upgrades.map(|it| it.release().max).collect();
-        assert!(drawn.into_iter().eq(FIRST_LEVEL..NEW.max));
+        assert!(
+            drawn
+                .into_iter()
+                .eq([FIRST_LEVEL].into_iter().chain(3..NEW.max))
+        );
     }
 }

@@ -68,9 +68,11 @@ impl ClusterState {
             }),
         };
         let stalls = partitions.values().filter(|_| is_placed);
-        let health = own.health.state();
+        let (health, identity) = (own.health.state(), self.identity().local());
         peer::HelloResponse {
-            node_id: self.identity().local().node_id.0,
+            node_id: identity.node_id.0,
+            feature_level_min: identity.levels.min,
+            feature_level_max: identity.levels.max,
             levels: levels.collect(),
             histories,
             replicas: replicas

@@ -131,6 +131,7 @@ fn only_a_fresh_node_of_this_cluster_is_accepted() {
         protocol_version: PROTOCOL_VERSION,
         cluster_name: "harbour".to_owned(),
         node_id: 4,
+        partition_count: own.partitions,
         node_uuid: node(NodeId(4)).uuid,
         ..peer::HelloResponse::default()
     };

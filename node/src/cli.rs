@@ -11,10 +11,10 @@ use std::{
     process::{ExitCode, Termination},
 };
 
-pub use compact::{CompactArgs, CompactFailure};
+pub use compact::CompactArgs;
 pub use config::{ConfigCommand, ConfigFailure};
 pub use inspect::{InspectArgs, InspectFailure};
-pub use restore::{RestoreArgs, RestoreFailure};
+pub use restore::RestoreArgs;
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subcommand};

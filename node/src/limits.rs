@@ -39,33 +39,33 @@ pub use huntlog_validation::limits::{
     TEXT_BYTES_MAX, TYPED_ANSWER_BYTES_MAX,
 };
 
-pub const ANNOUNCEMENT_BYTES_MAX: usize = 4_096;
-pub const BATCH_EVENTS_MAX: usize = 4096;
+pub(crate) const ANNOUNCEMENT_BYTES_MAX: usize = 4_096;
+pub(crate) const BATCH_EVENTS_MAX: usize = 4096;
 /// Maximum number of expected revisions in one batch: one for each hunt that its events can
 /// concern.
-pub const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
+pub(crate) const BATCH_EXPECTED_REVISIONS_MAX: usize = BATCH_EVENTS_MAX;
 /// Minimum size of the nonce that opens a session. Shorter nonces could repeat by chance.
-pub const SESSION_NONCE_BYTES_MIN: usize = 8;
-pub const SESSION_NONCE_BYTES_MAX: usize = 64;
-pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
-pub const SESSION_IN_FLIGHT_BATCHES_MAX: usize = 32;
+pub(crate) const SESSION_NONCE_BYTES_MIN: usize = 8;
+pub(crate) const SESSION_NONCE_BYTES_MAX: usize = 64;
+pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+pub(crate) const SESSION_IN_FLIGHT_BATCHES_MAX: usize = 32;
 /// Maximum number of hunts, players and types in one filter, together.
-pub const FILTER_VALUES_MAX: usize = 1024;
+pub(crate) const FILTER_VALUES_MAX: usize = 1024;
 /// Number of items on a page when the request names no size.
-pub const PAGE_ITEMS_DEFAULT: usize = 100;
+pub(crate) const PAGE_ITEMS_DEFAULT: usize = 100;
 /// Maximum number of items on a page. A request for more is refused.
-pub const PAGE_ITEMS_MAX: usize = 1000;
-pub const SCOREBOARD_ROWS_MAX: usize = 10_000;
+pub(crate) const PAGE_ITEMS_MAX: usize = 1000;
+pub(crate) const SCOREBOARD_ROWS_MAX: usize = 10_000;
 /// Maximum size of all display names on a page of a scoreboard.
-pub const SCOREBOARD_NAMES_BYTES_MAX: usize = 768 * KIB;
+pub(crate) const SCOREBOARD_NAMES_BYTES_MAX: usize = 768 * KIB;
 
 /// Maximum size of a message on the client port. tonic's default of 4 MiB would be too
 /// small for a full batch with the rest of its request.
-pub const CLIENT_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + REQUEST_OVERHEAD_BYTES_MAX;
+pub(crate) const CLIENT_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + REQUEST_OVERHEAD_BYTES_MAX;
 /// Maximum size of a request to a service that takes no events: queries, and requests of
 /// operators.
-pub const QUESTION_BYTES_MAX: usize = 64 * KIB;
-pub const CLIENT_HEADERS_BYTES_MAX: u32 = 16 * 1024;
+pub(crate) const QUESTION_BYTES_MAX: usize = 64 * KIB;
+pub(crate) const CLIENT_HEADERS_BYTES_MAX: u32 = 16 * 1024;
 
 // All expected revisions fit. Each has the hunt's id, a varint of ten bytes, and three
 // tag-length pairs of at most four bytes.
@@ -87,13 +87,13 @@ const _: () = assert!(
 // --- Responses to clients ---------------------------------------------------
 
 /// Maximum size of a message to a client: the default limit of gRPC clients.
-pub const RESPONSE_BYTES_MAX: usize = 4 * MIB;
+pub(crate) const RESPONSE_BYTES_MAX: usize = 4 * MIB;
 /// Maximum size of all items on a page together. A page ends before the item that would
 /// exceed it.
-pub const PAGE_BYTES_MAX: usize = MIB;
+pub(crate) const PAGE_BYTES_MAX: usize = MIB;
 /// Maximum number of winners that the response for a hunt names, for all its treasures
 /// together.
-pub const HUNT_WINNERS_MAX: usize = 4096;
+pub(crate) const HUNT_WINNERS_MAX: usize = 4096;
 
 /// Size of an encoded field with an id, including its tag and length.
 const ID_FIELD_BYTES: usize = ID_BYTES_MAX + 3;
@@ -102,26 +102,26 @@ const NUMBER_FIELD_BYTES: usize = 11;
 /// Size of an encoded field with a time: seconds, nanoseconds, tag and length.
 const TIME_FIELD_BYTES: usize = 2 * NUMBER_FIELD_BYTES + 2;
 /// Maximum size of a response without its lists: ids, numbers, and the time it refers to.
-pub const RESPONSE_HEAD_BYTES_MAX: usize = KIB;
-pub const CLUE_STATS_BYTES_MAX: usize = 3 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
+pub(crate) const RESPONSE_HEAD_BYTES_MAX: usize = KIB;
+pub(crate) const CLUE_STATS_BYTES_MAX: usize = 3 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
 /// Maximum size of a treasure's statistics, without its winners.
-pub const TREASURE_STATS_BYTES_MAX: usize = 4 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
+pub(crate) const TREASURE_STATS_BYTES_MAX: usize = 4 + ID_FIELD_BYTES + 2 * NUMBER_FIELD_BYTES;
 /// Maximum size of a row of a scoreboard, without the text of its name.
-pub const SCOREBOARD_ROW_BYTES_MAX: usize =
+pub(crate) const SCOREBOARD_ROW_BYTES_MAX: usize =
     8 + ID_FIELD_BYTES + 6 * NUMBER_FIELD_BYTES + 2 * TIME_FIELD_BYTES;
 /// Maximum size of a hunt with its definition, statistics and winners.
-pub const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
+pub(crate) const HUNT_BYTES_MAX: usize = DEFINITION_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX
     + huntlog_machine::limits::TREASURES_MAX * TREASURE_STATS_BYTES_MAX
     + HUNT_WINNERS_MAX * ID_FIELD_BYTES;
 /// Maximum size of a page of a scoreboard. A page always has all the requested rows,
 /// because clients count them to find the next page.
-pub const SCOREBOARD_BYTES_MAX: usize = SCOREBOARD_ROWS_MAX * SCOREBOARD_ROW_BYTES_MAX
+pub(crate) const SCOREBOARD_BYTES_MAX: usize = SCOREBOARD_ROWS_MAX * SCOREBOARD_ROW_BYTES_MAX
     + SCOREBOARD_NAMES_BYTES_MAX
     + huntlog_machine::limits::CLUES_MAX * CLUE_STATS_BYTES_MAX;
 /// Maximum size of a player's state in a response. In the worst case it lists every clue with
 /// a lockout and its progress, every hint, and every treasure.
-pub const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
+pub(crate) const PLAYER_BYTES_MAX: usize = TEXT_BYTES_MAX
     + 2 * huntlog_machine::limits::CLUES_MAX * (ID_FIELD_BYTES + 20)
     + DEFINITION_BYTES_MAX
     + SCOREBOARD_ROW_BYTES_MAX
@@ -139,14 +139,14 @@ const _: () = assert!(EVENT_BYTES_MAX <= DEFINITION_BYTES_MAX);
 
 /// Responses below this size do not count towards the limits on unread responses, because they
 /// take no more memory than the open requests themselves.
-pub const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
+pub(crate) const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
 /// Maximum size of the unsent responses of one connection: those that the client has not
 /// received yet. A response that would exceed it is refused.
-pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
+pub(crate) const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
 /// Maximum size of all responses that a node's clients have not read yet. Pages of events
 /// count towards it, but only their own budgets limit them. This total includes those
 /// budgets.
-pub const UNSENT_BYTES_MAX: usize =
+pub(crate) const UNSENT_BYTES_MAX: usize =
     128 * MIB + READ_BUFFERS_BYTES_MAX + SUBSCRIBER_BUFFERS_BYTES_MAX;
 
 const _: () = assert!(RESPONSE_BYTES_MAX <= UNSENT_BYTES_PER_CONNECTION_MAX);
@@ -156,7 +156,7 @@ const _: () = assert!(4 * UNSENT_BYTES_PER_CONNECTION_MAX <= UNSENT_BYTES_MAX);
 
 /// File descriptors that a node needs for itself: segments that readers keep open, the log,
 /// the index, snapshots, ports and threads, and connections to its peers.
-pub const DESCRIPTORS_RESERVED: usize = huntlog_storage::limits::OPEN_SEGMENTS_MAX
+pub(crate) const DESCRIPTORS_RESERVED: usize = huntlog_storage::limits::OPEN_SEGMENTS_MAX
     + DESCRIPTORS_OF_FILES
     + PEER_CONNECTIONS_PER_MEMBER * (MEMBERS_MAX - 1);
 /// File descriptors reserved for everything except segments and peer connections. An idle node
@@ -175,7 +175,7 @@ pub const CLIENT_CONNECTIONS_MAX: usize = 24_576;
 /// The connections that subscribers leave to writers and operators, unless that is over half of all.
 const CONNECTIONS_WITHOUT_SUBSCRIPTIONS: usize = 4096;
 /// Returns the maximum number of `connections` that may carry subscriptions.
-pub const fn subscribing_connections_max(connections: usize) -> usize {
+pub(crate) const fn subscribing_connections_max(connections: usize) -> usize {
     if connections < 2 * CONNECTIONS_WITHOUT_SUBSCRIPTIONS {
         connections.div_ceil(2)
     } else {
@@ -186,58 +186,58 @@ pub const fn subscribing_connections_max(connections: usize) -> usize {
 const _: () = assert!(SUBSCRIBERS_MAX < subscribing_connections_max(CLIENT_CONNECTIONS_MAX));
 /// Time after which a connection without open requests counts as idle. So a new connection
 /// has this time to send its first request.
-pub const CONNECTION_IDLE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const CONNECTION_IDLE_MIN: Duration = Duration::from_millis(100);
 /// Time after which a connection with open requests counts as idle, if nothing was sent on
 /// it. If an unused `AppendStream` is closed this way, its client opens another one.
-pub const CONNECTION_SILENT_MIN: Duration = Duration::from_secs(30);
+pub(crate) const CONNECTION_SILENT_MIN: Duration = Duration::from_secs(30);
 /// Deadline for the start of a new connection: the HTTP/2 preface on the gRPC ports, a
 /// whole request on the admin port.
-pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of open requests on one connection. A client that has all of a node's
 /// subscriptions can still append.
-pub const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 16_384;
+pub(crate) const CLIENT_STREAMS_PER_CONNECTION_MAX: u32 = 16_384;
 const _: () = assert!(SUBSCRIBERS_MAX < CLIENT_STREAMS_PER_CONNECTION_MAX as usize);
 /// Maximum number of requests on one connection that the client has cancelled before this node
 /// has handled them. Beyond it the connection is closed, as a protection against floods. The
 /// limit is high because a node that resumes after a stall receives the cancellations of all
 /// expired requests at once. tokio lets the connection's task read a mebibyte of such requests
 /// before any handler runs.
-pub const RESETS_PENDING_MAX: usize = 16_384;
+pub(crate) const RESETS_PENDING_MAX: usize = 16_384;
 /// Maximum number of streams that the transport itself resets in the lifetime of one
 /// connection. Normally the transport ignores the remaining frames of a refused request. If
 /// thousands of requests are refused within seconds, it resets their streams instead, which
 /// counts towards this limit. A higher limit costs memory, because resets queue up for a client
 /// that reads nothing.
-pub const RESETS_OF_ERRORS_MAX: usize = 16_384;
+pub(crate) const RESETS_OF_ERRORS_MAX: usize = 16_384;
 /// Minimum number of bytes that a cancelled request takes on a connection: its headers, a
 /// message, and the reset.
 const GIVEN_UP_REQUEST_BYTES_MIN: usize = 64;
 /// The largest HTTP/2 frame that either port accepts. A sender makes one system call for each frame.
-pub const FRAME_BYTES_MAX: u32 = 128 * 1024;
+pub(crate) const FRAME_BYTES_MAX: u32 = 128 * 1024;
 const _: () = assert!(FRAME_BYTES_MAX as usize <= huntlog_proto::keepalive::ARRIVAL_BYTES_MAX);
-pub const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
+pub(crate) const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// Flow-control window of one client connection: the bytes that a client can send before it has
 /// to wait for this node to read them. h2 also limits the number of unread frames, and closes a
 /// connection beyond [`SMALL_FRAMES_UNREAD_MIN`] of them if they are very small.
-pub const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
+pub(crate) const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The number of unread DATA frames that a client connection can always have. h2 charges each up to
 /// 256 bytes against half of the connection's window, and neither hyper nor tonic can change that.
-pub const SMALL_FRAMES_UNREAD_MIN: usize = CLIENT_CONNECTION_WINDOW_BYTES as usize / 2 / 256;
+pub(crate) const SMALL_FRAMES_UNREAD_MIN: usize = CLIENT_CONNECTION_WINDOW_BYTES as usize / 2 / 256;
 /// Silence after which a client is sent a keepalive ping.
-pub const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
+pub(crate) const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(20);
 /// Time without a byte from a client after which its connection is closed.
-pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The deadline of a unary request that does not set one.
-pub const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
+pub(crate) const REQUEST_DEADLINE_DEFAULT: Duration = Duration::from_secs(10);
 /// Maximum deadline of a request. A later one is shortened to it.
-pub const REQUEST_DEADLINE_MAX: Duration = Duration::from_secs(300);
+pub(crate) const REQUEST_DEADLINE_MAX: Duration = Duration::from_secs(300);
 /// Extra time that a forwarding node waits for the response to a batch of an `AppendStream`. This
 /// lets the leader time out first, and the leader's error is more informative.
-pub const FORWARD_RESPONSE_GRACE: Duration = Duration::from_secs(1);
+pub(crate) const FORWARD_RESPONSE_GRACE: Duration = Duration::from_secs(1);
 /// Time allowed for a deposed leader to respond to forwarded requests. A hung leader keeps its
 /// connections open, so without this limit callers would wait for it instead of asking the new
 /// leader.
-pub const DEPOSED_RESPONSE_GRACE: Duration = Duration::from_millis(200);
+pub(crate) const DEPOSED_RESPONSE_GRACE: Duration = Duration::from_millis(200);
 
 const _: () = assert!(MIB / GIVEN_UP_REQUEST_BYTES_MIN <= RESETS_PENDING_MAX);
 const _: () = assert!(CONNECTION_IDLE_MIN.as_millis() < HANDSHAKE_TIMEOUT.as_millis());
@@ -252,34 +252,34 @@ const _: () = assert!(REQUEST_DEADLINE_DEFAULT.as_millis() <= REQUEST_DEADLINE_M
 /// Interval at which the certificates and the access file are read again.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Time for which a changed access file has to stay the same before it is put in force.
-pub const RELOAD_CONFIRMATION: Duration = Duration::from_millis(200);
+pub(crate) const RELOAD_CONFIRMATION: Duration = Duration::from_millis(200);
 /// Interval at which open connections are checked against the files in force.
-pub const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of identities that a warning about different access files names.
-pub const DIFFERING_NAMES_MAX: usize = 16;
+pub(crate) const DIFFERING_NAMES_MAX: usize = 16;
 /// Time for which an unused quota accumulates. A burst can exceed the accumulated amount by one
 /// batch.
-pub const QUOTA_BURST: Duration = Duration::from_secs(2);
+pub(crate) const QUOTA_BURST: Duration = Duration::from_secs(2);
 /// Shortest time for which an identity is refused once it has exceeded its quota.
-pub const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const QUOTA_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Delay before a subscription that a quota has refused is tried again.
-pub const RETRY_DELAY_SUBSCRIPTIONS: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_DELAY_SUBSCRIPTIONS: Duration = Duration::from_secs(1);
 /// Size at which the audit log is rotated.
-pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
-pub const AUDIT_FILES_MAX: usize = 8;
+pub(crate) const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const AUDIT_FILES_MAX: usize = 8;
 /// Maximum size of a value in a line of the audit log.
-pub const AUDIT_VALUE_BYTES_MAX: usize = 2 * KIB;
+pub(crate) const AUDIT_VALUE_BYTES_MAX: usize = 2 * KIB;
 /// Maximum number of lines that wait to be written to the audit log.
-pub const AUDIT_QUEUE_LINES_MAX: usize = 1_024;
+pub(crate) const AUDIT_QUEUE_LINES_MAX: usize = 1_024;
 /// Maximum number of an identity's refusals that are audited each second. The rest are counted.
-pub const AUDIT_REFUSALS_PER_SECOND_MAX: usize = 10;
+pub(crate) const AUDIT_REFUSALS_PER_SECOND_MAX: usize = 10;
 /// Maximum number of an identity's refusals that are audited each minute. At this rate, a
 /// caller needs weeks to push other lines out of the files.
-pub const AUDIT_REFUSALS_PER_MINUTE_MAX: usize = 60;
+pub(crate) const AUDIT_REFUSALS_PER_MINUTE_MAX: usize = 60;
 /// Maximum size of the description of one organiser's event in the audit log.
-pub const AUDIT_EVENT_BYTES_MAX: usize = 512;
+pub(crate) const AUDIT_EVENT_BYTES_MAX: usize = 512;
 /// Time for which an administrative call waits for its line to be on disk.
-pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 // --- Appends on their way into the log --------------------------------------
 
@@ -287,33 +287,33 @@ pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the appends in flight of one connection, so that one client cannot take
 /// the whole budget.
-pub const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
+pub(crate) const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
 /// Maximum size of one partition's appends in flight on a node, if there are several
 /// partitions.
-pub const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
+pub(crate) const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
 /// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
 /// (waiter, queue slots, spans) takes more memory than its payload.
-pub const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
+pub(crate) const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
 /// Maximum number of appends in flight on a node, if each is counted with
 /// [`IN_FLIGHT_BYTES_PER_APPEND_MIN`].
 pub const IN_FLIGHT_APPENDS_MAX: usize = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_PER_APPEND_MIN;
 /// Maximum number of batches in flight of one `AppendStream`. At this number the node
 /// stops reading from the stream.
-pub const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
+pub(crate) const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
 /// Maximum number of refusals that wait for earlier responses, on a stream of several partitions.
 /// At this number the node stops reading from the stream.
-pub const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
+pub(crate) const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
 /// Age at which the oldest batch of a stream's longest queue is abandoned, once the stream has
 /// reached [`APPEND_STREAM_REFUSALS_MAX`].
-pub const APPEND_STREAM_STALL_MAX: Duration = Duration::from_millis(200);
+pub(crate) const APPEND_STREAM_STALL_MAX: Duration = Duration::from_millis(200);
 
 /// Size up to which the proposer puts waiting commands into one entry.
-pub const ENTRY_BYTES_TARGET: usize = MIB;
+pub(crate) const ENTRY_BYTES_TARGET: usize = MIB;
 /// Number of events up to which the proposer puts waiting commands into one entry.
-pub const ENTRY_EVENTS_TARGET: usize = 4096;
+pub(crate) const ENTRY_EVENTS_TARGET: usize = 4096;
 /// Interval at which the proposer checks that it still has a quorum, while it waits for entries
 /// in flight.
-pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without contact after which a leader counts as gone. For a follower, this is contact
 /// with the leader. For the leader, it is contact with a quorum. If the leader's lease is
 /// longer, the lease is used instead. After this time, requests that wait for the leader fail.
@@ -321,50 +321,50 @@ pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub const LEADER_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// Time without contact from any leader after which a drained node stands for election. A
 /// node in service would have been elected by then.
-pub const DRAINED_SILENCE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const DRAINED_SILENCE_MAX: Duration = Duration::from_secs(3);
 /// Interval at which a follower checks whether it still hears from its leader.
-pub const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of entries that the proposer has handed to Raft and that are not applied
 /// yet.
-pub const ENTRIES_IN_FLIGHT_MAX: usize = 16;
+pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 16;
 /// The same limit while another partition of the node is active, or while entries are small and
 /// commit fast. More entries in flight would be smaller ones, and each has a fixed cost.
-pub const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
+pub(crate) const ENTRIES_IN_FLIGHT_REDUCED: usize = 2;
 /// The same limit for small entries beside an active partition, if no commit beats [`SLOW_COMMIT`].
 pub(crate) const ENTRIES_IN_FLIGHT_SLOW: u32 = 8;
 /// The time of a commit from which on waiting for an entry in flight costs more than another entry.
 pub(crate) const SLOW_COMMIT: Duration = Duration::from_millis(8);
-pub const SMALL_ENTRY_BYTES: usize = 16 * KIB;
+pub(crate) const SMALL_ENTRY_BYTES: usize = 16 * KIB;
 /// The time that a command waits for a second one on a busy leader, before the timer's rounding. It
 /// waits only if the gap before it was shorter.
-pub const SHARING_WAIT_MAX: Duration = Duration::from_micros(2_500);
+pub(crate) const SHARING_WAIT_MAX: Duration = Duration::from_micros(2_500);
 /// The gap below which commands count as one burst.
-pub const BURST_GAP: Duration = Duration::from_micros(300);
+pub(crate) const BURST_GAP: Duration = Duration::from_micros(300);
 /// The time below which a commit counts as fast. With slow disks or long links, waiting for an
 /// entry in flight would add too much latency.
-pub const FAST_COMMIT: Duration = Duration::from_millis(2);
+pub(crate) const FAST_COMMIT: Duration = Duration::from_millis(2);
 /// The time for which one fast commit makes a partition count as fast. Overload slows most commits
 /// down, and that is when fewer entries help most.
-pub const FAST_COMMIT_MEMORY: Duration = Duration::from_secs(10);
+pub(crate) const FAST_COMMIT_MEMORY: Duration = Duration::from_secs(10);
 /// Factor by which a partition's recent bytes have to exceed another's for that one to be cold.
-pub const HOT_TO_COLD_RATIO: u128 = 8;
+pub(crate) const HOT_TO_COLD_RATIO: u128 = 8;
 /// The smallest value of [`ENTRY_BYTES_TARGET`] beside a cold partition, whose entries queue behind
 /// this one's at the disk and on the connections to peers.
-pub const ENTRY_BYTES_TARGET_BESIDE_COLD: usize = 128 * KIB;
+pub(crate) const ENTRY_BYTES_TARGET_BESIDE_COLD: usize = 128 * KIB;
 /// The same target for each millisecond of the partition's fastest commit. Slow disks and long
 /// links thus leave a partition 64 MiB/s.
-pub const ENTRY_BYTES_TARGET_PER_COMMIT_MS: usize = 32 * KIB;
+pub(crate) const ENTRY_BYTES_TARGET_PER_COMMIT_MS: usize = 32 * KIB;
 /// Time without an entry after which a partition no longer counts as active.
-pub const PARTITION_IDLE: Duration = Duration::from_secs(1);
+pub(crate) const PARTITION_IDLE: Duration = Duration::from_secs(1);
 
 /// Maximum size of one outcome in the response to a batch: two ids, some numbers, framing, and a
 /// fixed allowance for names of unlocked clues. Names beyond the allowance count towards
 /// [`UNLOCKED_BYTES_PER_RESPONSE`].
-pub const OUTCOME_BYTES_MAX: usize =
+pub(crate) const OUTCOME_BYTES_MAX: usize =
     2 * ID_BYTES_MAX + 64 + huntlog_machine::limits::UNLOCKED_BYTES_PER_EVENT_MIN;
 /// Extra room for names of unlocked clues in the response to a batch. It is shared by all
 /// outcomes that exceed their own allowance.
-pub const UNLOCKED_BYTES_PER_RESPONSE: usize = MIB;
+pub(crate) const UNLOCKED_BYTES_PER_RESPONSE: usize = MIB;
 
 // The response to the largest batch fits gRPC's default limit.
 const _: () = assert!(
@@ -398,18 +398,18 @@ const _: () = assert!(SESSION_IN_FLIGHT_BATCHES_MAX <= APPEND_STREAM_IN_FLIGHT_B
 /// Size of each of the two caches for the newest log entries. The storage's cache serves
 /// replication and the state machine. The other cache holds applied entries for live
 /// subscribers and readers. A node's partitions share both.
-pub const TAIL_CACHE_BYTES: usize = 24 * MIB;
+pub(crate) const TAIL_CACHE_BYTES: usize = 24 * MIB;
 
 /// Maximum size of the records that a reader or a replay loads at once. A larger record is
 /// loaded alone. Limiting the entries is not enough, because a record can be a thousand times
 /// as large as its entry.
-pub const RECORDS_READ_BYTES_MAX: usize = 4 * MIB;
+pub(crate) const RECORDS_READ_BYTES_MAX: usize = 4 * MIB;
 /// Maximum number of simultaneous disk reads of a node's logs, for readers and subscribers.
 /// Each read holds one chunk of entries and their records in memory.
-pub const DISK_READS_MAX: usize = 4;
+pub(crate) const DISK_READS_MAX: usize = 4;
 /// Maximum size of the entries that a node's readers keep in memory from one message to
 /// the next. An entry that does not fit is read from disk again.
-pub const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
+pub(crate) const ENTRIES_KEPT_BYTES_MAX: usize = 32 * MIB;
 
 /// Maximum number of open `Read` streams on a node.
 pub const READS_MAX: usize = SCANS_MAX + LOOKUPS_MAX;
@@ -458,11 +458,11 @@ pub(crate) const KEPT_VIEWS_MAX: usize = 16;
 pub(crate) const KEPT_VIEW_UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// `ReadLog` streams on a node. Each holds one read of the log in memory.
-pub const BACKUP_READS_MAX: usize = 4;
+pub(crate) const BACKUP_READS_MAX: usize = 4;
 /// The payload bytes of a `ReadLog` message, unless its only entry is larger.
-pub const BACKUP_MESSAGE_BYTES_TARGET: usize = 512 * KIB;
+pub(crate) const BACKUP_MESSAGE_BYTES_TARGET: usize = 512 * KIB;
 /// The entries of a `ReadLog` message.
-pub const BACKUP_MESSAGE_ENTRIES_MAX: u64 = 4_096;
+pub(crate) const BACKUP_MESSAGE_ENTRIES_MAX: u64 = 4_096;
 
 /// The most entries that a compaction has in memory at once.
 pub(crate) const COMPACT_ENTRIES_MAX: u64 = 4_096;
@@ -470,55 +470,55 @@ pub(crate) const COMPACT_ENTRIES_MAX: u64 = 4_096;
 /// The time for which a compaction waits for a leader's decision on a dormant replica.
 pub(crate) const COMPACT_CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of the messages prepared for all `Read` streams of a node together.
-pub const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
+pub(crate) const READ_BUFFERS_BYTES_MAX: usize = 128 * MIB;
 /// Maximum number of queries that a node relays at once. Further ones wait.
-pub const RELAYED_QUERIES_MAX: usize = 256;
+pub(crate) const RELAYED_QUERIES_MAX: usize = 256;
 /// The largest page whose buffer a relayed subscription keeps without a charge to the budget.
-pub const RELAYED_SMALL_PAGE_BYTES_MAX: usize = 16 * KIB;
+pub(crate) const RELAYED_SMALL_PAGE_BYTES_MAX: usize = 16 * KIB;
 /// Time after its last larger page at which a relayed subscription gives up that buffer.
-pub const RELAYED_BUFFER_UNUSED_MAX: Duration = Duration::from_secs(5);
+pub(crate) const RELAYED_BUFFER_UNUSED_MAX: Duration = Duration::from_secs(5);
 /// Time for which a relayed subscription waits for its client without a charge to the budget.
-pub const RELAYED_WAIT_UNCHARGED_MAX: Duration = Duration::from_millis(100);
+pub(crate) const RELAYED_WAIT_UNCHARGED_MAX: Duration = Duration::from_millis(100);
 /// Usual size of a message of events to a reader.
 pub const READ_MESSAGE_BYTES_TARGET: usize = 256 * KIB;
 /// Maximum size of a message to a reader: the target size, plus one event with its effects.
-pub const READ_MESSAGE_BYTES_MAX: usize = READ_MESSAGE_BYTES_TARGET + EVENT_BYTES_MAX + MIB;
+pub(crate) const READ_MESSAGE_BYTES_MAX: usize = READ_MESSAGE_BYTES_TARGET + EVENT_BYTES_MAX + MIB;
 /// Maximum number of messages prepared ahead for a reader.
 pub const READ_MESSAGES_AHEAD_MAX: usize = 2;
 /// Maximum number of callers that wait for a read index. One call to the leader serves all
 /// of them.
-pub const READ_INDEX_WAITERS_MAX: usize = 65_536;
+pub(crate) const READ_INDEX_WAITERS_MAX: usize = 65_536;
 /// Maximum number of such calls that a partition has in flight.
 pub(crate) const READ_INDEX_CALLS_MAX: usize = 64;
 /// Time for which callers wait for the previous call to end, before they get a call beside it.
 pub(crate) const READ_INDEX_CALL_GAP: Duration = Duration::from_millis(1);
 
 /// Maximum number of `WatchCluster` streams on a port.
-pub const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
+pub(crate) const CLUSTER_WATCHERS_MAX: usize = CLIENT_CONNECTIONS_MAX;
 /// Maximum number of these streams on one connection.
-pub const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
+pub(crate) const CLUSTER_WATCHERS_PER_CONNECTION_MAX: usize = 4;
 /// Minimum interval between two `WatchCluster` reports. It coalesces the many leader changes that
 /// follow a node's failure.
-pub const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
+pub(crate) const CLUSTER_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(10);
 
 pub const SUBSCRIBERS_MAX: usize = 16_000;
 /// Maximum size of the messages prepared for one reader or subscriber and not yet sent.
-pub const READER_BUFFER_BYTES_MAX: usize = MIB;
+pub(crate) const READER_BUFFER_BYTES_MAX: usize = MIB;
 /// Maximum size of the messages prepared for all subscribers of a node together.
-pub const SUBSCRIBER_BUFFERS_BYTES_MAX: usize = 128 * MIB;
+pub(crate) const SUBSCRIBER_BUFFERS_BYTES_MAX: usize = 128 * MIB;
 /// Time that a reader or subscriber may leave its messages unread. Its stream then ends with an
 /// error that gives the offset to resume from.
-pub const READER_STALL_MAX: Duration = Duration::from_secs(30);
+pub(crate) const READER_STALL_MAX: Duration = Duration::from_secs(30);
 /// Interval at which stalled clients are disconnected while another stream waits for room in
 /// the message budget.
-pub const STALLED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const STALLED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time between two progress messages to a subscriber.
-pub const SUBSCRIBE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const SUBSCRIBE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The period at which progress messages are sent together, so that they share wake-ups and writes.
 pub(crate) const SUBSCRIBE_PROGRESS_GRID: Duration = Duration::from_millis(25);
 /// Time for which a replica that is not current keeps the subscriptions that have no events left
 /// to send. With the default timers, a failover is over well before.
-pub const SUBSCRIBE_LEADERLESS_MAX: Duration = Duration::from_secs(3);
+pub(crate) const SUBSCRIBE_LEADERLESS_MAX: Duration = Duration::from_secs(3);
 
 // Stalled clients cannot fill the window that relayed reads share. A relayed subscription keeps its
 // upstream through a stall only while the budget covers its window.
@@ -558,90 +558,90 @@ const _: () = assert!(
 
 /// Maximum number of voters in a cluster. More voters would only make every write wait for
 /// more disks.
-pub const VOTERS_MAX: usize = 7;
+pub(crate) const VOTERS_MAX: usize = 7;
 /// Maximum number of members in a cluster, learners included.
-pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
+pub(crate) const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
 /// Maximum length of the list of removed members' ids. Beyond it the lowest ids are dropped,
 /// and every id below the lowest listed one counts as used.
-pub const RETIRED_IDS_MAX: usize = 1024;
+pub(crate) const RETIRED_IDS_MAX: usize = 1024;
 /// Maximum number of entries by which a learner may lag when it is promoted. A voter that lags
 /// further would hold up commits.
-pub const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
+pub(crate) const PROMOTE_LAG_ENTRIES_MAX: u64 = 1_000;
 /// Deadline for the response to a membership change. The change itself can finish later.
-pub const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const MEMBER_CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for which a call waits for the other partitions to follow a change of the members.
-pub const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
+pub(crate) const PARTITIONS_FOLLOW_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time after which a node warns of partitions that have not followed such a change.
-pub const PARTITIONS_BEHIND_WARNING: Duration = Duration::from_secs(10);
+pub(crate) const PARTITIONS_BEHIND_WARNING: Duration = Duration::from_secs(10);
 /// Maximum time for which a leaderless partition keeps a starting node from becoming ready.
-pub const PARTITIONS_READY_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const PARTITIONS_READY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of partitions that replay their logs at once while a node starts.
-pub const PARTITIONS_STARTING_MAX: usize = 4;
+pub(crate) const PARTITIONS_STARTING_MAX: usize = 4;
 /// Maximum number of leaderships that a node transfers at once, to drain or to balance leaders.
-pub const TRANSFERS_MAX: usize = 4;
+pub(crate) const TRANSFERS_MAX: usize = 4;
 /// Interval at which a node checks whether it leads too many partitions.
-pub const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const BALANCE_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum lag, in entries, at which a voter keeps its place in the order of successors.
-pub const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
+pub(crate) const SUCCESSOR_LAG_ENTRIES_MAX: u64 = 64;
 /// The interval at which the leader of partition 0 reviews the placement.
-pub const PLACEMENT_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const PLACEMENT_INTERVAL: Duration = Duration::from_millis(200);
 /// The time after which a replica that has left a node takes a snapshot, and again until it unloads.
-pub const DORMANT_UNLOAD_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const DORMANT_UNLOAD_AFTER: Duration = Duration::from_secs(10);
 /// The time after which a dormant replica asks for that snapshot again.
-pub const DORMANT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+pub(crate) const DORMANT_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which an unloaded replica waits for its leader's report, before it trusts its log.
-pub const DORMANT_REPORT_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const DORMANT_REPORT_WAIT: Duration = Duration::from_secs(3);
 /// The entries whose size is read from the index at once, and the precision of a replica's size.
-pub const MEASURE_CHUNK_BYTES: usize = 4 << 20;
+pub(crate) const MEASURE_CHUNK_BYTES: usize = 4 << 20;
 /// Maximum number of such reads for one replica in one measurement.
-pub const MEASURE_CHUNKS_MAX: usize = 1024;
-pub const HEAL_AFTER_DEFAULT: Duration = Duration::from_secs(600);
+pub(crate) const MEASURE_CHUNKS_MAX: usize = 1024;
+pub(crate) const HEAL_AFTER_DEFAULT: Duration = Duration::from_secs(600);
 /// The healing delays that an operator can choose. A shorter one could not tell a restart from a
 /// loss.
-pub const HEAL_AFTER: std::ops::RangeInclusive<Duration> =
+pub(crate) const HEAL_AFTER: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(5)..=Duration::from_secs(30 * 24 * 3600);
 /// The silence after which a move gives up its target node, and a replica counts as missing, unless
 /// the healing delay is shorter.
-pub const PLACEMENT_SILENCE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const PLACEMENT_SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// The silence after which a member of a release that is too old no longer holds the level back.
-pub const OUTDATED_SILENCE_MIN: Duration = Duration::from_secs(5);
+pub(crate) const OUTDATED_SILENCE_MIN: Duration = Duration::from_secs(5);
 /// The time that each founder of a new partition leaves to the one before it.
-pub const FOUNDER_TURN: Duration = Duration::from_secs(2);
+pub(crate) const FOUNDER_TURN: Duration = Duration::from_secs(2);
 /// The clients without knowledge of pools that a node lists.
-pub const OLD_CONSUMERS_LISTED_MAX: usize = 16;
+pub(crate) const OLD_CONSUMERS_LISTED_MAX: usize = 16;
 /// The time for which a node warns of such a client after its last stream.
-pub const OLD_CONSUMERS_REMEMBERED: Duration = Duration::from_secs(60);
+pub(crate) const OLD_CONSUMERS_REMEMBERED: Duration = Duration::from_secs(60);
 /// The time for which a starting node waits until the machine has its listen addresses. After a
 /// power cut, a DHCP server or a VPN can take minutes longer than the node's machine.
-pub const LISTEN_ADDRESS_WAIT: Duration = Duration::from_secs(300);
+pub(crate) const LISTEN_ADDRESS_WAIT: Duration = Duration::from_secs(300);
 /// Pause between two attempts to listen on such an address.
-pub const LISTEN_RETRY_PAUSE: Duration = Duration::from_millis(250);
+pub(crate) const LISTEN_RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Maximum number of connections on the peer port: a few from each member, and dead ones
 /// that keepalive has not closed yet.
-pub const PEER_CONNECTIONS_MAX: usize = 256;
+pub(crate) const PEER_CONNECTIONS_MAX: usize = 256;
 /// Maximum number of open requests and streams on one peer connection. Each unary append that a
 /// follower forwards counts as one request.
-pub const PEER_STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
+pub(crate) const PEER_STREAMS_PER_CONNECTION_MAX: u32 = 65_536;
 /// The shortest Raft timer that the configuration accepts, in milliseconds.
-pub const RAFT_TIMER_MIN_MS: u64 = 5;
+pub(crate) const RAFT_TIMER_MIN_MS: u64 = 5;
 /// Time for the look-up of a new member's name. It outlasts one silent name server, and ends before a
 /// request's default deadline, so that the error names DNS.
-pub const NEWCOMER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
+pub(crate) const NEWCOMER_LOOKUP_TIMEOUT: Duration = Duration::from_secs(7);
 /// The padding of a hello that tests a path. It fills an Ethernet frame.
-pub const HELLO_PADDING_BYTES: usize = 1_500;
+pub(crate) const HELLO_PADDING_BYTES: usize = 1_500;
 /// Interval at which a follower tests its path to the leader.
-pub const CALL_TEST_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CALL_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Deadline of a short request to another node, such as a hello.
-pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Pause before a background job that has failed is tried again. It doubles with each further
 /// failure.
-pub const JOB_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
+pub(crate) const JOB_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The longest pause before a background job is tried again.
-pub const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
+pub(crate) const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
-pub const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 pub const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which an empty node listens for former peers before it forms a cluster by itself. Each
 /// of them sends a hello in that time, which arrives unless the node's IP address has changed.
@@ -651,20 +651,20 @@ pub(crate) const FORMER_PEERS_WAIT: Duration =
 pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node
 /// whose own clock differs by more reports a warning.
-pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
+pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// Time by which a log may be ahead of the clocks without a warning.
-pub const LOG_TIME_LEAD_WARNING: Duration = Duration::from_secs(5);
+pub(crate) const LOG_TIME_LEAD_WARNING: Duration = Duration::from_secs(5);
 /// Largest jump in the log's time that causes no warning. The warning about a larger jump names
 /// the hunts that it starts or ends.
-pub const TIME_STEP_TOLD: Duration = Duration::from_hours(24);
+pub(crate) const TIME_STEP_TOLD: Duration = Duration::from_hours(24);
 /// Largest jump in the log's time without an operator's consent. A jump cannot be undone,
 /// because the log's time never goes back.
-pub const TIME_STEP_MAX: Duration = Duration::from_hours(400 * 24);
+pub(crate) const TIME_STEP_MAX: Duration = Duration::from_hours(400 * 24);
 /// Latest time that the log reaches without an operator's consent: the beginning of the
 /// year 2100, in milliseconds since 1970.
-pub const LOG_TIME_MAX_MS: u64 = 4_102_444_800_000;
+pub(crate) const LOG_TIME_MAX_MS: u64 = 4_102_444_800_000;
 /// Maximum number of hunts named in the warning about a jump in the log's time.
-pub const HUNTS_DUE_NAMED_MAX: usize = 10;
+pub(crate) const HUNTS_DUE_NAMED_MAX: usize = 10;
 
 // A reading of a peer's clock stays valid even if the next few exchanges fail.
 const _: () = assert!(5 * CLOCK_EXCHANGE_INTERVAL.as_millis() <= CLOCK_FRESH.as_millis());
@@ -673,32 +673,32 @@ const _: () = assert!(TIME_STEP_TOLD.as_millis() < TIME_STEP_MAX.as_millis());
 
 // --- Refusals ---------------------------------------------------------------
 
-pub const RETRY_DELAY_OVERLOADED: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_DELAY_OVERLOADED: Duration = Duration::from_millis(100);
 /// Retry delay while no leader is known: about the time of an election after a crash.
-pub const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(20);
+pub(crate) const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(20);
 /// Retry delay when the session limit is reached. No new session can be opened until an
 /// existing one becomes idle.
-pub const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
+pub(crate) const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
 /// Maximum total size of the field paths and fault texts in one error. These details are sent
 /// in headers, and clients accept only 8 KiB of headers.
-pub const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
+pub(crate) const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
 /// Maximum size of an error's message, as encoded in a header.
-pub const MESSAGE_BYTES_MAX: usize = 4 * KIB;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 4 * KIB;
 /// Retry delay on a node that is starting or stopping. Another node can be tried at once.
-pub const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
+pub(crate) const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
 
 // --- The end of a node's life -----------------------------------------------
 
 /// Time that a leader waits for appends in flight before it hands over. It holds back new
 /// appends meanwhile.
-pub const HELD_APPENDS_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const HELD_APPENDS_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Time for another node to take over leadership, once appends in flight are applied. Slow syncs
 /// extend it by up to 3 s, which the assertions on deadlines leave out.
-pub const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for requests in flight to get their responses when the node stops.
-pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for an orderly stop. It is limited because a disk or a peer can hang.
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(12);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(12);
 
 const _: () = assert!(LEADER_SILENCE_MAX.as_millis() < DRAINED_SILENCE_MAX.as_millis());
 
@@ -723,23 +723,23 @@ const _: () = assert!(
 // --- HTTP on the client port ------------------------------------------------
 
 /// Maximum number of JSON values in a request's body: 32 for each event of a full batch.
-pub const HTTP_BODY_VALUES_MAX: usize = 32 * BATCH_EVENTS_MAX;
+pub(crate) const HTTP_BODY_VALUES_MAX: usize = 32 * BATCH_EVENTS_MAX;
 /// Time within which a request's body has to arrive.
-pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which the body of a refused request is read and discarded.
-pub const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
+pub(crate) const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// Time after which an HTTP/1 connection is closed if this node has sent nothing on it.
-pub const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum size of a message that is converted to or from JSON without waiting for a turn.
-pub const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
+pub(crate) const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of larger messages of appends that are converted at once.
-pub const HTTP_CONVERSIONS_MAX: usize = 2;
+pub(crate) const HTTP_CONVERSIONS_MAX: usize = 2;
 /// Maximum size of the larger messages that are arriving, or wait for their conversion. Appends
 /// and reads each have this much.
-pub const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
+pub(crate) const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
 /// Time after which a page of events ends, even if it is not full. The page ends with the next progress
 /// message, and so before a proxy's timeout of 5 s.
-pub const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(3);
+pub(crate) const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(3);
 
 const _: () = assert!(
     HTTP_BODY_TIMEOUT.as_secs() + REQUEST_DEADLINE_DEFAULT.as_secs() < HTTP_IDLE_TIMEOUT.as_secs()
@@ -749,34 +749,34 @@ const _: () = assert!(
 
 /// Maximum number of connections on the admin port. At the limit, the one that has been
 /// idle for longest is closed to make room for the next.
-pub const ADMIN_CONNECTIONS_MAX: usize = 256;
+pub(crate) const ADMIN_CONNECTIONS_MAX: usize = 256;
 /// Time after which an admin connection is closed if this node has sent nothing on it.
-pub const ADMIN_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const ADMIN_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time for open admin requests to end when the node stops.
-pub const ADMIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const ADMIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 // --- Log lines ---------------------------------------------------------------
 
 /// Maximum size of the lines queued for standard error. Further lines are dropped and counted.
-pub const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
+pub(crate) const LOG_QUEUE_BYTES_MAX: usize = 4 * MIB;
 /// Time to write the waiting lines at the end of the process, and after a panic.
-pub const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 // --- The recent past, for diagnosis -----------------------------------------
 
 /// Maximum size of the newest log lines that are kept in memory.
-pub const LOG_RING_BYTES_MAX: usize = 4 * MIB;
+pub(crate) const LOG_RING_BYTES_MAX: usize = 4 * MIB;
 /// Maximum size of the lines about slow requests that are kept in memory: enough for about two
 /// thousand lines.
-pub const SLOW_RING_BYTES_MAX: usize = MIB;
+pub(crate) const SLOW_RING_BYTES_MAX: usize = MIB;
 /// Size at which a line that is kept in memory is cut.
-pub const RING_LINE_BYTES_MAX: usize = 16 * KIB;
+pub(crate) const RING_LINE_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of slow requests logged in a second. Further ones are only counted.
-pub const SLOW_LINES_PER_SECOND_MAX: usize = 10;
+pub(crate) const SLOW_LINES_PER_SECOND_MAX: usize = 10;
 /// Interval at which a copy of the metrics is saved, as a baseline for `huntctl doctor`.
-pub const EARLIER_METRICS_INTERVAL: Duration = Duration::from_mins(5);
+pub(crate) const EARLIER_METRICS_INTERVAL: Duration = Duration::from_mins(5);
 /// Maximum number of segments, and of snapshots, that a node's description lists.
-pub const DESCRIBED_FILES_MAX: usize = 4_096;
+pub(crate) const DESCRIBED_FILES_MAX: usize = 4_096;
 
 const _: () = assert!(RING_LINE_BYTES_MAX <= PAGE_BYTES_MAX);
 // Both lists of files fit into one response. A file's name has at most 255 bytes.
@@ -784,13 +784,13 @@ const _: () = assert!(2 * DESCRIBED_FILES_MAX * 280 + MIB <= RESPONSE_BYTES_MAX)
 
 // --- The disk ---------------------------------------------------------------
 
-pub const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time for which a leader's retention waits for snapshots on their way to followers.
-pub const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
+pub(crate) const RETENTION_DELAY_MAX: Duration = Duration::from_secs(600);
 /// Time for which a reading of the clocks must last before retention deletes because of it.
 pub(crate) const CLOCK_TRUST_DELAY: Duration = Duration::from_hours(1);
 /// Smallest size limit that the retention accepts: two segments.
-pub const RETENTION_BYTES_MIN: u64 = 128 << 20;
+pub(crate) const RETENTION_BYTES_MIN: u64 = 128 << 20;
 /// The segments that retention replays before it deletes them and goes on.
 pub(crate) const RETENTION_REPLAY_SEGMENTS: usize = 64;
 /// The cost of beginning a run of a filtered read, as the bytes of log that take as long to read.
@@ -804,16 +804,16 @@ pub(crate) const READ_RUN_ENTRIES: u64 = 4_096;
 /// Time after which an unfinished write means that the disk is hung. The node then warns, and a
 /// leader hands over to a node whose disk works. On a busy disk shared by three nodes, the
 /// longest measured sync is under a tenth of this time.
-pub const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
-pub const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Free disk space below which the node warns. A busy log fills it in a few minutes.
 pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
 
 /// Speed at which a scrub reads sealed segments. It is low, to leave the disk to the log
 /// and its readers: a terabyte takes a day and a half.
-pub const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
-pub const SCRUB_START_DELAY: Duration = Duration::from_secs(10);
-pub const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const SCRUB_BYTES_PER_SECOND: u64 = 8 << 20;
+pub(crate) const SCRUB_START_DELAY: Duration = Duration::from_secs(10);
+pub(crate) const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PER_SECOND);
 
@@ -821,15 +821,15 @@ const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PE
 
 /// Maximum number of folds that run at once. The machine's `FOLD_CHANGES_MAX` and
 /// `FOLD_STATE_BYTES_MAX` bound each of them.
-pub const FOLDS_MAX: usize = 2;
+pub(crate) const FOLDS_MAX: usize = 2;
 /// Maximum number of questions about the past that wait for a turn to fold.
-pub const FOLDS_WAITING_MAX: usize = 64;
+pub(crate) const FOLDS_WAITING_MAX: usize = 64;
 /// The time after which a fold offers its core to other threads, between two entries.
-pub const FOLD_SLICE: Duration = Duration::from_micros(250);
+pub(crate) const FOLD_SLICE: Duration = Duration::from_micros(250);
 /// Maximum size of the records, or of the entries, that a fold reads ahead.
-pub const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
+pub(crate) const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
 /// Maximum memory of the checkpoints of all hunts, counted as if they shared nothing.
-pub const CHECKPOINTS_BYTES_MAX: u64 = 64 << 20;
+pub(crate) const CHECKPOINTS_BYTES_MAX: u64 = 64 << 20;
 /// The number of checkpoints that stay whatever their size, so that interrupted folds can continue.
 pub(crate) const CHECKPOINTS_MIN: usize = FOLDS_MAX + 1;
 /// Maximum number of what-ifs that are kept for a repeat of their request. Each has up to three folded hunts.
@@ -847,21 +847,21 @@ pub(crate) const AMENDMENT_PLAYERS_NAMED_MAX: usize = 10;
 /// The number of changes after which a history sends its frames so far, and frees its turn.
 pub(crate) const HISTORY_CHANGES_PER_TURN: u64 = 100_000;
 /// Maximum number of histories of scoreboards under way. Each holds a folded hunt.
-pub const HISTORIES_MAX: usize = 8;
+pub(crate) const HISTORIES_MAX: usize = 8;
 /// Maximum number of frames of a history by count or by interval.
-pub const HISTORY_FRAMES_MAX: u64 = 1_000;
+pub(crate) const HISTORY_FRAMES_MAX: u64 = 1_000;
 /// The number of frames of a history that asks for none.
-pub const HISTORY_FRAMES_DEFAULT: u64 = 100;
+pub(crate) const HISTORY_FRAMES_DEFAULT: u64 = 100;
 /// Maximum number of a frame's rows from the top, and also of players that are followed.
-pub const HISTORY_ROWS_MAX: usize = 100;
+pub(crate) const HISTORY_ROWS_MAX: usize = 100;
 /// The number of rows from the top in a history that asks for none.
-pub const HISTORY_ROWS_DEFAULT: usize = 10;
+pub(crate) const HISTORY_ROWS_DEFAULT: usize = 10;
 /// The number of a frame's marks beyond which solves are left out. Other marks have twice the room.
-pub const FRAME_SOLVES_MAX: usize = 256;
-pub const WHAT_IF_RANKS_MAX: usize = 2_000;
+pub(crate) const FRAME_SOLVES_MAX: usize = 256;
+pub(crate) const WHAT_IF_RANKS_MAX: usize = 2_000;
 /// The most changed or refused keys of a definition that a what-if lists.
-pub const WHAT_IF_KEYS_MAX: usize = 100;
-pub const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
+pub(crate) const WHAT_IF_KEYS_MAX: usize = 100;
+pub(crate) const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
 // An amendment's batch takes its events from those that a what-if lists.
 const _: () = assert!(AMENDMENT_BATCH_EVENTS <= AMENDMENT_EVENTS_MAX);
@@ -881,59 +881,59 @@ const _: () = {
 
 // --- Configuration ----------------------------------------------------------
 
-pub const CONFIG_FILE_BYTES_MAX: usize = MIB;
+pub(crate) const CONFIG_FILE_BYTES_MAX: usize = MIB;
 
 /// The entries that two nodes compare, by their distance from the last one that both have
 /// committed. The last ones can be equal although the logs have forked, since blank entries have no
 /// content.
-pub const COMPARED_ENTRIES: [u64; 6] = [0, 1, 2, 4, 16, 64];
+pub(crate) const COMPARED_ENTRIES: [u64; 6] = [0, 1, 2, 4, 16, 64];
 
 // Groups.
 
-pub const GROUP_NAME_BYTES_MAX: usize = 48;
-pub const WORKER_NAME_BYTES_MAX: usize = 64;
-pub const GROUP_FILTER_VALUES_MAX: usize = 128;
+pub(crate) const GROUP_NAME_BYTES_MAX: usize = 48;
+pub(crate) const WORKER_NAME_BYTES_MAX: usize = 64;
+pub(crate) const GROUP_FILTER_VALUES_MAX: usize = 128;
 /// The longest reason that is kept of a failure, a hold or a pause.
-pub const GROUP_REASON_BYTES_MAX: usize = 200;
+pub(crate) const GROUP_REASON_BYTES_MAX: usize = 200;
 /// The most deliveries that a worker has in flight, in one partition.
-pub const WORKER_CREDIT_MAX: u32 = 4_096;
+pub(crate) const WORKER_CREDIT_MAX: u32 = 4_096;
 /// Deliveries pause once a worker has this many uncommitted settlements.
-pub const UNCONFIRMED_MAX: usize = 8_192;
+pub(crate) const UNCONFIRMED_MAX: usize = 8_192;
 /// The most settlements in one message: all that a worker can have to repeat when it attaches.
-pub const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;
+pub(crate) const SETTLEMENTS_MAX: usize = UNCONFIRMED_MAX + WORKER_CREDIT_MAX as usize;
 /// The first and the longest wait after a handler was unavailable, if the worker names none.
-pub const UNAVAILABLE_WAIT_MS: (u64, u64) = (1_000, 60_000);
+pub(crate) const UNAVAILABLE_WAIT_MS: (u64, u64) = (1_000, 60_000);
 /// The number of keys that are unavailable in a row, at which their worker gets nothing for a
 /// while.
-pub const UNAVAILABLE_KEYS_MAX: u32 = 3;
-pub const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
-pub const BATCH_ACKS_MAX: usize = 256;
-pub const PROGRESS_KEYS_MAX: usize = 8_192;
+pub(crate) const UNAVAILABLE_KEYS_MAX: u32 = 3;
+pub(crate) const WORK_MESSAGE_BYTES_MAX: usize = 8 * MIB;
+pub(crate) const BATCH_ACKS_MAX: usize = 256;
+pub(crate) const PROGRESS_KEYS_MAX: usize = 8_192;
 /// The least time between two progress commits, and also the longest wait of a progress commit for
 /// an entry. So a settlement is proposed within twice this time.
-pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval at which a floor is written that has only passed events of no interest.
-pub const IDLE_FLOOR_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const IDLE_FLOOR_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which a coordinator counts time against leases.
-pub const GROUP_TICK: Duration = Duration::from_millis(250);
+pub(crate) const GROUP_TICK: Duration = Duration::from_millis(250);
 /// The time for which a worker's first message waits for a leader, and then for its coordinator.
-pub const ATTACH_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(crate) const ATTACH_WAIT_MAX: Duration = Duration::from_secs(1);
 /// The events that one group keeps in memory before their delivery.
-pub const LOOK_AHEAD_BYTES_MAX: usize = 16 * MIB;
+pub(crate) const LOOK_AHEAD_BYTES_MAX: usize = 16 * MIB;
 /// The same for all groups of a node. Each can exceed its part by one read.
-pub const LOOK_AHEAD_NODE_BYTES_MAX: usize = 128 * MIB;
+pub(crate) const LOOK_AHEAD_NODE_BYTES_MAX: usize = 128 * MIB;
 /// The time for which a look-ahead stays full before events are dropped for an idle worker's sake.
-pub const LOOK_AHEAD_STUCK_MS: u64 = 500;
+pub(crate) const LOOK_AHEAD_STUCK_MS: u64 = 500;
 /// The largest event that a failing key keeps in memory, outside the look-ahead.
-pub const GROUP_KEPT_EVENT_BYTES_MAX: usize = KIB;
+pub(crate) const GROUP_KEPT_EVENT_BYTES_MAX: usize = KIB;
 /// The most parked events of a group that are replayed at a time.
-pub const GROUP_REPLAYS_MAX: usize = 32;
+pub(crate) const GROUP_REPLAYS_MAX: usize = 32;
 /// The most keys whose events are found by the indexes of their hunts, instead of by a scan.
-pub const GROUP_NARROW_KEYS_MAX: usize = 16;
+pub(crate) const GROUP_NARROW_KEYS_MAX: usize = 16;
 /// The most log that is read to count a lag, on either side of the floor.
-pub const LAG_READ_BYTES_MAX: usize = 32 * MIB;
+pub(crate) const LAG_READ_BYTES_MAX: usize = 32 * MIB;
 /// The least time between two counts of a group's lag for the metrics.
-pub const LAG_INTERVAL: Duration = Duration::from_secs(2);
+pub(crate) const LAG_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The most that a progress commit or a worker's message says of one key.
 const KEY_REPORT_BYTES_MAX: usize = 2 * ID_BYTES_MAX + GROUP_REASON_BYTES_MAX + 72;

@@ -139,7 +139,7 @@ async fn a_directory_of_each_data_version_opens_with_all_its_data() {
         assert!(log.contains(r#""index":"Replayed"#), "not rebuilt: {log}");
         run(&cluster, "cluster finalize").await.done();
         assert_fixture_content(&cluster, version).await;
-        cluster.node(1).kill().await.expect("killed");
+        cluster.node(1).stop().await.expect("stopped");
         assert_eq!(data_version(&mut cluster).await, LATEST_LEVEL);
     };
     let versions = stream::iter(FIRST_LEVEL..=released_level());

@@ -119,7 +119,7 @@ pub enum Role {
 }
 
 impl Role {
-    pub const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 6] = [
         Self::Producer,
         Self::Reader,
         Self::Public,
@@ -166,7 +166,7 @@ pub enum Permission {
 impl Permission {
     /// Returns the roles that grant this permission. Any one of them suffices.
     #[must_use]
-    pub fn roles(self) -> &'static [Role] {
+    pub(crate) fn roles(self) -> &'static [Role] {
         match self {
             Connect => &Role::ALL,
             Produce | Work => &[Role::Producer],

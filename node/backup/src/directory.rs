@@ -48,7 +48,7 @@ impl Directory {
     ///
     /// # Errors
     /// When it holds something other than a backup or generations, or is locked.
-    pub fn lock(path: &Path) -> Result<Self, FileError> {
+    pub(crate) fn lock(path: &Path) -> Result<Self, FileError> {
         let failed = FileError::io("opening the directory", path);
         let unusable = |why: &str| FileError::Unusable {
             dir: path.display().to_string(),

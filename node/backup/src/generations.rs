@@ -37,7 +37,7 @@ impl Generation {
     /// Returns the time since its start. A start in the future counts too, or one run with a wrong
     /// clock would stop the rotation for years.
     #[must_use]
-    pub fn age(&self) -> Duration {
+    pub(crate) fn age(&self) -> Duration {
         Timestamp::now().duration_since(self.started).unsigned_abs()
     }
 }
@@ -70,7 +70,7 @@ pub fn list(path: &Path) -> io::Result<Vec<Generation>> {
 
 /// Returns the path of a generation that starts now, after the `newest` in `path`.
 #[must_use]
-pub fn next(path: &Path, newest: Option<&Generation>) -> PathBuf {
+pub(crate) fn next(path: &Path, newest: Option<&Generation>) -> PathBuf {
     let number = newest.map_or(1, |it| it.number.saturating_add(1));
     let time = Timestamp::now().strftime(TIME_FORMAT);
     path.join(format!("{number:06}-{time}"))

@@ -27,7 +27,8 @@ use huntlog_ids::{LogId, NodeId};
 use huntlog_proto::v1::{EntryId, KnownDigest};
 
 pub use directory::Directory;
-pub use manifest::{Checkpoint, FileKind, Head, MANIFEST, Manifest, PartitionBackup, StoredFile};
+pub(crate) use manifest::Checkpoint;
+pub use manifest::{FileKind, Head, MANIFEST, Manifest};
 
 /// The place where a backup's files are: a [`Directory`], or memory in the simulation.
 pub trait BackupStore: Send + Sync {

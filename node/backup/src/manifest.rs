@@ -51,7 +51,7 @@ pub struct PartitionBackup {
 impl PartitionBackup {
     /// Returns the newest digest that a node has reported for these entries.
     #[must_use]
-    pub fn newest_digest(&self) -> Option<KnownDigest> {
+    pub(crate) fn newest_digest(&self) -> Option<KnownDigest> {
         let of_head = self.head.as_ref().map(|it| (it.log_index, &it.digest));
         let of_checkpoint = self
             .checkpoint
@@ -63,7 +63,7 @@ impl PartitionBackup {
     }
 
     /// Notes that a run has finished the partition.
-    pub fn finish(&mut self, head: Head) {
+    pub(crate) fn finish(&mut self, head: Head) {
         if let Some(file) = self.segments.last_mut().or(self.snapshot.last_mut()) {
             file.complete_until_ms = file.complete_until_ms.max(head.complete_until_ms);
         }
@@ -199,7 +199,7 @@ fn read_checked(
 impl Manifest {
     /// Returns the manifest of an empty backup.
     #[must_use]
-    pub fn new(cluster_id: String, cluster_name: String, partitions: u32) -> Self {
+    pub(crate) fn new(cluster_id: String, cluster_name: String, partitions: u32) -> Self {
         Self {
             format: FORMAT,
             release: String::new(),
@@ -212,7 +212,7 @@ impl Manifest {
 
     /// Returns the cluster's name and id, for messages.
     #[must_use]
-    pub fn cluster(&self) -> String {
+    pub(crate) fn cluster(&self) -> String {
         format!("{} ({})", self.cluster_name, self.cluster_id)
     }
 
@@ -234,7 +234,7 @@ impl Manifest {
     }
 
     /// Adds the partitions of `pools` that are new, with nothing copied yet.
-    pub fn add_pools(&mut self, pools: &[Pool]) {
+    pub(crate) fn add_pools(&mut self, pools: &[Pool]) {
         let ends = pools
             .iter()
             .map(|it| it.first_partition.saturating_add(it.partition_count));
@@ -317,7 +317,11 @@ impl Manifest {
     }
 
     /// Replaces this manifest by an `earlier` one, and removes the files that only this one names.
-    pub fn roll_back(&self, mut earlier: Self, store: &dyn BackupStore) -> Result<(), FileError> {
+    pub(crate) fn roll_back(
+        &self,
+        mut earlier: Self,
+        store: &dyn BackupStore,
+    ) -> Result<(), FileError> {
         earlier.save(store)?;
         for partition in 0..self.total_partitions() {
             for kind in [FileKind::Snapshot, FileKind::Segment] {
@@ -337,14 +341,14 @@ impl Manifest {
     }
 
     #[must_use]
-    pub fn total_bytes(&self) -> u64 {
+    pub(crate) fn total_bytes(&self) -> u64 {
         let all = self.partitions.iter();
         let files = all.flat_map(|it| it.snapshot.iter().chain(&it.segments));
         files.map(|it| it.bytes).sum()
     }
 
     /// Returns each partition's first file that is missing, or has another size.
-    pub fn size_faults<'a>(
+    pub(crate) fn size_faults<'a>(
         &'a self,
         store: &'a dyn BackupStore,
     ) -> impl Iterator<Item = (u32, FileError)> + 'a {

@@ -8,5 +8,5 @@ mod row;
 mod table;
 pub mod thresholds;
 
-pub use row::{Readiness, Row, Severity};
+pub use row::{Readiness, Severity};
 pub use table::Condition;

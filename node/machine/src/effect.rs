@@ -106,7 +106,7 @@ impl EffectType {
 impl Effect<'_> {
     /// Returns the kind without its content. Unlocked clues are one kind, named or not.
     #[must_use]
-    pub fn effect_type(&self) -> EffectType {
+    pub(crate) fn effect_type(&self) -> EffectType {
         match self {
             Self::AnswerWrong { .. } => EffectType::AnswerWrong,
             Self::ClueSolved { .. } => EffectType::ClueSolved,
@@ -308,11 +308,6 @@ impl<'a> Effects<'a> {
     /// Returns the encoded length of the effects that are left.
     pub(crate) fn encoded_len(&self) -> usize {
         self.encoded.len()
-    }
-
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.encoded.is_empty()
     }
 }
 

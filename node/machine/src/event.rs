@@ -49,7 +49,7 @@ impl ExpectedRevision {
 
     /// Returns the name of the counter that is compared.
     #[must_use]
-    pub fn counter(self) -> &'static str {
+    pub(crate) fn counter(self) -> &'static str {
         match self {
             Self::None | Self::Exactly(_) => "revision",
             Self::StateExactly(_) => "state revision",
@@ -133,7 +133,7 @@ pub enum EventKind {
 impl EventKind {
     /// Returns the lowest feature level at which a log may hold the event.
     #[must_use]
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         match self {
             Self::HuntCreated(definition) => definition.level(),
             Self::PlayerRegistered { hidden: true, .. }

@@ -34,7 +34,7 @@ pub(crate) const LEVEL_VERSIONING: u32 = 2;
 pub const LEVEL_RESULT_LIMITS: u32 = 3;
 
 /// Adds the comparison of answers by case folding.
-pub const LEVEL_CASE_FOLDING: u32 = 3;
+pub(crate) const LEVEL_CASE_FOLDING: u32 = 3;
 
 /// Adds the leader's checks of ids and texts. A batch that they change carries the hash of its
 /// level 2 encoding, so that retries match across the upgrade.
@@ -44,37 +44,34 @@ pub const LEVEL_INPUT_CHECKS: u32 = 3;
 pub const LEVEL_PARTITIONS: u32 = 4;
 
 /// Adds consumer groups, and the indexes of topics and of each hunt's changes.
-pub const LEVEL_GROUPS: u32 = 5;
+pub(crate) const LEVEL_GROUPS: u32 = 5;
 
 /// Adds the first rulings, lockouts, unlocking by time and by count, and state revisions.
 pub const LEVEL_RULINGS: u32 = 6;
 
 /// Adds stopping workers, unavailable keys, and the handling of lost events and rejected effects.
-pub const LEVEL_GROUP_CONTROLS: u32 = 7;
+pub(crate) const LEVEL_GROUP_CONTROLS: u32 = 7;
 
 /// Adds the rules for ties, ranks and limited places, negative points, and exact answers.
-pub const LEVEL_RANKS: u32 = 8;
+pub(crate) const LEVEL_RANKS: u32 = 8;
 
 /// Adds the rulings that reinstate a player, or correct progress, treasures, times or definitions.
-pub const LEVEL_CORRECTIONS: u32 = 8;
+pub(crate) const LEVEL_CORRECTIONS: u32 = 8;
 
 /// Adds the fork that ends a restored log, and the time of the last backup.
-pub const LEVEL_FORKS: u32 = 9;
+pub(crate) const LEVEL_FORKS: u32 = 9;
 
 /// Adds pools, and the reservation of their names.
-pub const LEVEL_POOLS: u32 = 10;
+pub(crate) const LEVEL_POOLS: u32 = 10;
 
 /// Adds the placement table, and the entries that a dormant replica copies to a later segment.
 pub const LEVEL_PLACEMENT: u32 = 10;
-
-/// Adds each member's retention and successor to the placement table.
-pub const LEVEL_MOVE_HISTORY: u32 = 11;
 
 /// Adds batches with idempotency keys.
 pub const LEVEL_KEYS: u32 = 11;
 
 /// Adds changes of a whole definition after the opening, new names, and the reopening of a hunt.
-pub const LEVEL_AMENDMENTS: u32 = 11;
+pub(crate) const LEVEL_AMENDMENTS: u32 = 11;
 
 /// Adds the erasure of players, the deletion of hunts, and blanked batches.
 pub const LEVEL_ERASURE: u32 = 11;
@@ -88,11 +85,8 @@ pub(crate) const LEVEL_REACHABLE_RESULTS: u32 = 12;
 /// Asks for no further compaction after a ruling without text on a player who is erased already.
 pub(crate) const LEVEL_REPEATED_ERASURES: u32 = 12;
 
-/// Adds the public view of events for any reader. An earlier release ignores that wish in a relayed read.
-pub const LEVEL_PUBLIC_EVENTS: u32 = 12;
-
 /// Adds the effects of corrections: locked clues, revoked solves and wins, and reassessed players.
-pub const LEVEL_CORRECTION_EFFECTS: u32 = 12;
+pub(crate) const LEVEL_CORRECTION_EFFECTS: u32 = 12;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

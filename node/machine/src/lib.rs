@@ -78,46 +78,42 @@ pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use bookmark::Bookmark;
 pub use codec::DecodeError;
 pub use codec::batch::{
-    BatchRef, CommandRef, EncodedCommand, Events, encode_backup_time, encode_batch, encode_fork,
+    CommandRef, EncodedCommand, encode_backup_time, encode_batch, encode_fork,
     encode_group_command, encode_open_session, encode_partitions, encode_pool_command,
     encode_raise_level, encode_reopen_session, encode_settled_batch,
 };
-pub use codec::definition::EncodedDefinition;
-pub use codec::entry::{Commands, EncodedCommandRef, EntryBuilder, EntryRef, Needs};
+pub use codec::entry::{EntryBuilder, EntryRef};
 pub use codec::event::{EventRef, KindRef};
-pub use definition::{
-    Clue, DefinitionFault, Hint, HuntDefinition, Lockout, RequiredCount, Treasure,
-};
+pub(crate) use definition::DefinitionFault;
+pub use definition::{Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure};
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
-pub use erasure::{Blanker, ErasureMark};
+pub use erasure::Blanker;
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use fork::{Cut, Fork, Forked};
-pub use hunt::{
-    ClueProgress, ClueStats, EntryIndex, Frozen, Hunt, LastSolve, PlayerRef, PlayerStatus,
-    Scoreboard, ScoreboardRow, TreasureStats,
-};
+pub use hunt::{ClueStats, Frozen, Hunt, PlayerRef, PlayerStatus, ScoreboardRow, TreasureStats};
+pub(crate) use hunt::{EntryIndex, LastSolve};
 pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
-pub use key_usage::{KeyShortage, KeyUsage};
+pub use key_usage::KeyShortage;
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CASE_FOLDING, LEVEL_CORRECTION_EFFECTS,
-    LEVEL_CORRECTIONS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS,
-    LEVEL_INPUT_CHECKS, LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_MOVE_HISTORY, LEVEL_PARTITIONS,
-    LEVEL_PLACEMENT, LEVEL_POOLS, LEVEL_PUBLIC_EVENTS, LEVEL_RANKS, LEVEL_RESULT_LIMITS,
-    LEVEL_RULINGS, LOWEST_SERVED_LEVEL, LevelRange, release_of,
+    FIRST_LEVEL, LATEST_LEVEL, LEVEL_ERASURE, LEVEL_INPUT_CHECKS, LEVEL_KEY_WINDOWS, LEVEL_KEYS,
+    LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LOWEST_SERVED_LEVEL,
+    LevelRange, release_of,
 };
+pub(crate) use level::{LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_GROUPS, LEVEL_RANKS};
 pub use limits::Limits;
 pub use log::Timestamp;
-pub use machine::{ApplyError, Counters, Machine};
+pub use machine::{ApplyError, Machine};
 pub use outcome::{
-    Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Outcomes, Refusal,
-    SessionRefusal, partition_among,
+    Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Refusal, SessionRefusal,
+    partition_among,
 };
 pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;
 pub use reject::RejectReason;
-pub use ruling::{Claim, EncodedRuling, Progress, Ruling, RulingKind};
+pub(crate) use ruling::EncodedRuling;
+pub use ruling::{Claim, Progress, Ruling, RulingKind};
 pub use sessions::{KeyWindow, SessionInfo, key_session};
 pub use snapshot::{BlankedSnapshot, RestoreError};
 pub use view::View;

@@ -114,7 +114,7 @@ impl Limits {
     }
 
     /// Returns the last part of the reserve, which only batches with an organiser's event can take.
-    pub const fn organisers_key_reserve(&self) -> u32 {
+    pub(crate) const fn organisers_key_reserve(&self) -> u32 {
         self.key_reserve().div_ceil(5)
     }
 
@@ -160,14 +160,14 @@ pub const SHARDS: usize = 256;
 
 /// The most keys that the stopping workers of a group retain together. A worker whose running
 /// handlers do not fit keeps its shards until they do.
-pub const RETAINED_KEYS_MAX: usize = 1_024;
+pub(crate) const RETAINED_KEYS_MAX: usize = 1_024;
 
 pub const CLUES_MAX: usize = 4_096;
 pub const TREASURES_MAX: usize = 4_096;
 pub const HINTS_PER_CLUE_MAX: usize = 256;
 /// The longest answer that is compared by case folding, in bytes. Folding takes place
 /// while the log is applied, so longer answers are compared by `AnswerRule::UpperCase`.
-pub const FOLDED_ANSWER_BYTES_MAX: usize = 512;
+pub(crate) const FOLDED_ANSWER_BYTES_MAX: usize = 512;
 
 /// Each event's guaranteed allowance for names of unlocked clues, in message bytes. It applies
 /// even when the entry's budget is used up, so players of small hunts always see the names.
@@ -176,7 +176,7 @@ pub const UNLOCKED_BYTES_PER_EVENT_MIN: usize = 256;
 /// 100-byte requests could each produce a record and an answer of half a megabyte. Like
 /// [`UNLOCKED_BYTES_PER_EVENT_MIN`], this limit decides outcomes from feature level 3 on, so
 /// changing it needs a new level.
-pub const UNLOCKED_BYTES_PER_EVENT_MAX: usize = 16 << 10;
+pub(crate) const UNLOCKED_BYTES_PER_EVENT_MAX: usize = 16 << 10;
 /// The bytes around the name of an unlocked clue in a message: three nested fields, each
 /// with a tag and a length of at most two bytes.
 pub const UNLOCKED_FRAMING_BYTES: usize = 9;
@@ -187,20 +187,20 @@ pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 
 /// The ratio of a partition's limit on hunt ids, those of deleted hunts included, to
 /// [`Limits::hunts_max`]. Like the next two limits, it decides outcomes from feature level 11 on.
-pub const HUNT_IDS_PER_HUNT: usize = 10;
+pub(crate) const HUNT_IDS_PER_HUNT: usize = 10;
 
 /// The most answers of a hunt that are remembered as having been right.
-pub const KEPT_ANSWERS_MAX: usize = 131_072;
+pub(crate) const KEPT_ANSWERS_MAX: usize = 131_072;
 
 /// The days with erasures that a partition remembers: more than an alert waits.
-pub const ERASURE_MARKS_MAX: usize = 16;
+pub(crate) const ERASURE_MARKS_MAX: usize = 16;
 
 /// The restores that a partition remembers. Cursors of earlier clusters are refused as foreign.
-pub const FORKS_MAX: usize = 64;
+pub(crate) const FORKS_MAX: usize = 64;
 
 /// The names of pools that a partition reserves. A cluster has fewer pools, but an interrupted
 /// attempt to add one also keeps its name.
-pub const RESERVED_POOLS_MAX: usize = 256;
+pub(crate) const RESERVED_POOLS_MAX: usize = 256;
 
 /// The size limit for an entry's results, including the names of all unlocked clues. Above it,
 /// the entry's record omits names. In force at feature levels 1 and 2.
@@ -208,12 +208,12 @@ pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;
 /// The size at which an entry takes no further events of the clock; they come with the next entry.
 /// It allows for a start and an end of every possible hunt, each with the hunt's id and about 20
 /// bytes. So only releases and freezes, from feature level 6 on, can reach it.
-pub const RECORD_CLOCK_BYTES_MAX: usize =
+pub(crate) const RECORD_CLOCK_BYTES_MAX: usize =
     2 * Limits::DEFAULT.hunts_max as usize * (ID_BYTES_MAX + 20);
 
 /// The most bytes of changes that a record repeats. If an entry has more, or if they are over half
 /// of the entry, a fold reads the entry itself.
-pub const RECORD_CHANGES_BYTES_MAX: usize = 256 << 10;
+pub(crate) const RECORD_CHANGES_BYTES_MAX: usize = 256 << 10;
 
 /// The largest record, in bytes: the clock's events, the results of the entry's commands, and its
 /// changes.
@@ -225,14 +225,14 @@ pub const RECORD_BYTES_MAX: usize =
 pub const CHANGED_ANSWERS_PER_CLUE_MAX: usize = 1_024;
 
 /// The number of answers, over all clues of a hunt, beyond which no change may add any.
-pub const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
+pub(crate) const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
 
 /// The most changes that one request about the past reads: some minutes of one core.
-pub const FOLD_CHANGES_MAX: u64 = 100_000_000;
+pub(crate) const FOLD_CHANGES_MAX: u64 = 100_000_000;
 
 /// The most memory of a hunt that is folded. 10,000 players with 100 solves each take 73 MiB, and
 /// twice as much during a freeze.
-pub const FOLD_STATE_BYTES_MAX: u64 = 192 << 20;
+pub(crate) const FOLD_STATE_BYTES_MAX: u64 = 192 << 20;
 
 /// The number of changes after which a fold looks whether its caller is still there.
 pub const FOLD_CHANGES_PER_POLL: u64 = 64;
@@ -241,7 +241,7 @@ pub const FOLD_CHANGES_PER_POLL: u64 = 64;
 pub const CHECKPOINT_CHANGES_MIN: u64 = 1_000;
 
 /// The memory of checkpoints for each change folded. A large hunt has them less often.
-pub const CHECKPOINT_BYTES_PER_CHANGE: u64 = 512;
+pub(crate) const CHECKPOINT_BYTES_PER_CHANGE: u64 = 512;
 
 /// The length at which a what-if cuts the answers that it lists.
 pub const WHAT_IF_ANSWER_BYTES_MAX: usize = 128;

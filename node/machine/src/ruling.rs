@@ -132,7 +132,7 @@ pub struct Claim {
 impl RulingKind {
     /// Returns the kind without its content.
     #[must_use]
-    pub fn event_type(&self) -> EventType {
+    pub(crate) fn event_type(&self) -> EventType {
         match self {
             Self::AnswersChanged { .. } => EventType::AnswersChanged,
             Self::ClueChanged { .. } => EventType::ClueChanged,

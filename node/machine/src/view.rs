@@ -14,10 +14,7 @@ use crate::names::Names;
 use crate::pools::Pools;
 use crate::sessions::{KeyWindow, Keys, SessionInfo, Sessions};
 use crate::topics::Topics;
-use crate::{
-    Cut, Digest, DigestCheck, Hunt, Layout, Limits, LogId, PartitionId, PlayerRef, Scoreboard,
-    ScoreboardRow,
-};
+use crate::{Cut, Digest, DigestCheck, Hunt, Layout, Limits, LogId, PartitionId, PlayerRef};
 
 /// The state at one log index. A clone is cheap and shares the parts that do not change,
 /// so it can be taken between two entries and read, or written to a snapshot, on another
@@ -238,18 +235,6 @@ impl View {
     #[must_use]
     pub fn player(&self, hunt: &str, player: &str) -> Option<PlayerRef<'_>> {
         self.hunt(hunt)?.player(player)
-    }
-
-    /// Returns rows of a hunt's scoreboard: at most `limit` after the first `skip`.
-    #[must_use]
-    pub fn scoreboard(&self, hunt: &str, skip: u64, limit: usize) -> Option<Scoreboard<'_>> {
-        Some(self.hunt(hunt)?.scoreboard(skip, limit))
-    }
-
-    /// Returns a player's row of a hunt's scoreboard, without a scan.
-    #[must_use]
-    pub fn rank(&self, hunt: &str, player: &str) -> Option<ScoreboardRow<'_>> {
-        self.player(hunt, player)?.row()
     }
 
     #[must_use]

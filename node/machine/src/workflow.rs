@@ -35,7 +35,7 @@ impl HuntState {
 
 /// The effect of an event on the state of a hunt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     To(HuntState),
     /// The event is allowed in this state and does not change it. Other rules may still reject
     /// the event.
@@ -126,7 +126,7 @@ impl Clock {
 }
 
 #[must_use]
-pub fn step(state: HuntState, kind: EventType) -> Step {
+pub(crate) fn step(state: HuntState, kind: EventType) -> Step {
     let (_, row) = TABLE[usize::from(kind.number()) - 1];
     row[usize::from(state.number()) - 1]
 }

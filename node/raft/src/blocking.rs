@@ -62,7 +62,7 @@ pub async fn in_background<T: Send + 'static>(
 
 /// Runs blocking `work` on this thread, and moves the thread's other tasks to other
 /// threads.
-pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     if is_single_threaded() {
         work()
     } else {
@@ -82,7 +82,7 @@ impl<T: Send + 'static> DropAside<T> {
     }
 
     /// Takes the value out, to be dropped like any other.
-    pub fn into_inner(mut self) -> T {
+    pub(crate) fn into_inner(mut self) -> T {
         self.0.take().expect(THERE)
     }
 }

@@ -54,15 +54,13 @@ pub use group::{
 pub use heartbeats::coalesce_heartbeats;
 pub use huntlog_ids::{LogId, NodeId, PartitionId};
 pub use leading::Obstacle;
-pub use loader::Loader;
 pub use machine_rules::MachineRules;
 pub use members::{Members, MembersChange, ProposeError};
 pub use membership_wire::{member_from_proto, member_to_proto};
 pub use options::RaftTimings;
-pub use peer_service::{LeaderConnection, PeerRaft};
+pub use peer_service::PeerRaft;
 pub use peers::{LocalIdentity, PROTOCOL_VERSION, Peers, Purpose, describe_failure};
 pub use proposal::{EntryResults, Proposal, ProposalError, Stopped};
-pub use slow_transfers::SlowTransfers;
 pub use snapshot::SnapshotDescription;
 pub use state_machine::{AppliedEntry, ApplyObserver, warn_of_cut_record};
 pub use types::{Assignment, Ballot, MemberNode, retired_ids};

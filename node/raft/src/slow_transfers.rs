@@ -67,13 +67,8 @@ impl Sender {
 }
 
 impl SlowTransfers {
-    /// Like [`Self::watch_on`], but sees only whole frames.
-    pub fn watch(&self, request: http::Request<Body>) -> http::Request<Body> {
-        self.watch_on(Arc::default(), request)
-    }
-
     /// Watches the body of a request to the peer port, if it carries entries or a snapshot.
-    pub fn watch_on(
+    pub fn watch(
         &self,
         connection: Arc<Activity>,
         request: http::Request<Body>,

@@ -31,7 +31,7 @@ impl Link {
             .body(Body::new(StreamBody::new(body)))
             .unwrap();
         Self {
-            body: transfers.watch_on(activity.clone(), request).into_body(),
+            body: transfers.watch(activity.clone(), request).into_body(),
             receiver: Keepalive::new(receiver, Duration::from_hours(1), activity),
             transfers,
             sender,

@@ -16,7 +16,7 @@ use crate::limits;
 use crate::partition::Partition;
 
 /// Founds `partition` whenever this node leads it, and then keeps it at the cluster's level.
-pub async fn found_partition(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
+pub(crate) async fn found_partition(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let mut raft = partition.raft().watch();
     while raft.wait_to_lead().await.is_ok() && !partition.serves() {
         let is_applied = match next_commands(&cluster, &partition).await {

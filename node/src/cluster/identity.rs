@@ -47,7 +47,7 @@ pub struct NodeIdentity {
 impl IdentityFault {
     /// Returns whether the fault is permanent, so that this node cannot use the directory as it
     /// is. A failed write does not count as permanent.
-    pub fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         !self.is_unwritten() && !matches!(self, Self::Save(IdentityError::Fatal(_)))
     }
 
@@ -174,13 +174,13 @@ impl NodeIdentity {
         }
     }
 
-    pub fn formed(&self) -> bool {
+    pub(crate) fn formed(&self) -> bool {
         !self.current.lock().cluster_id.is_empty()
     }
 
     /// Returns whether a restore has written this directory, and its cluster has yet to be formed.
     /// The node must then be the one that forms it, or other entries would get its log's ids.
-    pub fn is_restored(&self) -> bool {
+    pub(crate) fn is_restored(&self) -> bool {
         is_restored(&self.storage)
     }
 
@@ -193,13 +193,13 @@ impl NodeIdentity {
 
     /// Returns whether this node was added to a cluster that already existed. Such a node
     /// never forms the cluster.
-    pub fn was_added(&self) -> Result<bool, IdentityFault> {
+    pub(crate) fn was_added(&self) -> Result<bool, IdentityFault> {
         Ok(self.adoption()?.exists)
     }
 
     /// Returns the feature level at which the cluster was formed, or the first level if
     /// this node does not know it. The cluster's first leader puts that level in force.
-    pub fn founding_level(&self) -> Result<u32, IdentityFault> {
+    pub(crate) fn founding_level(&self) -> Result<u32, IdentityFault> {
         Ok(self.adoption()?.feature_level.max(FIRST_LEVEL))
     }
 
@@ -215,7 +215,7 @@ impl NodeIdentity {
     ///
     /// # Errors
     /// When the directory already belongs to another cluster.
-    pub fn join(
+    pub(crate) fn join(
         &self,
         cluster_id: &str,
         members: Vec<peer::MemberNode>,
@@ -290,7 +290,7 @@ impl NodeIdentity {
 
     /// Stores the log's current members on disk. At its next start, this node asks them what
     /// they remember of it. Blocks.
-    pub fn keep_members(
+    pub(crate) fn keep_members(
         &self,
         members: &BTreeMap<NodeId, MemberNode>,
     ) -> Result<(), IdentityFault> {
@@ -306,7 +306,7 @@ impl NodeIdentity {
 
 /// A cluster that has a different data directory on record for this node's id.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct UuidMismatch {
+pub(crate) struct UuidMismatch {
     pub cluster_id: String,
     pub known_uuid: String,
 }

@@ -26,32 +26,33 @@ mod roster;
 mod state;
 mod upgrade;
 
-pub use bootstrap::adoption::take_adoption;
-pub use bootstrap::error::FormationError;
-pub use bootstrap::formation::{finish_forming, finish_restoring, form};
-pub use bootstrap::init::{InitError, Initialized};
-pub use bootstrap::stale_directory::{StaleDirectory, refuse_stale_directory};
-pub use consistency::digests::{
+pub(crate) use bootstrap::adoption::take_adoption;
+pub(crate) use bootstrap::error::FormationError;
+pub(crate) use bootstrap::formation::{finish_forming, finish_restoring, form};
+pub(crate) use bootstrap::init::{InitError, Initialized};
+pub(crate) use bootstrap::stale_directory::{StaleDirectory, refuse_stale_directory};
+pub(crate) use consistency::digests::{
     Disagreement, compare_digests, compare_with_leader, respond_to_comparison,
 };
-pub use consistency::fork::{Forked, respond_to_log_comparison};
-pub use founding::found_partition;
-pub use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch, load_or_mint};
+pub(crate) use consistency::fork::respond_to_log_comparison;
+pub(crate) use founding::found_partition;
+pub use identity::load_or_mint;
+pub(crate) use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch};
 pub(crate) use identity::{mint, mint_member, new_uuid};
-pub use leadership::balance::balance_leaders;
-pub use leadership::transfer::{drain_partitions, transfer_leader};
+pub(crate) use leadership::balance::balance_leaders;
+pub(crate) use leadership::transfer::{drain_partitions, transfer_leader};
 pub(crate) use liveness::probe_clocks_on_demand;
 pub(crate) use liveness::test_calls_to_leaders;
-pub use liveness::{measure_disk, pace_heartbeats, probe_members};
-pub use membership::changer::{Added, Change, MemberChanger};
-pub use membership::error::MemberError;
-pub use membership::follow::{FollowMembersError, follow_members};
-pub use membership::reconcile::reconcile_members;
-pub use peer_memory::{PeerMemory, remember_peers};
-pub use placement::hosting::follow_hosting;
+pub(crate) use liveness::{measure_disk, pace_heartbeats, probe_members};
+pub(crate) use membership::changer::{Change, MemberChanger};
+pub(crate) use membership::error::MemberError;
+pub(crate) use membership::follow::{FollowMembersError, follow_members};
+pub(crate) use membership::reconcile::reconcile_members;
+pub(crate) use peer_memory::remember_peers;
+pub(crate) use placement::hosting::follow_hosting;
 pub(crate) use placement::planner::first_assignments;
-pub use placement::status::watch_placement;
-pub use pools::{follow_pools, reserve_pool, write_first_members};
-pub use roster::quorum::{QuorumLoss, keeps_quorum};
-pub use state::{ClusterState, OwnNode};
-pub use upgrade::Raised;
+pub(crate) use placement::status::watch_placement;
+pub(crate) use pools::{follow_pools, reserve_pool, write_first_members};
+pub(crate) use state::{ClusterState, OwnNode};
+#[cfg(test)]
+pub(crate) use {roster::quorum::keeps_quorum, upgrade::Raised};

@@ -36,7 +36,7 @@ impl Remembered {
 
 /// The remembered progress of the other nodes, by partition and node.
 #[derive(Default)]
-pub struct PeerMemory {
+pub(crate) struct PeerMemory {
     known: Mutex<BTreeMap<(PartitionId, NodeId), Remembered>>,
 }
 
@@ -97,7 +97,7 @@ fn leader_id(term: u64, node_id: NodeId) -> Option<peer::LeaderId> {
 }
 
 /// Notes the progress of the members of `partition`, periodically and on every change.
-pub async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) {
+pub(crate) async fn remember_peers(partition: Arc<Partition>, memory: Arc<PeerMemory>) {
     let mut raft = partition.raft().watch();
     let mut rounds = partition.replica().rounds(NOTE_INTERVAL);
     loop {

@@ -27,7 +27,7 @@ use crate::limits;
 use crate::partition::{Partition, election_priority};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AddedPool {
+pub(crate) struct AddedPool {
     pub pool: Pool,
     pub change: Change,
     pub warnings: Vec<String>,
@@ -56,7 +56,7 @@ impl MemberChanger {
     ///
     /// # Errors
     /// When the pool is refused. After [`MemberError::PoolPending`], repeat the call.
-    pub async fn add_pool(
+    pub(crate) async fn add_pool(
         self: Arc<Self>,
         first: Arc<Partition>,
         name: String,
@@ -357,7 +357,7 @@ impl MemberChanger {
 ///
 /// # Errors
 /// The cause, in words, if the outcome is unknown.
-pub async fn reserve_pool(
+pub(crate) async fn reserve_pool(
     partition: &Partition,
     request: peer::ReservePoolRequest,
 ) -> Result<peer::ReservePoolResponse, String> {
@@ -375,7 +375,7 @@ pub async fn reserve_pool(
 }
 
 /// Tells the node of each pool that partition 0, `first`, applies.
-pub async fn follow_pools(cluster: Arc<ClusterState>, first: Arc<Partition>) {
+pub(crate) async fn follow_pools(cluster: Arc<ClusterState>, first: Arc<Partition>) {
     let mut changes = first.replica().watch_group_versions();
     loop {
         cluster.partitions().refresh_layout();
@@ -387,7 +387,7 @@ pub async fn follow_pools(cluster: Arc<ClusterState>, first: Arc<Partition>) {
 
 /// Writes the first membership of a pool's partition, if this node is one of its founders and no
 /// other has been quicker.
-pub async fn write_first_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
+pub(crate) async fn write_first_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let (id, own) = (partition.id(), partition.raft().node_id());
     let is_empty = async || matches!(partition.raft().is_initialized().await, Ok(false));
     while is_empty().await {

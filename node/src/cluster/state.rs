@@ -18,7 +18,7 @@ use crate::partition::{Absent, Partition, Partitions};
 use crate::telemetry::{Health, Metrics};
 
 /// The facts about this node that placement needs, besides its identity.
-pub struct OwnNode {
+pub(crate) struct OwnNode {
     pub zone: String,
     pub pools: Vec<String>,
     pub retention: peer::Retention,
@@ -31,7 +31,7 @@ pub struct OwnNode {
 }
 
 /// A node's knowledge of itself and its cluster.
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     identity: Arc<NodeIdentity>,
     peers: Arc<Peers>,
     partitions: Arc<Partitions>,
@@ -46,7 +46,7 @@ pub struct ClusterState {
 impl ClusterState {
     /// Creates the state of a node that runs `partitions`. The node responds to hello and adoption
     /// requests even before the partitions have started.
-    pub fn new(
+    pub(crate) fn new(
         identity: Arc<NodeIdentity>,
         peers: Arc<Peers>,
         partitions: Arc<Partitions>,
@@ -66,7 +66,7 @@ impl ClusterState {
     }
 
     /// Returns this node's record of the other nodes' progress.
-    pub fn memory(&self) -> &Arc<PeerMemory> {
+    pub(crate) fn memory(&self) -> &Arc<PeerMemory> {
         &self.memory
     }
 
@@ -76,7 +76,7 @@ impl ClusterState {
     }
 
     /// Returns a watch that changes whenever the node has become a member of a cluster.
-    pub fn adopted(&self) -> watch::Receiver<u64> {
+    pub(crate) fn adopted(&self) -> watch::Receiver<u64> {
         self.adopted.subscribe()
     }
 
@@ -88,7 +88,7 @@ impl ClusterState {
     /// Returns a watch that is set when a cluster has recorded a different data directory for
     /// this node's id. The watch is set only while this node belongs to no cluster, or is alone in
     /// one that it has formed.
-    pub fn uuid_mismatch(&self) -> watch::Receiver<Option<UuidMismatch>> {
+    pub(crate) fn uuid_mismatch(&self) -> watch::Receiver<Option<UuidMismatch>> {
         self.otherwise.subscribe()
     }
 
@@ -97,15 +97,15 @@ impl ClusterState {
         &self.forming
     }
 
-    pub fn own(&self) -> &OwnNode {
+    pub(crate) fn own(&self) -> &OwnNode {
         &self.own
     }
 
-    pub fn identity(&self) -> &Arc<NodeIdentity> {
+    pub(crate) fn identity(&self) -> &Arc<NodeIdentity> {
         &self.identity
     }
 
-    pub fn peers(&self) -> &Arc<Peers> {
+    pub(crate) fn peers(&self) -> &Arc<Peers> {
         &self.peers
     }
 
@@ -133,7 +133,7 @@ impl ClusterState {
         }
     }
 
-    pub fn partitions(&self) -> &Arc<Partitions> {
+    pub(crate) fn partitions(&self) -> &Arc<Partitions> {
         &self.partitions
     }
 

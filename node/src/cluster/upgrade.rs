@@ -20,7 +20,7 @@ use crate::limits;
 use crate::partition::Partition;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Raised {
+pub(crate) struct Raised {
     pub level: u32,
     /// Whether the level was raised now or before.
     pub change: Change,
@@ -44,7 +44,7 @@ impl MemberChanger {
     /// # Errors
     /// When a member does not respond, or does not support the level; then nothing was changed.
     /// [`MemberError::Unfinished`] when the outcome is unknown.
-    pub async fn finalize(&self, partition: &Arc<Partition>) -> Result<Raised, MemberError> {
+    pub(crate) async fn finalize(&self, partition: &Arc<Partition>) -> Result<Raised, MemberError> {
         // Hold the permit for membership changes, so that no node joins after the members'
         // levels are checked.
         let begun = self.begin(partition).await.map_err(|error| match error {

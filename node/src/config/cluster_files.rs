@@ -10,7 +10,7 @@ use super::members::Member;
 /// Returns the disagreements between files with the same `cluster.name`. Each file is compared
 /// with the first file of its cluster, and node ids must be unique in the cluster. A
 /// disagreement is reported for the later of the two files.
-pub fn disagreements(files: &[(PathBuf, Config)]) -> Vec<Fault> {
+pub(crate) fn disagreements(files: &[(PathBuf, Config)]) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (index, (path, config)) in files.iter().enumerate() {
         let mut fault = |severity, text| {

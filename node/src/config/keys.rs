@@ -289,7 +289,7 @@ keys! {
 }
 
 impl Config {
-    pub fn audit_path(&self) -> PathBuf {
+    pub(crate) fn audit_path(&self) -> PathBuf {
         match is_set(&self.audit.path) {
             true => self.audit.path.clone(),
             false => self.node.data_dir.join("audit.log"),
@@ -299,7 +299,7 @@ impl Config {
 
 impl TlsConfig {
     /// Returns the mode, with `auto` resolved.
-    pub fn mode_in_force(&self) -> TlsMode {
+    pub(crate) fn mode_in_force(&self) -> TlsMode {
         let files = [
             &self.cert,
             &self.key,

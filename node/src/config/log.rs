@@ -44,7 +44,7 @@ const ECHOES: &str = "openraft::raft::raft_inner=off,openraft::raft::stream_appe
                       openraft::core::heartbeat=off,openraft::raft::api::management=off";
 
 impl LogLevel {
-    pub fn filter(&self) -> EnvFilter {
+    pub(crate) fn filter(&self) -> EnvFilter {
         self.parsed().expect("it was parsed when the level was")
     }
 

@@ -27,20 +27,21 @@ mod validate;
 
 use std::collections::BTreeMap;
 
-pub use address::{Address, AddressError};
-pub use cluster_files::disagreements;
-pub use fault::{Fault, Faults, Severity};
+pub(crate) use address::Address;
+pub(crate) use cluster_files::disagreements;
+pub(crate) use fault::{Fault, Faults, Severity};
 pub use keys::{
-    AdminConfig, AuditConfig, ClusterConfig, Config, HttpConfig, KEYS, Key, ListenConfig,
-    LogConfig, NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig,
-    flag, variable,
+    AdminConfig, AuditConfig, ClusterConfig, Config, HttpConfig, KEYS, ListenConfig, LogConfig,
+    NodeConfig, RaftConfig, RetentionConfig, SecurityConfig, SnapshotConfig, TlsConfig, flag,
+    variable,
 };
+pub use log::LogFormat;
+pub(crate) use log::LogLevel;
 pub(crate) use log::parse_filter;
-pub use log::{InvalidLogLevel, LogFormat, LogLevel};
 pub use members::Member;
 pub(crate) use security::is_set;
 pub use security::{ClientProof, TlsMode};
-pub use sources::Sources;
+pub(crate) use sources::Sources;
 pub(crate) use sources::{NO_FILE, NO_FILE_ORIGIN, default_file};
 
 /// A configuration that a node can start with.
@@ -59,7 +60,7 @@ impl Config {
     /// # Errors
     /// Returns every fault, warnings included: first those in the file, by position, then those
     /// in variables and flags.
-    pub fn load(sources: &Sources) -> Result<Loaded, Faults> {
+    pub(crate) fn load(sources: &Sources) -> Result<Loaded, Faults> {
         let mut findings = fault::Findings::default();
         let text = sources.read_file(&mut findings);
         let mut origins = BTreeMap::new();
@@ -103,7 +104,7 @@ impl Config {
 
 impl RaftConfig {
     /// Returns the last log index of `partition` whose digest is ignored; 0 if there is none.
-    pub fn ignored_digests(&self, partition: u32) -> u64 {
+    pub(crate) fn ignored_digests(&self, partition: u32) -> u64 {
         match self.ignore_digests_partition == u64::from(partition) {
             true => self.ignore_digests_through,
             false => 0,

@@ -53,7 +53,7 @@ pub(super) fn no_file_advice() -> String {
 }
 
 #[derive(Clone, Debug)]
-pub struct Sources {
+pub(crate) struct Sources {
     pub file: PathBuf,
     /// Environment variables. Variables that do not concern the configuration are ignored.
     pub environment: Vec<(OsString, OsString)>,

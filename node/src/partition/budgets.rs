@@ -15,7 +15,7 @@ use crate::limits;
 
 /// The budgets of one node. Clones share them.
 #[derive(Clone)]
-pub struct Budgets {
+pub(crate) struct Budgets {
     /// The newest applied entries.
     pub(super) tails: Tails,
     /// Permits to read a log from the disk.

@@ -8,7 +8,7 @@ use huntlog_raft::{NodeId, PartitionId, Stopped};
 /// Error of an operation on a partition. Its message says what happened. The table in
 /// `crate::errors` also tells the caller whether anything has changed, and what to do.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum AdminError {
+pub(crate) enum AdminError {
     #[error("this node is not the leader of partition {0}")]
     NotLeader(PartitionId),
     #[error("node {0} is not a voter")]

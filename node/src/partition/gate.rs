@@ -9,17 +9,17 @@ use super::{Partition, WriteError};
 
 impl Partition {
     /// Returns the feature level in force, as far as this node has applied the log.
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         self.replica.level()
     }
 
-    pub fn lowest_served_level(&self) -> u32 {
+    pub(crate) fn lowest_served_level(&self) -> u32 {
         self.lowest_served_level
     }
 
     /// Whether the machine knows the number of partitions, and its pool. Until it does, it would
     /// accept hunts of any partition (I13).
-    pub fn is_founded(&self) -> bool {
+    pub(crate) fn is_founded(&self) -> bool {
         if self.founded.load(Ordering::Relaxed) {
             return true;
         }
@@ -32,14 +32,14 @@ impl Partition {
 
     /// Whether the partition takes requests, as far as this node has applied the log. Below the
     /// lowest served level, a new hunt would keep that level's rules for ever (I51).
-    pub fn serves(&self) -> bool {
+    pub(crate) fn serves(&self) -> bool {
         self.is_founded()
             && (self.level() >= self.lowest_served_level || planted!(ServesBelowLevel))
     }
 
     /// Proposes the `commands` that a partition needs before it serves, one after the other. Returns
     /// whether all were applied.
-    pub async fn found(&self, commands: Vec<EncodedCommand>) -> bool {
+    pub(crate) async fn found(&self, commands: Vec<EncodedCommand>) -> bool {
         for command in commands {
             let Ok(result) = self.proposer.submit(command, None) else {
                 return false;
@@ -56,7 +56,7 @@ impl Partition {
     /// # Errors
     /// [`WriteError::FeatureLevel`], when a lower level is in force. [`WriteError::NoLeader`],
     /// while the level in force is uncertain or the partition does not serve.
-    pub fn check_level(&self, need: u32) -> Result<(), WriteError> {
+    pub(crate) fn check_level(&self, need: u32) -> Result<(), WriteError> {
         if !self.serves() {
             return Err(WriteError::NoLeader);
         }
@@ -81,7 +81,7 @@ impl Partition {
     /// # Errors
     /// [`WriteError::FeatureLevel`], when the leader does not support the level.
     /// [`WriteError::NoLeader`], when this node does not know the leader's levels yet.
-    pub fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
+    pub(crate) fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
         let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
         let have = elsewhere.unwrap_or_else(|| self.level());
         // Every leader supports the level in force, and no peer lacks the lowest served level.

@@ -17,7 +17,7 @@ use crate::limits;
 
 /// The nodes that serve a partition whose replica here is dormant.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Elsewhere {
+pub(crate) struct Elsewhere {
     /// The leader, as last reported.
     pub leader: Option<(NodeId, MemberNode)>,
     /// The voter to read from: the leader, unless only others are reachable.
@@ -28,7 +28,7 @@ pub struct Elsewhere {
 
 /// The number of a node's partitions, which grows with each pool. Clones share it.
 #[derive(Debug, Clone)]
-pub struct PartitionTotal(Arc<AtomicU32>);
+pub(crate) struct PartitionTotal(Arc<AtomicU32>);
 
 impl PartitionTotal {
     pub(super) fn new(total: u32) -> Self {
@@ -49,17 +49,17 @@ impl PartitionTotal {
 }
 
 impl Partition {
-    pub fn is_dormant(&self) -> bool {
+    pub(crate) fn is_dormant(&self) -> bool {
         self.replica.is_dormant()
     }
 
     /// Returns the nodes that serve the partition, if this replica is dormant.
-    pub fn elsewhere(&self) -> Option<Elsewhere> {
+    pub(crate) fn elsewhere(&self) -> Option<Elsewhere> {
         self.replica.elsewhere.borrow().clone()
     }
 
     /// Makes the replica dormant, or with `None` lets it serve. Returns whether that is a change.
-    pub fn set_elsewhere(&self, elsewhere: Option<Elsewhere>) -> bool {
+    pub(crate) fn set_elsewhere(&self, elsewhere: Option<Elsewhere>) -> bool {
         let has_changed = self.is_dormant() != elsewhere.is_some();
         if planted!(DormantReplicaErased) && has_changed && elsewhere.is_some() {
             let log = self.replica.log();
@@ -77,7 +77,7 @@ impl Partition {
     }
 
     /// Frees the memory of this dormant replica. Returns false if it needs a snapshot first.
-    pub async fn unload(&self) -> bool {
+    pub(crate) async fn unload(&self) -> bool {
         let unloaded = self.raft.loader().unload().await;
         match &unloaded {
             Ok(true) => {
@@ -92,21 +92,21 @@ impl Partition {
         unloaded.unwrap_or(false)
     }
 
-    pub fn watch_hosting(&self) -> watch::Receiver<Option<Elsewhere>> {
+    pub(crate) fn watch_hosting(&self) -> watch::Receiver<Option<Elsewhere>> {
         self.replica.elsewhere.subscribe()
     }
 
-    pub async fn until_dormant(&self) {
+    pub(crate) async fn until_dormant(&self) {
         // The sender is part of this partition, so the wait cannot fail.
         let _ = self.watch_hosting().wait_for(Option::is_some).await;
     }
 
     /// Returns the leader, as this node knows it from Raft or from reports.
-    pub fn leader_id(&self) -> Option<NodeId> {
+    pub(crate) fn leader_id(&self) -> Option<NodeId> {
         self.watch_leader().leader()
     }
 
-    pub fn watch_leader(&self) -> LeaderWatch {
+    pub(crate) fn watch_leader(&self) -> LeaderWatch {
         LeaderWatch {
             raft: self.raft.watch(),
             hosting: self.watch_hosting(),
@@ -115,7 +115,7 @@ impl Partition {
 
     /// Waits until a node other than `leader` leads. Then waits another
     /// [`limits::DEPOSED_RESPONSE_GRACE`], so that the old leader's last responses can arrive.
-    pub fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
+    pub(crate) fn deposed(&self, leader: NodeId) -> BoxFuture<'static, ()> {
         let mut leaders = self.watch_leader();
         Box::pin(async move {
             loop {
@@ -131,13 +131,13 @@ impl Partition {
 }
 
 /// A watch of a partition's leader, whether the replica here serves or not.
-pub struct LeaderWatch {
+pub(crate) struct LeaderWatch {
     raft: RaftWatch,
     hosting: watch::Receiver<Option<Elsewhere>>,
 }
 
 impl LeaderWatch {
-    pub fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         match &*self.hosting.borrow() {
             Some(elsewhere) => elsewhere.leader.as_ref().map(|(id, _)| *id),
             None => self.raft.state().leader,
@@ -145,7 +145,7 @@ impl LeaderWatch {
     }
 
     /// Waits until a node other than `known` leads. Never returns once Raft has stopped.
-    pub async fn other_than(&mut self, known: Option<NodeId>) {
+    pub(crate) async fn other_than(&mut self, known: Option<NodeId>) {
         while self.leader().is_none_or(|id| Some(id) == known) {
             let is_running = tokio::select! {
                 changed = self.raft.changed() => changed.is_ok(),

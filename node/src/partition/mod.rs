@@ -67,7 +67,7 @@ use leadership::DigestMismatches;
 use read::{PeerHistory, ReadIndex};
 use write::Proposer;
 
-pub struct Partition {
+pub(crate) struct Partition {
     id: PartitionId,
     count: u32,
     lowest_served_level: u32,
@@ -89,29 +89,29 @@ pub struct Partition {
 }
 
 impl Partition {
-    pub fn id(&self) -> PartitionId {
+    pub(crate) fn id(&self) -> PartitionId {
         self.id
     }
 
     /// Returns the number of partitions that the cluster was formed with.
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
-    pub fn raft(&self) -> &RaftGroup {
+    pub(crate) fn raft(&self) -> &RaftGroup {
         &self.raft
     }
 
     /// Returns the Raft group's leadership.
-    pub fn lead(&self) -> &LeaderState {
+    pub(crate) fn lead(&self) -> &LeaderState {
         &self.lead
     }
 
-    pub fn replica(&self) -> &Arc<Replica> {
+    pub(crate) fn replica(&self) -> &Arc<Replica> {
         &self.replica
     }
 
-    pub fn metrics(&self) -> &PartitionMetrics {
+    pub(crate) fn metrics(&self) -> &PartitionMetrics {
         &self.metrics
     }
 
@@ -120,7 +120,7 @@ impl Partition {
     /// # Errors
     /// Returned at once if the command was not queued; later errors come through the
     /// receiver.
-    pub fn submit(
+    pub(crate) fn submit(
         &self,
         command: EncodedCommand,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
@@ -163,7 +163,10 @@ impl Partition {
     /// # Errors
     /// When no leader confirms a read index, or this node has not applied the log up to it
     /// before `deadline`.
-    pub async fn linearizable(&self, deadline: Instant) -> Result<AppliedMark, ReadIndexError> {
+    pub(crate) async fn linearizable(
+        &self,
+        deadline: Instant,
+    ) -> Result<AppliedMark, ReadIndexError> {
         let wanted = self.read_index.get().await?;
         self.replica
             .wait_applied(wanted, deadline)
@@ -180,7 +183,7 @@ impl Partition {
     /// # Errors
     /// [`AdminError::ClocksPast`], when the clocks are past `until_ms`. Also fails when this
     /// node does not lead, or stops.
-    pub async fn accept_time(&self, until_ms: u64) -> Result<(u64, bool), AdminError> {
+    pub(crate) async fn accept_time(&self, until_ms: u64) -> Result<(u64, bool), AdminError> {
         write::accept_time(&self.raft, &self.replica, until_ms).await
     }
 
@@ -189,21 +192,21 @@ impl Partition {
     /// # Errors
     /// When nothing is applied yet, or the snapshot cannot be written or takes longer than
     /// `limit`.
-    pub async fn take_snapshot(&self, limit: Duration) -> Result<SnapshotTaken, AdminError> {
+    pub(crate) async fn take_snapshot(&self, limit: Duration) -> Result<SnapshotTaken, AdminError> {
         let snapshots = self.storage.snapshots();
         retention::take_snapshot(&self.raft, &self.replica, snapshots, limit).await
     }
 
     /// Compares the digest that `node` reports with this replica's digest at the same log
     /// index. Returns this replica's digest, if it is known.
-    pub fn compare_digest(&self, node: NodeId, theirs: DigestCheck) -> Option<Digest> {
+    pub(crate) fn compare_digest(&self, node: NodeId, theirs: DigestCheck) -> Option<Digest> {
         let ours = self.replica.machine().view().digest_at(theirs.index);
         self.mismatches.compare(node, theirs, ours);
         ours
     }
 
     /// Returns the first offset whose event can be read on this node.
-    pub async fn earliest_offset(&self) -> Result<u64, ReadEventsError> {
+    pub(crate) async fn earliest_offset(&self) -> Result<u64, ReadEventsError> {
         read::earliest_offset(&self.replica).await
     }
 
@@ -235,7 +238,7 @@ impl Partition {
     }
 
     /// Records how far back the history of another member reaches.
-    pub fn note_history(&self, id: NodeId, earliest_offset: u64) {
+    pub(crate) fn note_history(&self, id: NodeId, earliest_offset: u64) {
         self.peer_history
             .lock()
             .note(id, earliest_offset, Instant::now());
@@ -248,7 +251,7 @@ impl Partition {
 
     /// Finds another member that keeps the events from `offset` on, when this node does
     /// not.
-    pub fn history_elsewhere(&self, offset: u64) -> HistoryElsewhere {
+    pub(crate) fn history_elsewhere(&self, offset: u64) -> HistoryElsewhere {
         let (members, peers) = (self.raft.state().members(), self.peer_history.lock());
         // With placement, a dead node stays a learner of partition 0 after its replicas are rebuilt.
         let is_replaced = |id: &NodeId| {
@@ -262,7 +265,7 @@ impl Partition {
     }
 
     /// Waits until a quorum of voters reports digests that differ from this node's (I7).
-    pub async fn quorum_disagrees(&self) -> QuorumDisagrees {
+    pub(crate) async fn quorum_disagrees(&self) -> QuorumDisagrees {
         self.mismatches
             .by_quorum(self.id, || self.raft.state().voters())
             .await
@@ -270,7 +273,7 @@ impl Partition {
 
     /// Waits until one of the partition's own tasks panics, and returns the panic's
     /// message.
-    pub async fn failed(&self) -> String {
+    pub(crate) async fn failed(&self) -> String {
         let mut tasks = std::mem::take(&mut *self.tasks.lock());
         loop {
             match tasks.join_next().await {
@@ -284,7 +287,7 @@ impl Partition {
 
     /// Stops the partition: refuses new commands, finishes the queued ones, hands
     /// leadership over, and ends.
-    pub async fn shutdown(&self) {
+    pub(crate) async fn shutdown(&self) {
         self.proposer.close();
         let limit = limits::LEADER_TRANSFER_TIMEOUT;
         if tokio::time::timeout(limit, self.proposer.drained())
@@ -313,7 +316,7 @@ impl Partition {
     }
 
     /// Stops the partition without proposing or handing over anything more.
-    pub async fn stop_at_once(&self) {
+    pub(crate) async fn stop_at_once(&self) {
         self.proposer.close();
         self.read_index.close();
         if let Err(error) = self.raft.shutdown().await {

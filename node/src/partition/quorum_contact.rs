@@ -11,7 +11,7 @@ use huntlog_raft::{RaftGroup, RaftTimings};
 /// hangs would thus seem to lead for ever, even after losing its quorum. The age of the last
 /// acknowledgement reveals the loss.
 #[derive(Clone)]
-pub struct QuorumContact {
+pub(crate) struct QuorumContact {
     raft: RaftGroup,
     silence_max: Duration,
 }
@@ -25,22 +25,22 @@ impl QuorumContact {
     }
 
     /// Returns the time without an acknowledgement after which a leader counts as gone.
-    pub fn silence_max(&self) -> Duration {
+    pub(crate) fn silence_max(&self) -> Duration {
         self.silence_max
     }
 
     /// Returns the time since the last acknowledgement, see [`RaftGroup::quorum_contact_age`].
-    pub fn age(&self) -> Option<Duration> {
+    pub(crate) fn age(&self) -> Option<Duration> {
         self.raft.quorum_contact_age()
     }
 
     /// Returns whether a quorum has acknowledged this leader within [`Self::silence_max`].
-    pub fn holds(&self) -> bool {
+    pub(crate) fn holds(&self) -> bool {
         self.age().is_some_and(|age| age <= self.silence_max)
     }
 
     /// Returns whether this node has lost its quorum, so that another node may lead by now.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         self.age().is_some_and(|age| age > self.silence_max)
     }
 }

@@ -22,7 +22,7 @@ type Started = Result<Arc<Partition>, PartitionStartError>;
 
 /// The partitions of this node. The original ones appear at once, when the last has started, and so
 /// do those of a pool. A partition leaves the list when it is quarantined.
-pub struct Partitions {
+pub(crate) struct Partitions {
     count: u32,
     total: PartitionTotal,
     layout: watch::Sender<Arc<Layout>>,
@@ -39,7 +39,7 @@ struct List {
 
 /// Reason why a partition is not in this node's list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Absent {
+pub(crate) enum Absent {
     /// The node has not started all partitions yet.
     Starting,
     /// The partition is in a pool that the node is about to start.
@@ -81,7 +81,7 @@ async fn load_or_repair(
 
 impl Partitions {
     /// Creates the list of a node that will run `count` partitions.
-    pub fn new(count: u32) -> Self {
+    pub(crate) fn new(count: u32) -> Self {
         Self {
             count,
             total: PartitionTotal::new(count),
@@ -91,31 +91,31 @@ impl Partitions {
     }
 
     /// Returns the number of partitions that the cluster was formed with.
-    pub fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
     /// Returns the number of all partitions, those of pools included.
-    pub fn total(&self) -> u32 {
+    pub(crate) fn total(&self) -> u32 {
         self.total.get()
     }
 
     /// Returns a handle that follows [`Self::total`].
-    pub fn share_total(&self) -> PartitionTotal {
+    pub(crate) fn share_total(&self) -> PartitionTotal {
         self.total.clone()
     }
 
     /// Returns the partitions and pools that this node knows.
-    pub fn layout(&self) -> Arc<Layout> {
+    pub(crate) fn layout(&self) -> Arc<Layout> {
         self.layout.borrow().clone()
     }
 
-    pub fn watch_layout(&self) -> watch::Receiver<Arc<Layout>> {
+    pub(crate) fn watch_layout(&self) -> watch::Receiver<Arc<Layout>> {
         self.layout.subscribe()
     }
 
     /// Adopts a committed list of pools if it is longer than the known one. The list only grows.
-    pub fn note_pools(&self, pools: &[Pool]) {
+    pub(crate) fn note_pools(&self, pools: &[Pool]) {
         self.layout.send_if_modified(|layout| {
             let is_longer = pools.len() > layout.pools.len();
             if is_longer {
@@ -127,7 +127,7 @@ impl Partitions {
     }
 
     /// Adopts the pools that partition 0 has applied here, and returns the layout.
-    pub fn refresh_layout(&self) -> Arc<Layout> {
+    pub(crate) fn refresh_layout(&self) -> Arc<Layout> {
         if let Ok(first) = self.get(PartitionId(0)) {
             let pools = first.replica().machine().view().layout().pools.clone();
             self.note_pools(&pools);
@@ -136,13 +136,13 @@ impl Partitions {
     }
 
     /// Returns the number of partitions that have been started, quarantined ones included.
-    pub fn started_count(&self) -> u32 {
+    pub(crate) fn started_count(&self) -> u32 {
         let list = self.list.borrow();
         u32::try_from(list.running.len() + list.quarantined.len()).expect("at most 64")
     }
 
     /// Waits until more than `count` partitions have been started.
-    pub async fn until_more_than(&self, count: u32) {
+    pub(crate) async fn until_more_than(&self, count: u32) {
         let has_more = |list: &List| list.running.len() + list.quarantined.len() > count as usize;
         // The sender is part of this, so the wait cannot fail.
         let _ = self.list.subscribe().wait_for(has_more).await;
@@ -153,7 +153,7 @@ impl Partitions {
     ///
     /// # Errors
     /// When a partition does not start for another reason, or when none starts.
-    pub async fn start(
+    pub(crate) async fn start(
         &self,
         parts: impl IntoIterator<Item = PartitionParts>,
     ) -> Result<(), PartitionStartError> {
@@ -219,7 +219,7 @@ impl Partitions {
     }
 
     /// Takes a partition off the list, unless it is the last one. Returns whether it did.
-    pub fn quarantine(&self, id: PartitionId, reason: String) -> bool {
+    pub(crate) fn quarantine(&self, id: PartitionId, reason: String) -> bool {
         self.list.send_if_modified(|list| {
             let others_run = list.running.len() > 1;
             if others_run {
@@ -230,11 +230,11 @@ impl Partitions {
         })
     }
 
-    pub fn quarantined(&self) -> BTreeMap<PartitionId, String> {
+    pub(crate) fn quarantined(&self) -> BTreeMap<PartitionId, String> {
         self.list.borrow().quarantined.clone()
     }
 
-    pub async fn until_quarantined(&self, id: PartitionId) {
+    pub(crate) async fn until_quarantined(&self, id: PartitionId) {
         let mut lists = self.list.subscribe();
         let list = lists
             .wait_for(|list| list.quarantined.contains_key(&id))
@@ -242,7 +242,7 @@ impl Partitions {
         list.expect("the sender is part of this");
     }
 
-    pub fn get(&self, id: PartitionId) -> Result<Arc<Partition>, Absent> {
+    pub(crate) fn get(&self, id: PartitionId) -> Result<Arc<Partition>, Absent> {
         let list = self.list.borrow();
         match list.running.get(&id) {
             Some(partition) => Ok(partition.clone()),
@@ -253,12 +253,12 @@ impl Partitions {
         }
     }
 
-    pub fn all(&self) -> Arc<Running> {
+    pub(crate) fn all(&self) -> Arc<Running> {
         self.list.borrow().running.clone()
     }
 
     /// Returns the partitions that run now, without the dormant ones.
-    pub fn serving(&self) -> Running {
+    pub(crate) fn serving(&self) -> Running {
         let mut serving = Running::clone(&self.all());
         serving.retain(|_, partition| !partition.is_dormant());
         serving
@@ -287,7 +287,7 @@ impl Partitions {
         (!partitions.is_empty()).then_some(cuts)
     }
 
-    pub async fn started(&self) -> Arc<Running> {
+    pub(crate) async fn started(&self) -> Arc<Running> {
         let mut lists = self.list.subscribe();
         let list = lists.wait_for(|list| !list.running.is_empty()).await;
         list.expect("the sender is part of this").running.clone()
@@ -295,7 +295,7 @@ impl Partitions {
 
     /// Returns the members of all Raft groups, without the placement table. A dormant replica's
     /// members are outdated, and do not count.
-    pub fn members(&self) -> BTreeMap<NodeId, MemberNode> {
+    pub(crate) fn members(&self) -> BTreeMap<NodeId, MemberNode> {
         let serving = self.serving().into_values();
         serving
             .flat_map(|partition| partition.raft().state().members().nodes)
@@ -312,7 +312,7 @@ impl Partitions {
     }
 
     /// Whether `node` is a member of any Raft group.
-    pub fn has_member(&self, node: NodeId) -> bool {
+    pub(crate) fn has_member(&self, node: NodeId) -> bool {
         let all = self.all();
         all.values()
             .any(|it| !it.is_dormant() && it.raft().state().node(node).is_some())
@@ -320,7 +320,7 @@ impl Partitions {
 
     /// Whether every Raft group is known to have committed the removal of `node`. Until then a
     /// group may need that node's vote. With placement, partition 0 is the last to remove it.
-    pub fn have_removed(&self, node: NodeId) -> bool {
+    pub(crate) fn have_removed(&self, node: NodeId) -> bool {
         let all = self.all();
         let first = all
             .get(&PartitionId(0))
@@ -336,7 +336,7 @@ impl Partitions {
     }
 
     /// Shuts all partitions down gracefully.
-    pub async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         let all = self.all();
         futures::future::join_all(all.values().map(|partition| partition.shutdown())).await;
     }

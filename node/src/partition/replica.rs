@@ -21,7 +21,7 @@ use crate::telemetry::{PartitionMetrics, SnapshotKind};
 use huntlog_raft::{AppliedEntry, ApplyObserver, LogId};
 
 /// The applied state, the tail of the log, and the log itself.
-pub struct Replica {
+pub(crate) struct Replica {
     machine: Arc<RwLock<Machine>>,
     tail: Tail,
     log: PartitionLog,
@@ -58,7 +58,7 @@ pub struct Replica {
 
 impl Replica {
     /// Creates a replica of `log`, with nothing applied.
-    pub fn new(
+    pub(crate) fn new(
         machine: Arc<RwLock<Machine>>,
         log: PartitionLog,
         clock: Arc<LogClock>,
@@ -106,7 +106,7 @@ impl Replica {
 
     /// Returns the state machine under a lock that blocks apply. For short queries only;
     /// use a [`huntlog_machine::View`] for long ones.
-    pub fn machine(&self) -> RwLockReadGuard<'_, Machine> {
+    pub(crate) fn machine(&self) -> RwLockReadGuard<'_, Machine> {
         self.machine.read()
     }
 
@@ -156,11 +156,11 @@ impl Replica {
     }
 
     /// Returns the newest applied entries.
-    pub fn tail(&self) -> &Tail {
+    pub(crate) fn tail(&self) -> &Tail {
         &self.tail
     }
 
-    pub fn log(&self) -> &PartitionLog {
+    pub(crate) fn log(&self) -> &PartitionLog {
         &self.log
     }
 
@@ -220,26 +220,26 @@ impl Replica {
 
     /// Returns the digest of the applied state. The next entry carries it, so that other
     /// replicas can compare theirs (I7).
-    pub fn digest_check(&self) -> Option<DigestCheck> {
+    pub(crate) fn digest_check(&self) -> Option<DigestCheck> {
         self.machine.read().view().digest()
     }
 
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
 
     /// Returns the error that stopped this replica from applying entries, if any.
-    pub fn failure(&self) -> Option<&ApplyError> {
+    pub(crate) fn failure(&self) -> Option<&ApplyError> {
         self.failure.get()
     }
 
     /// Returns a watch of the last snapshot's error, which changes with each failure.
     /// `None` once a snapshot is written.
-    pub fn snapshot_failure(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn snapshot_failure(&self) -> watch::Receiver<Option<String>> {
         self.snapshot_failure.subscribe()
     }
 
-    pub fn bytes_since_snapshot(&self) -> u64 {
+    pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_since_snapshot.load(Ordering::Relaxed)
     }
 
@@ -247,7 +247,11 @@ impl Replica {
     ///
     /// # Errors
     /// Returns the next index to be applied, if the deadline passes first.
-    pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<AppliedMark, u64> {
+    pub(crate) async fn wait_applied(
+        &self,
+        index: u64,
+        deadline: Instant,
+    ) -> Result<AppliedMark, u64> {
         self.wait_mark(deadline, |mark| mark.next_index > index)
             .await
             .map_err(|mark| mark.next_index)
@@ -255,7 +259,7 @@ impl Replica {
 
     /// Waits until the feature level is at least `level`. Returns `false` if `deadline`
     /// passes first.
-    pub async fn wait_level(&self, level: u32, deadline: Instant) -> bool {
+    pub(crate) async fn wait_level(&self, level: u32, deadline: Instant) -> bool {
         self.wait_mark(deadline, |_| self.level() >= level)
             .await
             .is_ok()
@@ -267,7 +271,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns the end offset reached, if the deadline passes first.
-    pub async fn wait_offset(
+    pub(crate) async fn wait_offset(
         &self,
         end_offset: u64,
         deadline: Instant,

@@ -24,7 +24,7 @@ use super::{
 use crate::telemetry::{Job, Metrics};
 
 #[derive(Clone)]
-pub struct PartitionParts {
+pub(crate) struct PartitionParts {
     pub id: PartitionId,
     /// The number of partitions that the cluster was formed with.
     pub count: u32,
@@ -72,7 +72,7 @@ pub enum PartitionStartError {
 impl PartitionStartError {
     /// Returns whether the replica has diverged: applying its log does not lead to the state that
     /// other nodes have (I7).
-    pub fn is_divergence(&self) -> bool {
+    pub(crate) fn is_divergence(&self) -> bool {
         matches!(self, Self::Apply { source, .. } if source.is_of_entry())
     }
 
@@ -88,7 +88,7 @@ impl PartitionStartError {
 
     /// Returns whether another start would fail in the same way, because the stored data is
     /// damaged or comes from a later release.
-    pub fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         match self {
             Self::Apply { source, .. } => matches!(source, ApplyError::LevelUnknown { .. }),
             Self::RebuildRecords(error) => error.is_lasting(),
@@ -103,7 +103,7 @@ impl Partition {
     ///
     /// # Errors
     /// When the stored state cannot be restored.
-    pub async fn start(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
+    pub(crate) async fn start(parts: PartitionParts) -> Result<Arc<Self>, PartitionStartError> {
         match Self::start_once(parts.clone()).await {
             Err(error) => Self::start_again(parts, error).await,
             started => started,

@@ -63,7 +63,7 @@ pub struct UnfinishedRestore(PathBuf);
 /// The first file that a restore writes, and the last that it removes. Without it, a node would
 /// take an interrupted restore's directory for a new one, and form an empty cluster.
 #[derive(Debug)]
-pub struct RestoreMarker(PathBuf);
+pub(crate) struct RestoreMarker(PathBuf);
 
 impl RestoreMarker {
     const NAME: &str = "restoring";
@@ -72,14 +72,14 @@ impl RestoreMarker {
     ///
     /// # Errors
     /// When either cannot be written, or another restore has its marker there.
-    pub fn create(dir: &Path) -> io::Result<Self> {
+    pub(crate) fn create(dir: &Path) -> io::Result<Self> {
         prepare(dir).map_err(io::Error::other)?;
         File::create_new(dir.join(Self::NAME))?;
         File::open(dir)?.sync_all()?;
         Ok(Self(dir.to_owned()))
     }
 
-    pub fn remove(self) -> io::Result<()> {
+    pub(crate) fn remove(self) -> io::Result<()> {
         fs::remove_file(self.0.join(Self::NAME))?;
         File::open(self.0)?.sync_all()
     }

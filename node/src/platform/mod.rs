@@ -25,7 +25,7 @@ use tokio::net::{TcpListener, TcpSocket};
 use crate::config::{ListenConfig, NodeConfig};
 use crate::limits;
 
-pub use data_dir::{DataDirError, RestoreMarker, UnfinishedRestore};
+pub(crate) use data_dir::{DataDirError, RestoreMarker, UnfinishedRestore};
 pub(crate) use facts::describe_host;
 pub(crate) use ports::bind_ports;
 pub use ports::{BindError, Port};
@@ -151,7 +151,7 @@ fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
 
 /// The host that this process runs on.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct OsPlatform;
+pub(crate) struct OsPlatform;
 
 impl Platform for OsPlatform {
     fn forms_at_once(&self) -> bool {

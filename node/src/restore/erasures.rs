@@ -62,7 +62,7 @@ impl Plan {
     ///
     /// # Errors
     /// When it is of another cluster, or damaged. The erasures before the damage are listed.
-    pub fn search_erasures(
+    pub(crate) fn search_erasures(
         &mut self,
         source: &Source<'_>,
         replay: Replay<'_>,

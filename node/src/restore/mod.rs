@@ -21,11 +21,13 @@ use huntlog_machine::{ApplyError, LevelRange, Limits, RestoreError as SnapshotFa
 use huntlog_raft::{EntryFormatError, MachineRules};
 use huntlog_storage::{FatalError, IdentityError, ReadError, SnapshotError};
 
-pub use erasures::Erasure;
-pub use placed::{Placement, PlannedMember};
-pub use plan::{Goal, PartitionPlan, Plan, plan};
+pub(crate) use erasures::Erasure;
+pub(crate) use placed::Placement;
+pub use plan::{Goal, plan};
+pub(crate) use plan::{PartitionPlan, Plan};
+pub(crate) use source::DirectorySource;
 pub(crate) use source::last_members;
-pub use source::{BackupSource, DirectorySource, Source};
+pub use source::{BackupSource, Source};
 pub use write::write;
 
 use crate::config::Config;

@@ -73,7 +73,7 @@ impl PlannedMember {
     }
 
     /// Returns whether the node stores `partition`. Every member follows partition 0.
-    pub fn keeps(&self, partition: u32) -> bool {
+    pub(crate) fn keeps(&self, partition: u32) -> bool {
         partition == 0 || self.partitions.contains(&partition)
     }
 }
@@ -83,7 +83,7 @@ impl Placement {
     ///
     /// # Errors
     /// When they cannot form one with that many `replicas`.
-    pub fn new(configs: &[Config], replicas: u32) -> Result<Self, String> {
+    pub(crate) fn new(configs: &[Config], replicas: u32) -> Result<Self, String> {
         let members = configs.iter().map(|it| PlannedMember::new(it, configs));
         let mut members = members.collect::<Result<Vec<_>, _>>()?;
         members.sort_by_key(|it| it.id);
@@ -177,7 +177,7 @@ impl Placement {
 
 impl Plan {
     /// Places the partitions on the members of `placement`. The cluster was formed with `original`.
-    pub fn place(&mut self, mut placement: Placement, original: u32) {
+    pub(crate) fn place(&mut self, mut placement: Placement, original: u32) {
         let pools = [&self.partitions[0].pools[..], &self.added_pools].concat();
         let rows = placement
             .members
@@ -208,7 +208,7 @@ impl Plan {
     ///
     /// # Errors
     /// When the plan was changed, is too old, or is not for that node.
-    pub fn keep_share(&mut self, config: &Config) -> Result<(), String> {
+    pub(crate) fn keep_share(&mut self, config: &Config) -> Result<(), String> {
         let placement = self
             .placement
             .as_ref()
@@ -237,7 +237,7 @@ impl Plan {
     ///
     /// # Errors
     /// When none has a partition intact through its cut.
-    pub fn choose_sources(
+    pub(crate) fn choose_sources(
         &mut self,
         sources: &[Source<'_>],
         replay: Replay<'_>,

@@ -143,7 +143,7 @@ impl GrpcServers {
         let watch_transfer = move |request: http::Request<Body>| {
             let connection = request.extensions().get::<ConnectionInfo>();
             let activity = connection.map(|connection| connection.activity.clone());
-            slow_transfers.watch_on(activity.unwrap_or_default(), request)
+            slow_transfers.watch(activity.unwrap_or_default(), request)
         };
         let mut server = http_server(&context);
         server

@@ -9,7 +9,7 @@ use crate::limits;
 
 /// Tracks a job's failures for metrics and readiness, and keeps its exponential backoff.
 #[derive(Debug)]
-pub struct Attempts {
+pub(crate) struct Attempts {
     failures: Counter,
     /// The number of jobs of this kind whose last attempt failed. There can be one job per
     /// partition.
@@ -28,7 +28,7 @@ impl Attempts {
     }
 
     /// Counts a failure, and waits until the next attempt is due.
-    pub async fn back_off(&mut self) {
+    pub(crate) async fn back_off(&mut self) {
         self.failures.inc();
         let pause = match self.pause {
             Some(last) => (2 * last).min(limits::JOB_RETRY_PAUSE_MAX),
@@ -42,7 +42,7 @@ impl Attempts {
     }
 
     /// Records a success, and resets the backoff.
-    pub fn note_success(&mut self) {
+    pub(crate) fn note_success(&mut self) {
         if self.pause.take().is_some() {
             self.failing.dec();
         }

@@ -40,12 +40,12 @@ pub struct HealthState {
 }
 
 impl HealthState {
-    pub fn dormant(&self) -> impl Iterator<Item = PartitionId> {
+    pub(crate) fn dormant(&self) -> impl Iterator<Item = PartitionId> {
         self.dormant.keys().copied()
     }
 
     /// Returns whether the disk is nearly full or hangs, or a replica is quarantined, dormant or not.
-    pub fn has_storage_fault(&self) -> bool {
+    pub(crate) fn has_storage_fault(&self) -> bool {
         let faults = [
             Condition::DiskNearlyFull,
             Condition::DiskHangs,
@@ -66,13 +66,15 @@ impl HealthState {
     }
 
     /// Returns false once the node has failed for good: the process has to be restarted.
-    pub fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.failure.is_none()
     }
 
     /// Returns every report, with its partition and its message: the failure first, the
     /// warnings last.
-    pub fn reports(&self) -> impl Iterator<Item = (Condition, Option<PartitionId>, &String)> {
+    pub(crate) fn reports(
+        &self,
+    ) -> impl Iterator<Item = (Condition, Option<PartitionId>, &String)> {
         let failure = self
             .failure
             .iter()
@@ -86,7 +88,7 @@ impl HealthState {
     }
 
     /// Returns the partitions that have no working leader, as this node sees it.
-    pub fn leaderless(&self) -> BTreeSet<PartitionId> {
+    pub(crate) fn leaderless(&self) -> BTreeSet<PartitionId> {
         self.partitions_with(&LEADERLESS).collect()
     }
 
@@ -99,14 +101,14 @@ impl HealthState {
     /// the whole node. The troubles of a leaderless or stalled partition do not affect it as long as
     /// another partition is neither. Otherwise one stuck partition would take all nodes out of
     /// service.
-    pub fn concerns_node(&self) -> impl Fn(Option<PartitionId>) -> bool {
+    pub(crate) fn concerns_node(&self) -> impl Fn(Option<PartitionId>) -> bool {
         let mut stuck = self.leaderless();
         stuck.extend(self.partitions_with(&STALLED));
         let none_works = stuck.len() + self.dormant.len() >= self.partitions;
         move |partition| none_works || partition.is_none_or(|id| !stuck.contains(&id))
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         let mut troubled = self.unready.keys().map(|it| it.partition);
         self.is_live() && !troubled.any(self.concerns_node())
     }
@@ -133,13 +135,13 @@ impl Health {
     }
 
     /// Sets the number of partitions that run on the node.
-    pub fn set_partitions(&self, running: usize) {
+    pub(crate) fn set_partitions(&self, running: usize) {
         self.change(|state| std::mem::replace(&mut state.partitions, running) != running);
     }
 
     /// Withdraws all troubles of a partition that has stopped. The number of running partitions is
     /// unchanged until [`Self::set_partitions`] is called.
-    pub fn forget_partition(&self, id: PartitionId) {
+    pub(crate) fn forget_partition(&self, id: PartitionId) {
         self.change(|state| {
             state.dormant.remove(&id);
             let before = state.unready.len();
@@ -149,7 +151,7 @@ impl Health {
     }
 
     /// Reports trouble, or changes the message of trouble already reported.
-    pub fn report(
+    pub(crate) fn report(
         &self,
         kind: Condition,
         partition: Option<PartitionId>,
@@ -165,7 +167,7 @@ impl Health {
     }
 
     /// Withdraws trouble that is over.
-    pub fn resolve(&self, kind: Condition, partition: Option<PartitionId>) {
+    pub(crate) fn resolve(&self, kind: Condition, partition: Option<PartitionId>) {
         let trouble = UnreadyReason { kind, partition };
         self.change(|state| {
             let (reports, count) = state.reports_of(trouble);
@@ -174,7 +176,7 @@ impl Health {
     }
 
     /// Sets whether a partition's replica is dormant. Its troubles do not count meanwhile.
-    pub fn set_dormant(&self, id: PartitionId, is_dormant: bool) {
+    pub(crate) fn set_dormant(&self, id: PartitionId, is_dormant: bool) {
         self.change(|state| {
             state
                 .unready
@@ -190,23 +192,23 @@ impl Health {
     }
 
     /// Returns the node's record of clients that do not know pools.
-    pub fn old_consumers(&self) -> &OldConsumers {
+    pub(crate) fn old_consumers(&self) -> &OldConsumers {
         &self.old_consumers
     }
 
     /// Reports a warning, or changes its message.
-    pub fn warn(&self, warning: Condition, message: impl Into<String>) {
+    pub(crate) fn warn(&self, warning: Condition, message: impl Into<String>) {
         debug_assert_eq!(warning.row().readiness, Some(Readiness::Warning));
         let message = message.into();
         self.change(|state| state.warnings.insert(warning, message.clone()) != Some(message));
     }
 
-    pub fn calm(&self, warning: Condition) {
+    pub(crate) fn calm(&self, warning: Condition) {
         self.change(|state| state.warnings.remove(&warning).is_some());
     }
 
     /// Reports a warning, or withdraws it if there is no `message`. Logs it when it begins.
-    pub fn set_warning(&self, warning: Condition, message: Option<String>) {
+    pub(crate) fn set_warning(&self, warning: Condition, message: Option<String>) {
         let Some(message) = message else {
             return self.calm(warning);
         };
@@ -223,7 +225,7 @@ impl Health {
 
     /// Reports that the node has failed for good. The first failure stays, because later
     /// ones are usually its consequences.
-    pub fn fail(&self, message: impl Into<String>) {
+    pub(crate) fn fail(&self, message: impl Into<String>) {
         let message = message.into();
         self.change(|state| {
             let first = state.failure.is_none();
@@ -237,7 +239,7 @@ impl Health {
     }
 
     /// Subscribes to every change.
-    pub fn watch(&self) -> watch::Receiver<HealthState> {
+    pub(crate) fn watch(&self) -> watch::Receiver<HealthState> {
         self.state.subscribe()
     }
 

@@ -17,7 +17,7 @@ use prometheus_client::{
 pub struct Seconds(Histogram);
 
 impl Seconds {
-    pub fn observe(&self, duration: Duration) {
+    pub(crate) fn observe(&self, duration: Duration) {
         self.0.observe(duration.as_secs_f64());
     }
 }
@@ -34,7 +34,7 @@ impl Default for Seconds {
 pub struct Sizes(Histogram);
 
 impl Sizes {
-    pub fn observe(&self, size: usize) {
+    pub(crate) fn observe(&self, size: usize) {
         self.0.observe(size as f64);
     }
 }

@@ -310,12 +310,12 @@ impl Metrics {
     }
 
     /// Removes the metrics of a group that this node no longer coordinates.
-    pub fn forget_group(&self, partition: PartitionId, group: &str) {
+    pub(crate) fn forget_group(&self, partition: PartitionId, group: &str) {
         self.groups.remove(&GroupLabels::new(partition, group));
     }
 
     /// Marks a partition as quarantined, and removes the gauges of its stopped replica.
-    pub fn quarantine(&self, partition: PartitionId) {
+    pub(crate) fn quarantine(&self, partition: PartitionId) {
         self.partitions.quarantine(partition);
     }
 
@@ -325,7 +325,7 @@ impl Metrics {
     }
 
     /// Removes the metrics of a node that is no longer a member.
-    pub fn forget_peer(&self, id: NodeId) {
+    pub(crate) fn forget_peer(&self, id: NodeId) {
         self.peers.remove(&PeerLabel { peer: id.0 });
     }
 
@@ -384,7 +384,7 @@ impl Metrics {
 
     /// Encodes all metrics, with the current `health`. Scrapes run one at a time and yield to
     /// other tasks in between, so that many scrapers cannot delay heartbeats.
-    pub async fn scrape(&self, health: &Health) -> String {
+    pub(crate) async fn scrape(&self, health: &Health) -> String {
         let _turn = self.scraping.lock().await;
         tokio::task::yield_now().await;
         let state = health.state();
@@ -407,7 +407,7 @@ impl Metrics {
     }
 
     /// Returns the failure tracker and backoff for one task that runs `job`.
-    pub fn attempts(&self, job: Job) -> Attempts {
+    pub(crate) fn attempts(&self, job: Job) -> Attempts {
         let handles = self.jobs.handles(&JobLabel { task: job });
         Attempts::new(handles.failures, handles.failing)
     }
@@ -424,6 +424,6 @@ impl Metrics {
         text
     }
 
-    pub const CONTENT_TYPE: &'static str =
+    pub(crate) const CONTENT_TYPE: &'static str =
         "application/openmetrics-text; version=1.0.0; charset=utf-8";
 }

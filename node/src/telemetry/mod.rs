@@ -2,24 +2,21 @@
 
 pub use huntlog_conditions::Condition;
 
-pub use self::{
-    attempts::Attempts,
-    group_metrics::GroupMetrics,
-    health::{Health, HealthState, UnreadyReason},
-    labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind},
-    line_rate::LineRate,
-    log_queue::LogQueue,
-    logs::{LogError, init_logs},
-    measures::{Seconds, Sizes},
-    metrics::{DiskMetrics, Metrics, NodeMetrics, PeerMetrics, SecurityMetrics, StorageMetrics},
-    partition_metrics::{PartitionMetrics, ProposerMetrics, ReplicaMetrics},
-    recent::{LineRing, Recent},
-    rpc::{Method, RpcMetrics},
-    slow::{AppendTrace, SlowLog, Stage},
-};
-pub(crate) use metrics::Traffic;
-
-pub use old_consumers::{OldConsumer, OldConsumers};
+pub(crate) use attempts::Attempts;
+pub(crate) use group_metrics::GroupMetrics;
+pub use health::Health;
+pub(crate) use health::{HealthState, UnreadyReason};
+pub use labels::{ForwardResult, Job, ProposalResult, RpcPort, SnapshotKind};
+pub(crate) use line_rate::LineRate;
+pub use log_queue::LogQueue;
+pub use logs::init_logs;
+pub use metrics::Metrics;
+pub(crate) use metrics::{SecurityMetrics, Traffic};
+pub(crate) use old_consumers::{OldConsumer, OldConsumers};
+pub(crate) use partition_metrics::PartitionMetrics;
+pub(crate) use recent::{LineRing, Recent};
+pub use rpc::Method;
+pub(crate) use slow::{AppendTrace, Stage};
 pub(crate) use warned::Warned;
 
 mod attempts;

@@ -12,7 +12,7 @@ use crate::limits;
 
 /// A node's record of such clients. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct OldConsumers(Arc<Mutex<BTreeMap<String, Seen>>>);
+pub(crate) struct OldConsumers(Arc<Mutex<BTreeMap<String, Seen>>>);
 
 #[derive(Debug)]
 struct Seen {
@@ -22,12 +22,12 @@ struct Seen {
 }
 
 /// The mark of one open stream.
-pub type OldConsumer = Arc<()>;
+pub(crate) type OldConsumer = Arc<()>;
 
 impl OldConsumers {
     /// Lists a client under `description` until the result is dropped. When the record is full, the
     /// stream counts as one of "further clients".
-    pub fn note_stream(&self, mut description: String) -> OldConsumer {
+    pub(crate) fn note_stream(&self, mut description: String) -> OldConsumer {
         let mut known = self.0.lock();
         if known.len() >= limits::OLD_CONSUMERS_LISTED_MAX && !known.contains_key(&description) {
             "further clients".clone_into(&mut description);
@@ -42,7 +42,7 @@ impl OldConsumers {
     }
 
     /// Returns the clients with an open stream, and those seen with one within `time`.
-    pub fn list(&self, time: Duration) -> Vec<String> {
+    pub(crate) fn list(&self, time: Duration) -> Vec<String> {
         let (mut known, mut listed) = (self.0.lock(), Vec::new());
         known.retain(|description, seen| {
             let is_open = Arc::strong_count(&seen.streams) > 1;

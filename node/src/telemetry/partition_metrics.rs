@@ -165,7 +165,7 @@ impl PartitionMetrics {
     }
 
     /// Counts a request that was forwarded to this partition's leader.
-    pub fn count_forward(&self, result: ForwardResult, took: Duration) {
+    pub(crate) fn count_forward(&self, result: ForwardResult, took: Duration) {
         self.forwards[result as usize].inc();
         self.replica.forward_seconds.observe(took);
     }
@@ -174,7 +174,7 @@ impl PartitionMetrics {
         &self.snapshots[kind as usize]
     }
 
-    pub fn rejected(&self, reason: RejectReason) -> &Counter {
+    pub(crate) fn rejected(&self, reason: RejectReason) -> &Counter {
         &self.rejected[usize::from(reason.number()) - 1]
     }
 
@@ -185,7 +185,7 @@ impl PartitionMetrics {
     }
 
     /// Removes the metric of [`Self::set_voters_reached`], on a node that does not vote.
-    pub fn clear_voters_reached(&self) {
+    pub(crate) fn clear_voters_reached(&self) {
         self.labelled.failure_tolerance.remove(&self.label);
     }
 
@@ -200,7 +200,7 @@ impl PartitionMetrics {
 
     /// Removes the metric of `peer`: this node no longer leads, or the peer is no longer a
     /// member.
-    pub fn clear_matched_log_index(&self, peer: u64) {
+    pub(crate) fn clear_matched_log_index(&self, peer: u64) {
         let partition = self.label.partition;
         self.labelled
             .matched_log_index

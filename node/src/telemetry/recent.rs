@@ -35,13 +35,13 @@ impl Default for Recent {
 impl Recent {
     /// Stores a sample of the current metrics. Called every
     /// [`limits::EARLIER_METRICS_INTERVAL`].
-    pub fn keep_metrics(&self, encoded: String) {
+    pub(crate) fn keep_metrics(&self, encoded: String) {
         let mut kept = self.metrics.lock();
         kept[0] = kept[1].replace((Instant::now(), encoded));
     }
 
     /// Returns the metrics of one to two intervals ago, with their age.
-    pub fn earlier_metrics(&self) -> Option<(Duration, String)> {
+    pub(crate) fn earlier_metrics(&self) -> Option<(Duration, String)> {
         let (kept, encoded) = self.metrics.lock()[0].clone()?;
         Some((kept.elapsed(), encoded))
     }
@@ -85,7 +85,7 @@ impl LineRing {
     /// Returns the page of lines just before line number `end`, at most
     /// [`limits::PAGE_BYTES_MAX`]. If older lines remain, also returns the `end` for the next
     /// call. Paging goes backwards, so it terminates no matter how fast new lines arrive.
-    pub fn page_before(&self, end: u64) -> (Vec<String>, Option<u64>) {
+    pub(crate) fn page_before(&self, end: u64) -> (Vec<String>, Option<u64>) {
         let kept = self.kept.lock();
         let count = usize::try_from(end.saturating_sub(kept.first_number));
         let count = count.unwrap_or(usize::MAX).min(kept.lines.len());

@@ -24,14 +24,14 @@ impl Method {
         Some(Rule(Permission::Produce, Scopes::Both)),
     );
     /// The stream of appends.
-    pub const APPEND_STREAM: Self = Self(
+    pub(crate) const APPEND_STREAM: Self = Self(
         "huntlog.v1.EventService/AppendStream",
         Some(Rule(Permission::Produce, Scopes::Both)),
     );
 
     /// Whether the method streams its requests or answers. A stream's duration says nothing
     /// about latency.
-    pub fn is_stream(self) -> bool {
+    pub(crate) fn is_stream(self) -> bool {
         let streams = [
             "/Amend",
             "/AppendStream",
@@ -50,7 +50,7 @@ impl Method {
     }
 
     /// Finds the method of a request's path, such as `/huntlog.v1.EventService/Append`.
-    pub fn from_path(path: &str) -> Self {
+    pub(crate) fn from_path(path: &str) -> Self {
         let path = path.strip_prefix('/').unwrap_or(path);
         let known = METHODS.binary_search_by_key(&path, |(name, _)| name);
         known.map_or(Self("other", None), |index| {
@@ -59,18 +59,18 @@ impl Method {
     }
 
     /// Returns the permission that the method needs; `None` for an unknown method.
-    pub fn permission(self) -> Option<Permission> {
+    pub(crate) fn permission(self) -> Option<Permission> {
         self.1.map(|rule| rule.0)
     }
 
     /// Returns the method's rule of access. That of an unknown method admits no identity.
-    pub fn rule(self) -> Rule {
+    pub(crate) fn rule(self) -> Rule {
         self.1.unwrap_or(Rule(Permission::Peer, Scopes::Both))
     }
 
     /// Whether the method is for operators. Such calls can be slow by nature, for example
     /// snapshots and membership changes.
-    pub fn is_administrative(self) -> bool {
+    pub(crate) fn is_administrative(self) -> bool {
         self.0.starts_with("huntlog.v1.AdminService/")
     }
 
@@ -81,16 +81,16 @@ impl Method {
             || self.0.ends_with("/ReadLog")
     }
 
-    pub fn watches_cluster(self) -> bool {
+    pub(crate) fn watches_cluster(self) -> bool {
         self.0.ends_with("/WatchCluster")
     }
 
-    pub fn appends(self) -> bool {
+    pub(crate) fn appends(self) -> bool {
         self.0.starts_with("huntlog.v1.EventService/Append")
     }
 
     /// Returns the label's text: `huntlog.v1.EventService/Append`, or `other`.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         self.0
     }
 }
@@ -186,7 +186,7 @@ impl RpcMetrics {
     }
 
     /// Counts a stream as open until [`Self::observe`] counts its end.
-    pub fn note_arrival(&self, port: RpcPort, method: Method) {
+    pub(crate) fn note_arrival(&self, port: RpcPort, method: Method) {
         if method.is_stream() {
             let labels = MethodLabels::new(port, method);
             self.0.streams.get_or_create(&labels).inc();

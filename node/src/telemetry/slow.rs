@@ -45,19 +45,19 @@ impl SlowLog {
     }
 
     /// Sets the duration at which a request counts as slow; 0 turns the log off.
-    pub fn set_threshold_ms(&self, threshold_ms: u64) {
+    pub(crate) fn set_threshold_ms(&self, threshold_ms: u64) {
         self.threshold_ms.store(threshold_ms, Relaxed);
     }
 
     /// Records a sync of the log, so that traces can show how much of a commit's time went to
     /// this node's own disk.
-    pub fn note_sync(&self, took: Duration) {
+    pub(crate) fn note_sync(&self, took: Duration) {
         let took_us = u64::try_from(took.as_micros()).unwrap_or_default();
         self.synced_us.fetch_add(took_us, Relaxed);
     }
 
     /// Logs a unary request other than an append, if it was slow.
-    pub fn note_request(&self, method: Method, code: tonic::Code, took: Duration) {
+    pub(crate) fn note_request(&self, method: Method, code: tonic::Code, took: Duration) {
         if self.count_if_slow(method, took) {
             let (method, total_ms) = (method.name(), in_ms(took));
             tracing::warn!(method, outcome = ?code, total_ms, "a slow request");
@@ -75,7 +75,7 @@ impl SlowLog {
     }
 
     /// Begins the trace of a batch that has just been decoded.
-    pub fn trace_append(self: &Arc<Self>, method: Method) -> Box<AppendTrace> {
+    pub(crate) fn trace_append(self: &Arc<Self>, method: Method) -> Box<AppendTrace> {
         Box::new(AppendTrace {
             log: self.clone(),
             method,
@@ -97,7 +97,7 @@ impl SlowLog {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
+pub(crate) enum Stage {
     /// Validation and encoding.
     Admit,
     /// The wait until the batch is put into a log entry.
@@ -115,7 +115,7 @@ pub enum Stage {
 /// The timings of one batch. The trace travels with the batch, and is logged on drop if the
 /// batch was slow. So a slow batch is logged even if it fails or its caller has gone.
 #[derive(Debug)]
-pub struct AppendTrace {
+pub(crate) struct AppendTrace {
     log: Arc<SlowLog>,
     method: Method,
     stage: Stage,
@@ -140,7 +140,7 @@ pub struct AppendTrace {
 
 impl AppendTrace {
     /// Ends the present stage at `now`, and begins `next`.
-    pub fn enter_stage(&mut self, next: Stage, now: Instant) {
+    pub(crate) fn enter_stage(&mut self, next: Stage, now: Instant) {
         let spent = now.saturating_duration_since(self.since);
         *self.spent[self.stage as usize].get_or_insert_default() += spent;
         let synced_us = self.log.synced_us.load(Relaxed);
@@ -150,13 +150,13 @@ impl AppendTrace {
         (self.stage, self.since, self.synced_before_us) = (next, now, synced_us);
     }
 
-    pub fn forward_to(&mut self, leader: NodeId) {
+    pub(crate) fn forward_to(&mut self, leader: NodeId) {
         self.leader = Some(leader);
         self.enter_stage(Stage::Forward, Instant::now());
     }
 
     /// Records the leader's answer to a forwarded batch.
-    pub fn note_answer(&mut self, appended: bool) {
+    pub(crate) fn note_answer(&mut self, appended: bool) {
         self.outcome = if appended { "appended" } else { "failed" };
     }
 }

@@ -121,7 +121,7 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
-pub fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest> {
+pub(crate) fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest> {
     let mut faults = Faults::default();
     check_session(&batch.session, &mut faults);
     if batch.sequence == 0 && batch.idempotency_key.is_empty() {

@@ -23,7 +23,7 @@ use crate::limits;
 /// # Errors
 /// When the definition of a created hunt does not decode, which means that the log is damaged.
 /// Nothing is added then.
-pub fn encode_committed(
+pub(crate) fn encode_committed(
     partition: PartitionId,
     log_index: u64,
     committed: &CommittedEvent<'_>,

@@ -8,7 +8,7 @@ use super::faults::{Faults, InvalidRequest};
 use crate::limits;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ReadLevel {
+pub(crate) enum ReadLevel {
     /// The read sees everything acknowledged before the call.
     Linearizable,
     /// The read sees this node's events, once everything below the offset is applied here.
@@ -19,7 +19,7 @@ pub enum ReadLevel {
 }
 
 /// Converts the requested consistency level. The default is linearizable.
-pub fn consistency_from_proto(consistency: Option<v1::Consistency>) -> ReadLevel {
+pub(crate) fn consistency_from_proto(consistency: Option<v1::Consistency>) -> ReadLevel {
     use v1::consistency::Level;
     match consistency.and_then(|consistency| consistency.level) {
         None | Some(Level::Linearizable(())) => ReadLevel::Linearizable,
@@ -32,7 +32,7 @@ pub fn consistency_from_proto(consistency: Option<v1::Consistency>) -> ReadLevel
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
-pub fn filter_from_proto(filter: Option<v1::Filter>) -> Result<Filter, InvalidRequest> {
+pub(crate) fn filter_from_proto(filter: Option<v1::Filter>) -> Result<Filter, InvalidRequest> {
     let mut faults = Faults::default();
     let filter = check_filter(filter, limits::FILTER_VALUES_MAX, "filter", &mut faults);
     faults.finish(filter)
@@ -104,7 +104,7 @@ fn known<T>(
 }
 
 /// Converts a filter back to the contract's type.
-pub fn filter_to_proto(filter: &Filter) -> v1::Filter {
+pub(crate) fn filter_to_proto(filter: &Filter) -> v1::Filter {
     v1::Filter {
         hunts: filter.hunts.clone(),
         players: filter.players.clone(),

@@ -32,7 +32,7 @@ use super::work::acks_from_proto;
 use crate::limits;
 
 /// Whether a batch has nothing for [`settled_batch_command`] to check or change.
-pub fn is_settled(batch: &v1::Batch) -> bool {
+pub(crate) fn is_settled(batch: &v1::Batch) -> bool {
     let mut expected = batch.expected_revisions.iter();
     expected.all(|one| is_plain(&one.hunt))
         && batch.events.iter().all(|event| {
@@ -90,7 +90,7 @@ fn is_plain(id: &str) -> bool {
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
-pub fn settled_batch_command(
+pub(crate) fn settled_batch_command(
     mut requested: v1::Batch,
     view: &View,
     is_key_used: bool,
@@ -271,19 +271,19 @@ fn check_new_id(
 }
 
 /// Finds the hunt with this id, or with its composed form.
-pub fn find_hunt<'v>(view: &'v View, id: &str) -> Option<&'v Hunt> {
+pub(crate) fn find_hunt<'v>(view: &'v View, id: &str) -> Option<&'v Hunt> {
     view.hunt(id).or_else(|| view.hunt(&composed(id)))
 }
 
 /// Finds the hunt's player with this id, or with its composed form.
-pub fn find_player<'v>(hunt: &'v Hunt, id: &str) -> Option<PlayerRef<'v>> {
+pub(crate) fn find_player<'v>(hunt: &'v Hunt, id: &str) -> Option<PlayerRef<'v>> {
     hunt.player(id).or_else(|| hunt.player(&composed(id)))
 }
 
 /// Extends the filter with the composed form (NFC) of each id that does not exist as given. A
 /// subscriber can name a hunt that is created later, and that hunt's id will be stored in
 /// composed form.
-pub fn settle_filter(filter: Filter, view: &View) -> Filter {
+pub(crate) fn settle_filter(filter: Filter, view: &View) -> Filter {
     let hunts: Vec<_> = filter.hunts.iter().map(|id| find_hunt(view, id)).collect();
     // Player ids are per hunt. So the composed form is needed too, unless every hunt in the
     // filter has the player id exactly as given.

@@ -13,7 +13,7 @@ use huntlog_raft::{MemberNode, NodeId};
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
-pub fn node_from_proto(
+pub(crate) fn node_from_proto(
     node: Option<v1::NodeAddress>,
 ) -> Result<(NodeId, MemberNode), InvalidRequest> {
     let mut faults = Faults::default();
@@ -26,7 +26,7 @@ pub fn node_from_proto(
 ///
 /// # Errors
 /// Returns every fault, with the path of its field.
-pub fn members_from_proto(
+pub(crate) fn members_from_proto(
     nodes: Vec<v1::NodeAddress>,
 ) -> Result<BTreeMap<NodeId, MemberNode>, InvalidRequest> {
     let mut faults = Faults::default();

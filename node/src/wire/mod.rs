@@ -33,22 +33,23 @@ mod work;
 use huntlog_validation::{definition, faults, time};
 
 pub(crate) use answer_hashing::{definition_in, has_plain_answers};
+pub(crate) use batch::NamedCommand;
+pub use batch::batch_command;
 pub(crate) use batch::key_window;
-pub use batch::{NamedCommand, batch_command, batch_from_proto};
-pub use committed::encode_committed;
+pub(crate) use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
-pub use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
+pub(crate) use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
 pub(crate) use group::{
     GroupOrder, GroupRequest, Position, control_order, create_order, delete_order, gap_to_proto,
     group_name, key_status_to_proto, parked_to_proto, policy_to_proto, update_order,
     workers_to_proto,
 };
-pub use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
-pub use member::{members_from_proto, node_from_proto};
-pub use outcome::{append_response, effect_to_proto};
+pub(crate) use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};
+pub(crate) use member::{members_from_proto, node_from_proto};
+pub use outcome::append_response;
 pub(crate) use page::foreign_token;
-pub use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
+pub(crate) use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
 pub(crate) use past::{
     At, Frames, HistoryRequest, amendment_from_proto, as_of_point, at_from_proto,
     changed_definition, corrections_to_proto, history_from_proto, listed_outcomes,
@@ -58,10 +59,11 @@ pub(crate) use placement::{
     DEFAULT_POOL, check_new_pool, placement_from_proto, pool_to_proto, pools_to_proto,
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
-pub use session::{check_keyed, open_session_command, open_session_response, session_id};
+pub(crate) use session::{check_keyed, open_session_command, open_session_response, session_id};
+pub(crate) use time::time_to_accept;
+pub use time::timestamp_of_ms;
 pub(crate) use time::{duration_to_proto, timestamp_to_proto};
-pub use time::{time_to_accept, timestamp_of_ms};
-pub use views::{
+pub(crate) use views::{
     clue_stats_to_proto, frozen_hunt_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto,
     row_to_proto, rows_to_proto, session_to_proto, summary_to_proto,
 };

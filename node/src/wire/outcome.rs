@@ -88,7 +88,7 @@ fn effects_to_proto(effects: Effects<'_>, unlocked_left: &mut usize) -> Vec<v1::
     effects.map(effect_to_proto).collect()
 }
 
-pub fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
+pub(crate) fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
     use v1::effect::Effect as Wire;
     let effect = match effect {
         Effect::AnswerWrong { clue } => Wire::AnswerWrong(v1::AnswerWrong {

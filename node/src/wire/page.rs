@@ -10,7 +10,7 @@ use crate::limits;
 const TOKEN_PREFIX: &str = "1";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub(crate) struct Page {
     pub size: usize,
     /// The last item of the previous page.
     pub after: Option<String>,
@@ -20,7 +20,7 @@ pub struct Page {
 ///
 /// # Errors
 /// When the size is too large, or the token does not come from a node.
-pub fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
+pub(crate) fn page(page_size: u32, page_token: &str) -> Result<Page, InvalidRequest> {
     let size = page_size_within(page_size, limits::PAGE_ITEMS_MAX)?;
     let after = if page_token.is_empty() {
         None
@@ -37,7 +37,7 @@ pub(crate) fn foreign_token() -> InvalidRequest {
 }
 
 /// Checks a page's size; 0 asks for the default.
-pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequest> {
+pub(crate) fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequest> {
     match usize::try_from(page_size) {
         Ok(0) => Ok(limits::PAGE_ITEMS_DEFAULT),
         Ok(size) if size <= max => Ok(size),
@@ -49,7 +49,7 @@ pub fn page_size_within(page_size: u32, max: usize) -> Result<usize, InvalidRequ
 }
 
 /// Merges lists that are sorted by `id`. Reads at most one item ahead in each list.
-pub fn merge_by_id<T>(
+pub(crate) fn merge_by_id<T>(
     lists: impl Iterator<Item = impl Iterator<Item = T>>,
     id: impl Fn(&T) -> &str,
 ) -> impl Iterator<Item = T> {
@@ -65,7 +65,7 @@ pub fn merge_by_id<T>(
 
 /// Fills a page from the start of `items`. Returns the page and the next page's token. The
 /// token is empty if this is the last page.
-pub fn fill_page<T: Message>(
+pub(crate) fn fill_page<T: Message>(
     items: impl Iterator<Item = T>,
     size: usize,
     id: impl Fn(&T) -> &str,
@@ -88,7 +88,7 @@ pub fn fill_page<T: Message>(
 }
 
 /// Returns the token of the page that follows the item `after`.
-pub fn encode_token(after: &str) -> String {
+pub(crate) fn encode_token(after: &str) -> String {
     format!("{TOKEN_PREFIX}{}", hex::encode(after))
 }
 

@@ -8,7 +8,7 @@ use super::faults::{Faults, InvalidRequest};
 use crate::limits;
 
 /// Checks the session id of a batch before the batch is forwarded to another node.
-pub fn session_id(batch: &v1::Batch) -> Result<(), InvalidRequest> {
+pub(crate) fn session_id(batch: &v1::Batch) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     if batch.idempotency_key.is_empty() {
         check_session(&batch.session, &mut faults);
@@ -25,7 +25,7 @@ pub(super) fn check_session(session: &str, faults: &mut Faults) {
 }
 
 /// Checks a batch that has an idempotency key.
-pub fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequest> {
+pub(crate) fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     let (key, path) = (&batch.idempotency_key, "batch.idempotency_key");
     if key.is_empty() {
@@ -73,7 +73,7 @@ pub fn check_keyed(batch: &v1::Batch, layout: &Layout) -> Result<(), InvalidRequ
     faults.finish(())
 }
 
-pub fn open_session_command(
+pub(crate) fn open_session_command(
     request: &v1::OpenSessionRequest,
 ) -> Result<EncodedCommand, InvalidRequest> {
     let mut faults = Faults::default();
@@ -96,7 +96,7 @@ pub fn open_session_command(
     Ok(encode_reopen_session(session, nonce, request.epoch))
 }
 
-pub fn open_session_response(
+pub(crate) fn open_session_response(
     partition: PartitionId,
     epoch: u64,
     last_sequence: u64,

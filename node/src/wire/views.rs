@@ -13,13 +13,13 @@ use super::faults::{Faults, InvalidRequest};
 use super::time::{deadline_of_ms, duration_to_proto, timestamp_of_ms, timestamp_to_proto};
 use crate::limits;
 
-pub fn hunt_id(hunt: &str) -> Result<(), InvalidRequest> {
+pub(crate) fn hunt_id(hunt: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(hunt, "hunt");
     faults.finish(())
 }
 
-pub fn player_id(hunt: &str, player: &str) -> Result<(), InvalidRequest> {
+pub(crate) fn player_id(hunt: &str, player: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.id(hunt, "hunt");
     faults.id(player, "player");
@@ -27,7 +27,7 @@ pub fn player_id(hunt: &str, player: &str) -> Result<(), InvalidRequest> {
 }
 
 /// Converts a hunt, with everything known about it.
-pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
+pub(crate) fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
     let definition = hunt.definition();
     v1::Hunt {
         id: hunt.id().to_owned(),
@@ -47,7 +47,7 @@ pub fn hunt_to_proto(hunt: &Hunt) -> v1::Hunt {
 }
 
 /// Converts a hunt with the statistics of its `frozen` copy. Its state and definition are no secret.
-pub fn frozen_hunt_to_proto(present: &Hunt, frozen: &Hunt) -> v1::Hunt {
+pub(crate) fn frozen_hunt_to_proto(present: &Hunt, frozen: &Hunt) -> v1::Hunt {
     let (mut hunt, then) = (hunt_to_proto(present), hunt_to_proto(frozen));
     let clues = BTreeMap::from_iter(then.clues.iter().map(|it| (&it.clue, it)));
     for stats in &mut hunt.clues {
@@ -68,7 +68,7 @@ pub fn frozen_hunt_to_proto(present: &Hunt, frozen: &Hunt) -> v1::Hunt {
     }
 }
 
-pub fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary {
+pub(crate) fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary {
     let title = beginning(hunt.title());
     v1::HuntSummary {
         partition: partition.0,
@@ -82,7 +82,7 @@ pub fn summary_to_proto(partition: PartitionId, hunt: &Hunt) -> v1::HuntSummary 
 }
 
 /// Converts a clue's counts of attempts and solves.
-pub fn clue_stats_to_proto(stats: ClueStats<'_>) -> v1::ClueStats {
+pub(crate) fn clue_stats_to_proto(stats: ClueStats<'_>) -> v1::ClueStats {
     v1::ClueStats {
         clue: stats.clue.to_owned(),
         attempts: stats.attempts,
@@ -101,7 +101,7 @@ pub(super) fn treasure_stats_to_proto(stats: TreasureStats<'_>) -> v1::TreasureS
 
 /// Converts a player of a hunt, at log time `time_ms`. Here and in rows, the name is that in the
 /// `present` hunt, so that a new name replaces the old one at every moment.
-pub fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u64) -> v1::Player {
+pub(crate) fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u64) -> v1::Player {
     let status = match player.status() {
         PlayerStatus::Active => v1::PlayerStatus::Active,
         PlayerStatus::Withdrawn => v1::PlayerStatus::Withdrawn,
@@ -140,12 +140,12 @@ pub fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u64) -> v
     }
 }
 
-pub fn row_to_proto(row: &ScoreboardRow<'_>, present: &Hunt) -> v1::ScoreboardRow {
+pub(crate) fn row_to_proto(row: &ScoreboardRow<'_>, present: &Hunt) -> v1::ScoreboardRow {
     row_within(row, present.name_of(row.player), limits::TEXT_BYTES_MAX)
 }
 
 /// Converts a page of the scoreboard. Long names are cut if the page has very many rows.
-pub fn rows_to_proto(rows: &[ScoreboardRow<'_>], present: &Hunt) -> Vec<v1::ScoreboardRow> {
+pub(crate) fn rows_to_proto(rows: &[ScoreboardRow<'_>], present: &Hunt) -> Vec<v1::ScoreboardRow> {
     let share = limits::SCOREBOARD_NAMES_BYTES_MAX / rows.len().max(1);
     rows.iter()
         .map(|row| row_within(row, present.name_of(row.player), share))
@@ -177,7 +177,7 @@ fn row_within(
     }
 }
 
-pub fn session_to_proto(session: &SessionInfo<'_>) -> v1::SessionInfo {
+pub(crate) fn session_to_proto(session: &SessionInfo<'_>) -> v1::SessionInfo {
     v1::SessionInfo {
         session: session.name.to_owned(),
         epoch: session.epoch,

@@ -74,7 +74,6 @@ pub use data_version::FIRST_DATA_VERSION;
 pub use engine::SegmentContents;
 pub use entry::{LogEntry, Vote};
 pub use error::{FatalError, IdentityError, OpenError, ReadError, SnapshotError, WriteError};
-pub use files::DiskSpace;
 #[cfg(feature = "simulation")]
 pub use files::{Crash, SimFiles};
 pub use huntlog_ids::{LogId, NodeId, PartitionId};
@@ -82,22 +81,16 @@ pub use identity::Identity;
 #[cfg(feature = "simulation")]
 pub use index::SimIndex;
 pub use inspect::{
-    Finding, FrameCounts, IdentityInspection, IndexInspection, InspectError, InspectOptions,
-    InspectProgressHook, Inspection, MarkInspection, PartitionInspection, RecordsInspection,
-    SegmentEntries, SegmentInspection, Severity, SnapshotInspection, TermRun, inspect,
+    Finding, FrameCounts, IndexInspection, InspectError, InspectOptions, Inspection,
+    PartitionInspection, RecordsInspection, SegmentInspection, Severity, SnapshotInspection,
+    inspect,
 };
-pub use options::{
-    BatchStats, FatalHook, IndexReport, Metrics, OpenReport, OpenStep, Options, ProgressHook,
-    TailCut, WakeHook,
-};
+pub use options::{BatchStats, IndexReport, Metrics, OpenReport, OpenStep, Options};
 pub use partition::{ClosedSegment, PartitionLog};
 pub use read_only::{ReadOnlyError, ReadOnlyStorage};
 pub use replacement::Compacted;
-pub use scrub::{Scrub, ScrubStep};
-pub use segment::Position;
 pub use snapshot::{
     RawSnapshot, ReceivedSnapshot, SnapshotInfo, SnapshotReader, SnapshotReceiver, SnapshotStore,
-    SnapshotWriter,
 };
 pub use storage::Storage;
-pub use writer::{Done, Room};
+pub use writer::Done;

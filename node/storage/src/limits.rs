@@ -12,7 +12,7 @@ pub const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Limit on the entries that wait for the index; above it, the writer pauses.
 pub(crate) const UNINDEXED_ENTRIES_MAX: usize = 64 << 10;
 /// Limit on the bytes of entries and records that wait for the index; above it, adding more blocks.
-pub const UNINDEXED_BYTES_MAX: usize = 256 << 20;
+pub(crate) const UNINDEXED_BYTES_MAX: usize = 256 << 20;
 /// Number of keys changed in one atomic step of the index. Readers wait during each step, so
 /// steps must be short.
 pub(crate) const INDEX_BATCH_KEYS_MAX: usize = 512;
@@ -44,7 +44,7 @@ pub(crate) const HISTORY_RANGES_MAX: usize = 64;
 /// Number of older snapshots that are kept, at intervals. The newest two
 /// snapshots, and any that are needed to replay the kept history, are kept in addition.
 pub(crate) const SNAPSHOT_SERIES_MAX: usize = 16;
-pub const SNAPSHOT_META_BYTES_MAX: usize = 16 << 20;
+pub(crate) const SNAPSHOT_META_BYTES_MAX: usize = 16 << 20;
 /// Bytes between syncs of a snapshot that is being written. The log's fdatasync waits for a
 /// running sync of the snapshot, so those syncs must be short.
 pub(crate) const SNAPSHOT_SYNC_BYTES: u64 = 1 << 20;

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 /// A hook for the progress of long opening steps. Its arguments are the step, the amount
 /// done and the total. The amounts are in bytes, or in segments for [`OpenStep::Verify`].
-pub type ProgressHook = Arc<dyn Fn(OpenStep, u64, u64) + Send + Sync>;
+pub(crate) type ProgressHook = Arc<dyn Fn(OpenStep, u64, u64) + Send + Sync>;
 /// A hook that is called once, with the first fatal error.
-pub type FatalHook = Arc<dyn Fn(&FatalError) + Send + Sync>;
+pub(crate) type FatalHook = Arc<dyn Fn(&FatalError) + Send + Sync>;
 /// A hook that is called when work is queued in a storage without threads; see
 /// [`crate::Storage::step`].
-pub type WakeHook = Arc<dyn Fn() + Send + Sync>;
+pub(crate) type WakeHook = Arc<dyn Fn() + Send + Sync>;
 
 /// A step of opening that can take more than a moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 pub type Done = Box<dyn FnOnce(Result<(), WriteError>) + Send>;
 
 /// A callback that is called once, when the queue has room again or is closed.
-pub type Room = Box<dyn FnOnce() + Send>;
+pub(crate) type Room = Box<dyn FnOnce() + Send>;
 
 /// A queued write: frames of one partition that are written in one batch.
 pub(crate) struct Operation {

@@ -204,7 +204,7 @@ pub fn hashes_from_proto(
 }
 
 /// Returns the encoded size of a definition as a node sends it, with all answer hashes.
-pub fn answered_bytes(definition: &HuntDefinition) -> usize {
+pub(crate) fn answered_bytes(definition: &HuntDefinition) -> usize {
     whole_to_proto(definition).encoded_len()
 }
 

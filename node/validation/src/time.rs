@@ -11,7 +11,7 @@ const SECONDS_MIN: i64 = -62_135_596_800;
 /// The last second that `google.protobuf.Timestamp` allows, 9999-12-31T23:59:59Z.
 const SECONDS_MAX: i64 = 253_402_300_799;
 /// The longest time that `google.protobuf.Duration` allows.
-pub const DURATION_MS_MAX: u64 = 315_576_000_000_000;
+pub(crate) const DURATION_MS_MAX: u64 = 315_576_000_000_000;
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 /// Converts a client's time. For a time out of range, adds a fault and returns `None`.

@@ -111,3 +111,13 @@ async fn repeated_refusals_of_callers_are_detected() {
         .finds(HandshakesRefused, "no_certificate at the peer port")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
+async fn a_node_that_does_not_know_the_operator_is_detected() {
+    let (cluster, _secrets) = prepare_with_reader(2);
+    let monitored = MonitoredCluster::admit(cluster).await;
+    let spec = monitored.cluster.nodes()[1].spec();
+    fs::write(spec.dir.join("access.toml"), READER).expect("written");
+    monitored.finds(PartialAnswer, "is unknown").await;
+}

@@ -533,7 +533,7 @@ impl<'a> CommandRef<'a> {
 }
 
 impl<'a> BatchRef<'a> {
-    pub fn expected(&self) -> Result<Vec<(&'a str, ExpectedRevision)>, DecodeError> {
+    pub(crate) fn expected(&self) -> Result<Vec<(&'a str, ExpectedRevision)>, DecodeError> {
         let body = Body::decode(self.body)?;
         Ok(body
             .expected
@@ -567,7 +567,7 @@ impl<'a> BatchRef<'a> {
     }
 
     /// Returns an owned copy of the batch, without its acknowledgements or key.
-    pub fn to_owned(&self) -> Result<Batch, DecodeError> {
+    pub fn to_owned(self) -> Result<Batch, DecodeError> {
         Ok(Batch {
             session: self.session.to_owned(),
             epoch: self.epoch,
@@ -663,7 +663,7 @@ pub struct Events<'a> {
 
 impl<'a> Events<'a> {
     #[must_use]
-    pub fn remaining(&self) -> u32 {
+    pub(crate) fn remaining(&self) -> u32 {
         self.remaining
     }
 

@@ -214,7 +214,7 @@ impl<'a> EntryRef<'a> {
 
     /// Returns the hunts that the commands concern, in order of first mention.
     #[must_use]
-    pub fn hunts(&self) -> &[&'a str] {
+    pub(crate) fn hunts(&self) -> &[&'a str] {
         &self.hunts
     }
 

@@ -10,7 +10,7 @@ impl HuntDefinition {
     /// Returns the paths of the keys that `new` changes, such as `clues[crane].points`.
     #[rustfmt::skip]
     #[must_use]
-    pub fn differences(&self, new: &Self) -> Vec<String> {
+    pub(crate) fn differences(&self, new: &Self) -> Vec<String> {
         let Self {
             title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at,
             time_per_solve_ms, allow_negative_points,

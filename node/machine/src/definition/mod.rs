@@ -4,7 +4,7 @@
 mod differences;
 mod faults;
 
-pub use faults::DefinitionFault;
+pub(crate) use faults::DefinitionFault;
 
 use bytes::Bytes;
 

@@ -19,7 +19,7 @@ pub struct GroupCommand {
 impl GroupCommand {
     /// Returns the lowest feature level at which a log may hold the command.
     #[must_use]
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         match &self.change {
             GroupChange::Create { policy, .. } | GroupChange::Update(policy) => policy.level(),
             GroupChange::Control { control, .. } => control.level(),
@@ -32,7 +32,7 @@ impl GroupCommand {
 impl Policy {
     /// Returns the lowest feature level at which a group can have these settings.
     #[must_use]
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         let least = match self.on_rejected {
             OnRejected::Done => LEVEL_GROUPS,
             OnRejected::Retry | OnRejected::Park => LEVEL_GROUP_CONTROLS,
@@ -251,7 +251,7 @@ impl GroupCommand {
 
 impl Control {
     #[must_use]
-    pub fn level(&self) -> u32 {
+    pub(crate) fn level(&self) -> u32 {
         match self {
             Self::ReleaseHeld(_) | Self::AcknowledgeLoss(_) => LEVEL_GROUP_CONTROLS,
             _ => LEVEL_GROUPS,

@@ -40,7 +40,7 @@ pub(crate) use decide::Decision;
 pub use decide::GroupRefusal;
 pub use key::Key;
 pub use policy::{Backoff, KeyOrder, OnExhausted, OnRejected, Policy};
-pub use shards::{Retained, Shard, Shards, Worker};
+pub use shards::{Shards, Worker};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups {

@@ -74,7 +74,7 @@ impl Backoff {
     /// Returns the delay after failed attempt number `attempt` at the event at `offset`. The jitter
     /// is a hash, so it is the same on all replicas and differs between events.
     #[must_use]
-    pub fn delay_ms(&self, group: &str, offset: u64, attempt: u32) -> u64 {
+    pub(crate) fn delay_ms(&self, group: &str, offset: u64, attempt: u32) -> u64 {
         let max_ms = u64::from(self.max_ms);
         let mut delay_ms = u64::from(self.initial_ms).min(max_ms);
         for _ in 1..attempt.min(BACKOFF_STEPS_MAX) {

@@ -44,17 +44,13 @@ impl EntryIndex {
     }
 
     #[must_use]
-    pub fn len(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
-    }
-
-    #[must_use]
-    pub fn last(&self) -> Option<u64> {
+    pub(crate) fn last(&self) -> Option<u64> {
         Some(self.last_block << BLOCK_BITS | u64::from(self.last.max()?))
     }
 

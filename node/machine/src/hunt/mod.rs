@@ -17,9 +17,10 @@ mod tests;
 mod unlocked;
 mod view;
 
-pub use entry_index::EntryIndex;
-pub use player::{LastSolve, PlayerStatus};
-pub use view::{ClueProgress, ClueStats, PlayerRef, Scoreboard, ScoreboardRow, TreasureStats};
+pub(crate) use entry_index::EntryIndex;
+pub(crate) use player::LastSolve;
+pub use player::PlayerStatus;
+pub use view::{ClueStats, PlayerRef, ScoreboardRow, TreasureStats};
 
 pub(crate) use places::Ranks;
 pub(crate) use player::{Allowance, Gains, LogOrder, PLAYER_BYTES, Player, Solve};

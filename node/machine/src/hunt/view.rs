@@ -140,7 +140,7 @@ impl Hunt {
 
     /// Returns the estimated memory of the hunt, as if it shared nothing. Looks at every player.
     #[must_use]
-    pub fn size_bytes(&self) -> u64 {
+    pub(crate) fn size_bytes(&self) -> u64 {
         let players: usize = self
             .players
             .values()

@@ -38,7 +38,7 @@ pub use fold::{Checkpoint, Fold, Origin};
 pub use moment::{Moment, Point};
 pub use outcomes::{ChangedOutcome, Verdict};
 pub use settings::{Question, Setting};
-pub use what_if::{Place, RankChange, WhatIf};
+pub use what_if::{Place, WhatIf};
 
 pub use crate::record::changes::Change;
 

@@ -30,7 +30,7 @@ impl KeyWindow {
 
     /// Returns the lowest feature level at which a log may hold such a key.
     #[must_use]
-    pub fn level(self) -> u32 {
+    pub(crate) fn level(self) -> u32 {
         match self {
             Self::Day => LEVEL_KEYS,
             Self::Short => LEVEL_KEY_WINDOWS,

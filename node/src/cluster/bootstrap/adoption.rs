@@ -31,7 +31,7 @@ pub(in crate::cluster) async fn give_cluster(
 ///
 /// # Errors
 /// FAILED_PRECONDITION, with the reason, when the request does not fit this node.
-pub fn take_adoption(
+pub(crate) fn take_adoption(
     identity: &NodeIdentity,
     peers: &Peers,
     request: peer::AdoptRequest,

@@ -63,7 +63,7 @@ pub(in crate::cluster) struct Round {
 ///   learns that by asking the initial members, or through the channel `otherwise` when a
 ///   member of that cluster contacts it.
 /// - When the identity cannot be written.
-pub async fn form(
+pub(crate) async fn form(
     identity: &NodeIdentity,
     peers: &Peers,
     initial: &BTreeMap<NodeId, MemberNode>,
@@ -249,7 +249,7 @@ pub(in crate::cluster) fn check_membership(
 /// Finishes the formation on the coordinator: every initial member writes the cluster's id,
 /// then the first membership goes into the log. Does nothing on other nodes, or once the
 /// log has a membership.
-pub async fn finish_forming(
+pub(crate) async fn finish_forming(
     identity: Arc<NodeIdentity>,
     peers: Arc<Peers>,
     partitions: Arc<Partitions>,
@@ -284,7 +284,7 @@ pub async fn finish_forming(
 ///
 /// # Errors
 /// When the stored members do not decode, or the log cannot be written.
-pub async fn finish_restoring(
+pub(crate) async fn finish_restoring(
     identity: &NodeIdentity,
     peers: &Peers,
     storage: &Storage,

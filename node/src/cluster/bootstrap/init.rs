@@ -14,7 +14,7 @@ use crate::cluster::state::ClusterState;
 
 /// Error of a request to form a cluster. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
-pub enum InitError {
+pub(crate) enum InitError {
     #[error("this is node {0}, which is not among the members")]
     NotListed(NodeId),
     /// Another node has to form the cluster. Only the node with the lowest id does, so that
@@ -32,7 +32,7 @@ pub enum InitError {
 
 /// Outcome of a request to form a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Initialized {
+pub(crate) enum Initialized {
     /// The cluster is being formed now; its first membership has yet to be written to the log.
     /// Carries warnings for the operator.
     Now(Vec<String>),
@@ -47,7 +47,7 @@ impl ClusterState {
     ///
     /// # Errors
     /// When a member does not respond, or the members do not fit together.
-    pub async fn init(
+    pub(crate) async fn init(
         &self,
         listed: &BTreeMap<NodeId, MemberNode>,
     ) -> Result<Initialized, InitError> {

@@ -70,7 +70,7 @@ async fn ask(
 /// # Errors
 /// When a peer remembers more than the data directory has, has committed other entries, or has a
 /// different directory on record for this node.
-pub async fn refuse_stale_directory(
+pub(crate) async fn refuse_stale_directory(
     identity: &NodeIdentity,
     peers: &Peers,
     initial: &BTreeMap<NodeId, MemberNode>,

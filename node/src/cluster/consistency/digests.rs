@@ -36,7 +36,7 @@ pub enum Disagreement {
 
 /// Compares this node's digest with the leader's periodically, while another node leads.
 /// Returns once they differ.
-pub async fn compare_digests(
+pub(crate) async fn compare_digests(
     cluster: Arc<ClusterState>,
     partition: Arc<Partition>,
 ) -> Disagreement {
@@ -76,7 +76,7 @@ pub async fn compare_digests(
 ///
 /// # Errors
 /// When the leader does not respond.
-pub async fn compare_with_leader(
+pub(crate) async fn compare_with_leader(
     peers: &Peers,
     partition: &Partition,
     with_log: bool,
@@ -139,7 +139,7 @@ pub async fn compare_with_leader(
 ///
 /// # Errors
 /// INVALID_ARGUMENT for a digest of the wrong length.
-pub fn respond_to_comparison(
+pub(crate) fn respond_to_comparison(
     partition: &Partition,
     from: NodeId,
     request: &peer::CompareDigestRequest,

@@ -104,7 +104,7 @@ pub(in crate::cluster) async fn compare_log(
 
 /// Responds to a node that compares its log with this node's, and logs a fork that its entries
 /// prove.
-pub async fn respond_to_log_comparison(
+pub(crate) async fn respond_to_log_comparison(
     log: &PartitionLog,
     peer: NodeId,
     request: peer::CompareLogRequest,

@@ -23,7 +23,11 @@ use crate::partition::{Partition, election_priority, test_call};
 /// have been fit to lead for `cool_down`, and a partition must have had its leader for as long. The
 /// node that forms a cluster leads all partitions at first, so `is_new` waives both waits until the
 /// leaders are first balanced, or until `cool_down` has passed.
-pub async fn balance_leaders(cluster: Arc<ClusterState>, cool_down: Duration, mut is_new: bool) {
+pub(crate) async fn balance_leaders(
+    cluster: Arc<ClusterState>,
+    cool_down: Duration,
+    mut is_new: bool,
+) {
     let own = cluster.identity().local().node_id;
     let started = Instant::now();
     let mut elected = BTreeMap::<PartitionId, (Ballot, Instant)>::new();

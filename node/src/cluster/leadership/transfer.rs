@@ -86,7 +86,7 @@ impl Others {
 /// # Errors
 /// When this node does not lead, no suitable successor or no quorum responds, or the chosen
 /// successor does not take over.
-pub async fn transfer_leader(
+pub(crate) async fn transfer_leader(
     partition: &Partition,
     peers: &Peers,
     to: Option<NodeId>,
@@ -124,7 +124,10 @@ pub async fn transfer_leader(
 /// # Errors
 /// When this node is a voter and no other voter is in service, or when no node takes over one of
 /// its leaderships. The node then stays in service in all partitions.
-pub async fn drain_partitions(partitions: &Partitions, peers: &Peers) -> Result<(), AdminError> {
+pub(crate) async fn drain_partitions(
+    partitions: &Partitions,
+    peers: &Peers,
+) -> Result<(), AdminError> {
     let all: Vec<_> = partitions.all().values().cloned().collect();
     if all.iter().all(|partition| partition.lead().is_drained()) {
         return Ok(());

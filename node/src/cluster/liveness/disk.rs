@@ -42,7 +42,7 @@ impl Meter {
 }
 
 /// With placement, measures the disk for this node's hellos, once for each round of them.
-pub async fn measure_disk(cluster: Arc<ClusterState>) {
+pub(crate) async fn measure_disk(cluster: Arc<ClusterState>) {
     cluster.liveness().until_placed().await;
     let mut meters = BTreeMap::new();
     loop {

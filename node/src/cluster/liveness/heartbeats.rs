@@ -12,7 +12,7 @@ use crate::partition::Partitions;
 ///
 /// Idle groups skip every other round, which halves their cost, if three heartbeats still fit
 /// into a lease.
-pub async fn pace_heartbeats(partitions: Arc<Partitions>, timings: RaftTimings) {
+pub(crate) async fn pace_heartbeats(partitions: Arc<Partitions>, timings: RaftTimings) {
     let mut rounds = tokio::time::interval(Duration::from_millis(timings.heartbeat_ms));
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let may_skip = timings.election_max_ms >= 6 * timings.heartbeat_ms;

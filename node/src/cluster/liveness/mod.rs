@@ -9,9 +9,9 @@ mod report;
 mod view;
 
 pub(crate) use calls::test_calls_to_leaders;
-pub use disk::measure_disk;
-pub use heartbeats::pace_heartbeats;
+pub(crate) use disk::measure_disk;
+pub(crate) use heartbeats::pace_heartbeats;
 pub(super) use leaders::{LeaderReport, announce};
 pub(crate) use probes::probe_clocks_on_demand;
-pub use probes::probe_members;
+pub(crate) use probes::probe_members;
 pub(crate) use view::Liveness;

@@ -21,7 +21,7 @@ use crate::telemetry::Metrics;
 ///
 /// # Errors
 /// Once a member says that this node was removed.
-pub async fn probe_members(
+pub(crate) async fn probe_members(
     cluster: Arc<ClusterState>,
     clock: Arc<LogClock>,
     metrics: Arc<Metrics>,

@@ -31,34 +31,34 @@ use crate::limits;
 use crate::partition::Partition;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub(crate) enum Change {
     Made,
     AlreadyMade,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Added {
+pub(crate) struct Added {
     pub change: Change,
     pub warnings: Vec<String>,
 }
 
 /// The executor of membership changes while this node leads partition 0, whose members are the
 /// cluster's.
-pub struct MemberChanger {
+pub(crate) struct MemberChanger {
     state: Arc<ClusterState>,
     /// The permit to change members, held while a change is under way.
     one: Arc<Mutex<()>>,
 }
 
 impl MemberChanger {
-    pub fn new(state: Arc<ClusterState>) -> Self {
+    pub(crate) fn new(state: Arc<ClusterState>) -> Self {
         Self {
             state,
             one: Arc::default(),
         }
     }
 
-    pub fn state(&self) -> &Arc<ClusterState> {
+    pub(crate) fn state(&self) -> &Arc<ClusterState> {
         &self.state
     }
 
@@ -69,7 +69,7 @@ impl MemberChanger {
     /// # Errors
     /// When the node is refused, or the change is not finished within
     /// [`limits::MEMBER_CHANGE_TIMEOUT`].
-    pub async fn add(
+    pub(crate) async fn add(
         &self,
         partition: &Arc<Partition>,
         id: NodeId,
@@ -294,7 +294,7 @@ impl MemberChanger {
     ///
     /// # Errors
     /// As [`Self::add`]. After [`MemberError::CatchingUp`], try again.
-    pub async fn promote(
+    pub(crate) async fn promote(
         &self,
         partition: &Arc<Partition>,
         id: NodeId,
@@ -471,7 +471,7 @@ impl MemberChanger {
 
     /// Finishes changes that an earlier leader left half done, while this node leads. A
     /// change has two steps, and its leader can die between them. Returns when Raft stops.
-    pub async fn finish_changes(self: Arc<Self>, partition: Arc<Partition>) {
+    pub(crate) async fn finish_changes(self: Arc<Self>, partition: Arc<Partition>) {
         while half_changed(&partition).await.is_ok() {
             // If this node began the change itself, wait: its own task finishes the change.
             let _permit = self.one.lock().await;

@@ -20,7 +20,7 @@ use crate::limits;
 use crate::partition::Partition;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Placed {
+pub(crate) struct Placed {
     pub replicas: u32,
     pub heal_after: Duration,
     pub change: Change,
@@ -46,7 +46,7 @@ impl MemberChanger {
     ///
     /// # Errors
     /// When the cluster has too few nodes, or the change is not finished in time.
-    pub async fn set_placement(
+    pub(crate) async fn set_placement(
         &self,
         first: &Arc<Partition>,
         replicas: Option<u32>,
@@ -107,7 +107,7 @@ impl MemberChanger {
     }
 
     /// Drives the placement whenever this node leads partition 0. Returns when Raft stops.
-    pub async fn drive_placement(self: Arc<Self>, first: Arc<Partition>) {
+    pub(crate) async fn drive_placement(self: Arc<Self>, first: Arc<Partition>) {
         self.state().liveness().until_placed().await;
         let mut raft = first.raft().watch();
         while raft.wait_to_lead().await.is_ok() {

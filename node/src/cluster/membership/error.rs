@@ -12,7 +12,7 @@ use crate::partition::ReadIndexError;
 /// Error of a change to the members or the feature level. Nothing was changed, unless the
 /// variant says otherwise.
 #[derive(Debug, thiserror::Error)]
-pub enum MemberError {
+pub(crate) enum MemberError {
     #[error("this node is not the leader of partition {0}")]
     NotLeader(PartitionId),
     /// The member to remove was the leader, so it has handed leadership over. The new leader

@@ -13,7 +13,7 @@ use crate::partition::{LogClock, Partition, Running};
 use crate::telemetry::Attempts;
 
 #[derive(Debug, thiserror::Error)]
-pub enum FollowMembersError {
+pub(crate) enum FollowMembersError {
     #[error(transparent)]
     Removed(#[from] RemovedFromCluster),
     /// The data directory can no longer store the members.
@@ -30,7 +30,7 @@ pub enum FollowMembersError {
 /// - This node has been removed from the cluster.
 /// - The list of members cannot be stored, for a reason other than an I/O error. I/O errors are
 ///   retried.
-pub async fn follow_members(
+pub(crate) async fn follow_members(
     cluster: Arc<ClusterState>,
     clock: Arc<LogClock>,
     mut attempts: Attempts,

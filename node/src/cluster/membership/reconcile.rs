@@ -30,7 +30,7 @@ pub(super) enum Step {
 
 /// Keeps the members of `partition` in line with the cluster's, or with the placement table, while
 /// this node leads it.
-pub async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
+pub(crate) async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let mut raft = partition.raft().watch();
     let mut rosters = cluster.liveness().watch_roster();
     let can_change = |state: &RaftStatus| {
@@ -184,7 +184,7 @@ impl ClusterState {
 
     /// Returns members of partition 0 that are at least as new as any committed before the call;
     /// `None` if that cannot be confirmed now.
-    pub async fn confirmed_members(&self) -> Option<Members> {
+    pub(crate) async fn confirmed_members(&self) -> Option<Members> {
         let first = self.partitions().get(PartitionId(0)).ok()?;
         let deadline = std::time::Instant::now() + limits::HELLO_TIMEOUT;
         let mark = first.linearizable(deadline).await.ok()?;
@@ -197,7 +197,7 @@ impl ClusterState {
     }
 
     /// Returns the partitions that have yet to add, promote or remove a node, by node.
-    pub fn partitions_behind(&self) -> BTreeMap<NodeId, Vec<PartitionId>> {
+    pub(crate) fn partitions_behind(&self) -> BTreeMap<NodeId, Vec<PartitionId>> {
         let mut behind = BTreeMap::<_, Vec<_>>::new();
         let Some(committed) = self
             .liveness()

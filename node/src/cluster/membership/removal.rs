@@ -20,7 +20,7 @@ impl MemberChanger {
     /// # Errors
     /// As [`Self::add`]. [`MemberError::HandedOver`] when `id` is this node: the new leader
     /// must then carry out the removal.
-    pub async fn remove(
+    pub(crate) async fn remove(
         &self,
         partition: &Arc<Partition>,
         id: NodeId,
@@ -115,7 +115,7 @@ impl MemberChanger {
     ///
     /// # Errors
     /// When it is no member any more, or the change is not finished in time.
-    pub async fn cancel_removal(
+    pub(crate) async fn cancel_removal(
         &self,
         first: &Arc<Partition>,
         id: NodeId,

@@ -71,7 +71,7 @@ impl ClusterState {
     }
 
     /// Decides for the replicas from `first` on, which have just started, whether they serve.
-    pub fn restore_hosting(&self, first: PartitionId) {
+    pub(crate) fn restore_hosting(&self, first: PartitionId) {
         if let Ok(first) = self.partitions().get(PartitionId(0)) {
             let committed = CommittedMembership::of(first.raft().state().committed_members());
             self.liveness().note_membership(committed);
@@ -91,7 +91,7 @@ impl ClusterState {
 
 /// With placement, keeps the state of the replica of `partition` up to date, and announces its
 /// members while this node leads it. Returns when Raft stops.
-pub async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
+pub(crate) async fn follow_hosting(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     cluster.liveness().until_placed().await;
     let (id, mut raft) = (partition.id(), partition.raft().watch());
     // There is news at least once a second, which also drives the timers here.

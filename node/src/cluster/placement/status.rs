@@ -16,7 +16,7 @@ use crate::wire::{DEFAULT_POOL, pools_to_proto};
 
 impl ClusterState {
     /// Describes the placement for an operator. It is done only if its nodes respond by `deadline`.
-    pub async fn describe_placement(&self, deadline: Instant) -> v1::GetPlacementResponse {
+    pub(crate) async fn describe_placement(&self, deadline: Instant) -> v1::GetPlacementResponse {
         let Some(committed) = self.liveness().committed() else {
             return v1::GetPlacementResponse::default();
         };
@@ -261,7 +261,7 @@ impl Survey {
 }
 
 /// Keeps the metrics and the warnings of placement and pools up to date.
-pub async fn watch_placement(cluster: Arc<ClusterState>) {
+pub(crate) async fn watch_placement(cluster: Arc<ClusterState>) {
     let (health, gauges) = (&cluster.own().health, &cluster.own().metrics.node);
     for reason in Reason::ALL {
         drop(

@@ -9,7 +9,7 @@ use huntlog_raft::NodeId;
 
 /// A set of voters of which too few respond for a quorum.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct QuorumLoss {
+pub(crate) struct QuorumLoss {
     pub voters: BTreeSet<NodeId>,
     /// The voters that do not respond.
     pub silent: BTreeSet<NodeId>,
@@ -19,7 +19,7 @@ pub struct QuorumLoss {
 
 impl QuorumLoss {
     /// Returns the number of voters that respond.
-    pub fn answering(&self) -> usize {
+    pub(crate) fn answering(&self) -> usize {
         self.voters.len() - self.silent.len()
     }
 }
@@ -48,7 +48,7 @@ pub(in crate::cluster) fn list(ids: &BTreeSet<NodeId>) -> String {
 ///
 /// # Errors
 /// The first of the two sets that has no quorum.
-pub fn keeps_quorum(
+pub(crate) fn keeps_quorum(
     before: &BTreeSet<NodeId>,
     after: &BTreeSet<NodeId>,
     answering: &BTreeSet<NodeId>,

@@ -17,7 +17,7 @@ impl LeaderState {
     ///
     /// # Errors
     /// When no node takes leadership over. This node then stays in service.
-    pub async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
+    pub(crate) async fn drain(&self, successors: &BTreeSet<NodeId>) -> Result<(), AdminError> {
         self.set_drained(true);
         if self.total.is_several() && self.quorum.is_lost() {
             // One stuck partition must not keep the node in service. Its leadership is handed over
@@ -35,7 +35,7 @@ impl LeaderState {
     }
 
     /// Puts this node back in service, after [`Self::drain`].
-    pub fn undrain(&self) {
+    pub(crate) fn undrain(&self) {
         self.set_drained(false);
     }
 
@@ -49,7 +49,7 @@ impl LeaderState {
     /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
     /// would have been elected by then. A leader that cannot be called hands over too. Returns when
     /// Raft stops.
-    pub async fn avoid_leadership(&self, peers: &Peers) {
+    pub(crate) async fn avoid_leadership(&self, peers: &Peers) {
         let mut raft = self.raft.watch();
         let mut keeps = false;
         let mut led = Instant::now();

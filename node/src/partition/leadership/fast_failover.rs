@@ -63,7 +63,7 @@ impl SuccessionTimings {
 impl LeaderState {
     /// Asks for votes whenever the leader's connection breaks, unless the leader reconnects in
     /// time. Returns when Raft stops.
-    pub async fn succeed_leaders(&self) {
+    pub(crate) async fn succeed_leaders(&self) {
         let mut raft = self.raft.watch();
         let raft_ended = async { while raft.changed().await.is_ok() {} };
         tokio::select! {

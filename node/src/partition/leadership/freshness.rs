@@ -14,12 +14,12 @@ impl LeaderState {
     /// Returns whether no leader with a quorum has been heard for too long. If this node leads, the
     /// quorum's silence counts instead. Raft's own state does not show silence: it names the
     /// old leader until another one is elected, which never happens without a quorum.
-    pub fn is_silent(&self) -> bool {
+    pub(crate) fn is_silent(&self) -> bool {
         self.freshness.is_silent.load(Ordering::Relaxed)
     }
 
     /// Returns for how long this replica has been known not to be current; `None` if it is.
-    pub fn outdated_for(&self) -> Option<Duration> {
+    pub(crate) fn outdated_for(&self) -> Option<Duration> {
         self.freshness
             .outdated_since
             .borrow()
@@ -47,7 +47,7 @@ impl LeaderState {
     }
 
     /// Waits until this replica is known not to be current.
-    pub async fn until_outdated(&self) {
+    pub(crate) async fn until_outdated(&self) {
         let mut since = self.freshness.outdated_since.subscribe();
         // The sender is part of this, so the wait cannot fail.
         let _ = since.wait_for(Option::is_some).await;
@@ -55,13 +55,13 @@ impl LeaderState {
 
     /// Returns the greatest possible age of this replica's state; `None` if it has not been current
     /// since the start.
-    pub fn staleness(&self) -> Option<Duration> {
+    pub(crate) fn staleness(&self) -> Option<Duration> {
         self.raft.staleness(self.replica.tail().mark().next_index)
     }
 
     /// Judges whether this replica is current, and whether it can commit if it leads. Returns what
     /// is wrong. Call it several times a second.
-    pub fn review(&self) -> Option<(Condition, String)> {
+    pub(crate) fn review(&self) -> Option<(Condition, String)> {
         let contact = self.raft.leader_contact_age();
         let silence = contact.unwrap_or_else(|| self.freshness.started.elapsed());
         let is_silent = silence > self.quorum.silence_max();

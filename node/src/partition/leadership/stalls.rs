@@ -12,7 +12,7 @@ use crate::limits;
 impl LeaderState {
     /// Counts one round of hellos. Rounds count only while the cluster `has_quorum`, and this leader
     /// has its own: a node that is cut off or paused must not take the others for stalled (I30).
-    pub fn count_stalls(&self, has_quorum: bool) {
+    pub(crate) fn count_stalls(&self, has_quorum: bool) {
         let (progress, mut stalls) = (self.raft.progress(), self.stalls.lock());
         let counts = has_quorum && self.quorum.holds();
         let others = progress.members.into_iter().flat_map(BTreeMap::into_keys);
@@ -28,7 +28,7 @@ impl LeaderState {
     }
 
     /// Returns the members that make no progress, if this node leads.
-    pub fn stalls(&self) -> Vec<peer::Stall> {
+    pub(crate) fn stalls(&self) -> Vec<peer::Stall> {
         let stall = |(id, (rounds, obstacle)): (&NodeId, &(u32, Obstacle))| {
             let lasted = limits::CLOCK_EXCHANGE_INTERVAL * *rounds;
             peer::Stall {
@@ -48,7 +48,7 @@ impl LeaderState {
 
     /// Returns whether `node` lacks few entries, or only those since the last round. Under load, a
     /// distant member always lacks more than a few.
-    pub fn has_caught_up(&self, node: NodeId) -> bool {
+    pub(crate) fn has_caught_up(&self, node: NodeId) -> bool {
         let members = self.raft.progress().members.unwrap_or_default();
         let matched = members.get(&node).and_then(|it| it.matched);
         let mark = self.stalls.lock().last_log_index;
@@ -56,7 +56,7 @@ impl LeaderState {
     }
 
     /// Returns whether a learner is catching up, and makes progress.
-    pub fn sends_copy(&self) -> bool {
+    pub(crate) fn sends_copy(&self) -> bool {
         let members = self.raft.state().members();
         let mut learners = members
             .nodes

@@ -16,7 +16,7 @@ use crate::partition::write::{HeldAppends, Proposer};
 use crate::telemetry::PartitionMetrics;
 
 /// This node's part in the leadership of its Raft group.
-pub struct LeaderState {
+pub(crate) struct LeaderState {
     pub(super) partition: PartitionId,
     pub(super) node_id: NodeId,
     pub(super) total: PartitionTotal,
@@ -91,15 +91,15 @@ impl LeaderState {
         self.proposer.hold_appends().await
     }
 
-    pub fn quorum(&self) -> &QuorumContact {
+    pub(crate) fn quorum(&self) -> &QuorumContact {
         &self.quorum
     }
 
-    pub fn is_drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.is_drained.load(Ordering::Relaxed)
     }
 
-    pub fn drained_nodes(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn drained_nodes(&self) -> BTreeSet<NodeId> {
         let mut drained = self.others_drained.lock().clone();
         if self.is_drained() {
             drained.insert(self.node_id);
@@ -107,7 +107,7 @@ impl LeaderState {
         drained
     }
 
-    pub fn note_drained(&self, node: NodeId, drained: bool) {
+    pub(crate) fn note_drained(&self, node: NodeId, drained: bool) {
         let mut others = self.others_drained.lock();
         match drained {
             true => others.insert(node),

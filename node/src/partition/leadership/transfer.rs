@@ -19,7 +19,10 @@ impl LeaderState {
     /// # Errors
     /// When this node does not lead, or `successors` contains no other voter. Also when the
     /// wrong node takes over, or no node does in time.
-    pub async fn transfer(&self, successors: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
+    pub(crate) async fn transfer(
+        &self,
+        successors: &BTreeSet<NodeId>,
+    ) -> Result<NodeId, AdminError> {
         let voters = self.raft.state().members().voters_to_be;
         let successors = successors.intersection(&voters).copied().collect();
         let target = self.successor(&successors)?;
@@ -28,7 +31,7 @@ impl LeaderState {
 
     /// Hands leadership to the most suitable voter, even a drained one if there is no
     /// other. Used when this node cannot remain the leader.
-    pub async fn give_up(&self) -> Result<NodeId, AdminError> {
+    pub(crate) async fn give_up(&self) -> Result<NodeId, AdminError> {
         let target = self.successor(&self.raft.state().members().voters_to_be)?;
         self.hand_to(target).await
     }
@@ -39,7 +42,7 @@ impl LeaderState {
     ///
     /// # Errors
     /// When the change cannot be completed, or leadership cannot be handed over.
-    pub async fn finish_members_change(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn finish_members_change(&self) -> Result<(), ProposeError> {
         let members = self.raft.state().members();
         if !members.joint {
             return Ok(());
@@ -59,7 +62,7 @@ impl LeaderState {
 
     /// Returns whether a quorum of other voters has durably stored entries that this leader's
     /// disk lacks. Those voters can then go on without this leader.
-    pub fn others_are_ahead(&self) -> bool {
+    pub(crate) fn others_are_ahead(&self) -> bool {
         let own = self.replica.log().durable_index();
         let voters = self.raft.state().voters();
         let members = self.raft.progress().members.unwrap_or_default();
@@ -71,7 +74,7 @@ impl LeaderState {
     }
 
     /// Whether `node` has responded to this leader within its lease, and lacks few entries.
-    pub fn keeps_up(&self, node: NodeId) -> bool {
+    pub(crate) fn keeps_up(&self, node: NodeId) -> bool {
         let progress = self.raft.progress();
         let lease = self.timings.lease();
         let member = progress

@@ -14,7 +14,7 @@ use super::tail::AppliedMark;
 use crate::partition::replica::Replica;
 
 #[derive(Debug, thiserror::Error)]
-pub enum ReadEventsError {
+pub(crate) enum ReadEventsError {
     #[error("offset {asked} is older than the retained history, which begins at offset {earliest}")]
     BeforeHistory {
         asked: u64,

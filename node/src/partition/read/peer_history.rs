@@ -29,7 +29,7 @@ pub(in crate::partition) struct PeerHistory {
 
 /// The result of looking for a member that has events which this node lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HistoryElsewhere {
+pub(crate) enum HistoryElsewhere {
     /// Another member has the events.
     At { id: NodeId, node: MemberNode },
     /// No member has the events.

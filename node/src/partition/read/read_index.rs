@@ -14,7 +14,7 @@ use crate::limits;
 
 /// Error of a read that cannot be made linearizable now.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum ReadIndexError {
+pub(crate) enum ReadIndexError {
     #[error("no leader is known")]
     NoLeader,
     /// The leader did not respond, or does not lead any more.

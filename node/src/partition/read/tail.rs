@@ -13,7 +13,7 @@ use huntlog_raft::{AppliedEntry, PartitionId};
 
 /// Progress of this node in applying the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct AppliedMark {
+pub(crate) struct AppliedMark {
     /// The next log index to be applied.
     pub next_index: u64,
     /// The offset after the last accepted event.
@@ -23,7 +23,7 @@ pub struct AppliedMark {
 }
 
 #[derive(Debug)]
-pub enum TailLookup {
+pub(crate) enum TailLookup {
     Entry(Arc<AppliedEntry>),
     /// The entry is older than the tail, and has to be read from the disk.
     Older,
@@ -31,7 +31,7 @@ pub enum TailLookup {
 }
 
 /// A bounded window on the newest applied entries.
-pub struct Tail {
+pub(crate) struct Tail {
     partition: PartitionId,
     tails: Tails,
     mark: watch::Sender<AppliedMark>,
@@ -74,7 +74,7 @@ impl Tail {
 
     /// Adds the entry just applied. Room is made by evicting from the largest window. So a busy
     /// partition can use the whole budget, but cannot evict the entries of a quiet one.
-    pub fn push(&self, entry: AppliedEntry, mark: AppliedMark) {
+    pub(crate) fn push(&self, entry: AppliedEntry, mark: AppliedMark) {
         let mut windows = self.tails.0.write();
         let window = windows.entry(self.partition).or_default();
         window.bytes += entry.memory_bytes();
@@ -97,7 +97,7 @@ impl Tail {
     }
 
     /// Starts over at `mark`, without entries.
-    pub fn reset(&self, mark: AppliedMark) {
+    pub(crate) fn reset(&self, mark: AppliedMark) {
         self.tails
             .0
             .write()
@@ -106,16 +106,16 @@ impl Tail {
     }
 
     /// Returns how far the log is applied.
-    pub fn mark(&self) -> AppliedMark {
+    pub(crate) fn mark(&self) -> AppliedMark {
         *self.mark.borrow()
     }
 
     /// Returns a watch of how far the log is applied.
-    pub fn watch(&self) -> watch::Receiver<AppliedMark> {
+    pub(crate) fn watch(&self) -> watch::Receiver<AppliedMark> {
         self.mark.subscribe()
     }
 
-    pub fn get(&self, index: u64) -> TailLookup {
+    pub(crate) fn get(&self, index: u64) -> TailLookup {
         let windows = self.tails.0.read();
         let window = &windows[&self.partition];
         let Some(first) = window.entries.front() else {
@@ -136,7 +136,7 @@ impl Tail {
 
     /// Returns the index of the entry that holds `offset`; `None` when the offset is older than
     /// the tail, or not applied yet.
-    pub fn index_of_offset(&self, offset: u64) -> Option<u64> {
+    pub(crate) fn index_of_offset(&self, offset: u64) -> Option<u64> {
         let windows = self.tails.0.read();
         let window = &windows[&self.partition];
         let first = window.entries.front()?;

@@ -10,7 +10,7 @@ use crate::limits;
 /// Limits of the history; `None` means no limit. The oldest entries are deleted once either
 /// limit is exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Retention {
+pub(crate) struct Retention {
     /// The age at which events may be deleted.
     pub max_age: Option<Duration>,
     /// The total size of all segments above which the oldest are deleted.
@@ -18,7 +18,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    pub fn is_for_ever(&self) -> bool {
+    pub(crate) fn is_for_ever(&self) -> bool {
         *self == Self::default()
     }
 

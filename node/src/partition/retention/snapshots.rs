@@ -19,7 +19,7 @@ const PURGE_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Policy for snapshots. One is taken once either limit is reached, if there are new
 /// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SnapshotEvery {
+pub(crate) struct SnapshotEvery {
     /// The payload bytes that no snapshot covers, of all partitions of the node together.
     pub bytes: u64,
     /// The time since the last snapshot.
@@ -27,7 +27,7 @@ pub struct SnapshotEvery {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SnapshotTaken {
+pub(crate) struct SnapshotTaken {
     /// The last log index that the snapshot covers.
     pub log_index: u64,
     pub size_bytes: u64,

@@ -11,7 +11,7 @@ use crate::partition::PartitionTotal;
 /// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
 /// partitions, and forwarded appends too. Clones share the same budget.
 #[derive(Debug, Clone)]
-pub struct AppendBudget {
+pub(crate) struct AppendBudget {
     /// Units of [`limits::IN_FLIGHT_BYTES_PER_APPEND_MIN`].
     units: Arc<Semaphore>,
 }

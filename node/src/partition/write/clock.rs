@@ -22,7 +22,7 @@ use crate::limits;
 /// operator's consent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the nodes' clocks say {}, and the log's time is {}", time_in_words(*.clock_ms), time_in_words(*.log_ms))]
-pub struct TimeJump {
+pub(crate) struct TimeJump {
     /// The log's time, in milliseconds since 1970; 0 when it has none.
     pub log_ms: u64,
     /// The nodes' wall-clock time, in milliseconds since 1970.
@@ -48,7 +48,7 @@ pub(in crate::partition) struct Stamp {
 }
 
 /// The clock that stamps this node's entries.
-pub struct LogClock {
+pub(crate) struct LogClock {
     state: Mutex<State>,
     /// Notified when voters or their clocks become known.
     learnt: Notify,
@@ -77,7 +77,7 @@ pub(in crate::partition) struct Present {
 }
 
 impl LogClock {
-    pub fn new(own_id: NodeId) -> Self {
+    pub(crate) fn new(own_id: NodeId) -> Self {
         Self {
             state: Mutex::new(State {
                 partitions: BTreeSet::new(),
@@ -90,7 +90,7 @@ impl LogClock {
     }
 
     /// Sets the cluster's voters. The median of their clocks bounds the stamps of all partitions.
-    pub fn set_voters(&self, voters: BTreeSet<NodeId>) {
+    pub(crate) fn set_voters(&self, voters: BTreeSet<NodeId>) {
         self.state.lock().clocks.voters = voters;
         self.learnt.notify_waiters();
     }
@@ -116,7 +116,7 @@ impl LogClock {
 
     /// Makes sure that the stamps of `partition` do not fall behind `time_ms`, the time of
     /// its machine.
-    pub fn note_applied(&self, partition: PartitionId, time_ms: u64) {
+    pub(crate) fn note_applied(&self, partition: PartitionId, time_ms: u64) {
         let mut state = self.state.lock();
         state.partitions.insert(partition);
         state.clocks.note_stamp(time_ms);
@@ -130,7 +130,7 @@ impl LogClock {
 
     /// Returns by how much the log of `partition` is ahead of the clocks, if that is more than their
     /// usual differences explain.
-    pub fn lead(&self, partition: PartitionId) -> Option<Duration> {
+    pub(crate) fn lead(&self, partition: PartitionId) -> Option<Duration> {
         let clocks_ms = self.clocks_ms()?;
         let (log_ms, _) = at_half_speed(self.last_of(partition), Instant::now())?;
         let lead = Duration::from_millis(log_ms.checked_sub(clocks_ms)?);
@@ -175,13 +175,13 @@ impl LogClock {
     ///
     /// # Errors
     /// When the clocks are too far ahead for an entry to be proposed.
-    pub fn now_ms(&self, partition: PartitionId) -> Result<u64, TimeJump> {
+    pub(crate) fn now_ms(&self, partition: PartitionId) -> Result<u64, TimeJump> {
         let present = self.state.lock().present(BTreeSet::new);
         present.checked(self.last_of(partition))
     }
 
     /// Returns the first partition whose log time is too far behind the clocks.
-    pub fn too_far_ahead(&self) -> Option<(PartitionId, TimeJump)> {
+    pub(crate) fn too_far_ahead(&self) -> Option<(PartitionId, TimeJump)> {
         let mut state = self.state.lock();
         let present = state.present(BTreeSet::new);
         state.partitions.iter().find_map(|partition| {
@@ -221,7 +221,7 @@ impl LogClock {
     }
 
     /// Returns the time by which this node's clock is ahead of the voters' median.
-    pub fn ahead_ms(&self) -> i64 {
+    pub(crate) fn ahead_ms(&self) -> i64 {
         self.state.lock().clocks.own_lead_ms(Moment::now())
     }
 

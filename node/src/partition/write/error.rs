@@ -6,7 +6,7 @@ use super::clock::TimeJump;
 
 /// The reason why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum WriteError {
+pub(crate) enum WriteError {
     #[error("node {leader} leads, not this node")]
     NotLeader {
         leader: NodeId,
@@ -41,7 +41,7 @@ pub enum WriteError {
 impl WriteError {
     /// Returns whether it is certain that the command has not been applied and never will
     /// be.
-    pub fn not_applied(&self) -> bool {
+    pub(crate) fn not_applied(&self) -> bool {
         !matches!(self, Self::LeadershipLost | Self::NodeFailed)
     }
 }

@@ -54,7 +54,7 @@ impl<'a> DirectorySource<'a> {
     ///
     /// # Errors
     /// When the node never belonged to a cluster, or its memberships cannot be read.
-    pub fn open(name: String, opened: &'a ReadOnlyStorage) -> Result<Self, RestoreError> {
+    pub(crate) fn open(name: String, opened: &'a ReadOnlyStorage) -> Result<Self, RestoreError> {
         let storage = &opened.storage;
         let identity = storage.identity().filter(|it| !it.cluster_id.is_empty());
         let found =

@@ -9,7 +9,7 @@ use huntlog_raft::{MachineRules, entry_data};
 use huntlog_storage::LogEntry;
 
 pub use backup::BackupSource;
-pub use directory::DirectorySource;
+pub(crate) use directory::DirectorySource;
 pub(crate) use directory::last_members;
 pub(super) use directory::{Tail, committed_by_majority};
 
@@ -22,7 +22,7 @@ pub enum Source<'a> {
     Directory(DirectorySource<'a>),
 }
 
-pub struct Origin {
+pub(crate) struct Origin {
     /// The source's path.
     pub name: String,
     pub cluster_id: String,
@@ -62,7 +62,7 @@ pub(super) struct Chunk {
 
 impl Source<'_> {
     /// Returns what the source says of itself.
-    pub fn origin(&self) -> &Origin {
+    pub(crate) fn origin(&self) -> &Origin {
         match self {
             Self::Backup(it) => &it.origin,
             Self::Directory(it) => &it.origin,

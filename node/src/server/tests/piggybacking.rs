@@ -11,7 +11,8 @@ async fn a_deferred_command_joins_the_next_entry_or_is_written_on_timeout() {
             TIMEOUT,
             partition.write_piggybacked(opening(name), delay_max),
         );
-        written.await.expect("in time").expect("applied").log_index
+        written.await.expect("in time").expect("applied");
+        partition.replica().tail().mark().next_index
     };
 
     let alone = write("alone", limits::PROGRESS_INTERVAL).await;

@@ -10,10 +10,10 @@ mod report;
 mod segments;
 
 pub(crate) use index::copy as copy_index;
+pub(crate) use report::IdentityInspection;
 pub use report::{
-    Finding, FrameCounts, IdentityInspection, IndexInspection, Inspection, MarkInspection,
-    PartitionInspection, RecordsInspection, SegmentEntries, SegmentInspection, Severity,
-    SnapshotInspection, TermRun,
+    Finding, FrameCounts, IndexInspection, Inspection, PartitionInspection, RecordsInspection,
+    SegmentInspection, Severity, SnapshotInspection,
 };
 
 use crate::data_version::{self, DataVersion, FIRST_DATA_VERSION};
@@ -33,7 +33,7 @@ const REJOIN: &str = "move this directory away and rejoin the cluster under a ne
 
 /// A hook for the progress of an inspection: bytes read and bytes in total, both
 /// approximate.
-pub type InspectProgressHook = Arc<dyn Fn(u64, u64) + Send + Sync>;
+pub(crate) type InspectProgressHook = Arc<dyn Fn(u64, u64) + Send + Sync>;
 
 #[derive(Clone)]
 pub struct InspectOptions {

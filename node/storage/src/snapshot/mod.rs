@@ -24,7 +24,7 @@ pub use reader::{RawSnapshot, SnapshotReader};
 pub use receiver::{ReceivedSnapshot, SnapshotReceiver};
 pub use store::SnapshotStore;
 pub(crate) use verify::verify;
-pub use writer::SnapshotWriter;
+pub(crate) use writer::SnapshotWriter;
 
 pub(crate) const DIR: &str = "snapshots";
 

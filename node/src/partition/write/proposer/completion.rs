@@ -54,11 +54,8 @@ pub(super) fn respond(
     metrics: &PartitionMetrics,
 ) {
     debug_assert_eq!(submissions.len(), applied.results.len());
-    let time_ms = applied.time_ms;
-    let committed = move |result| Committed {
+    let committed = |result| Committed {
         result,
-        log_index,
-        time_ms,
         key_shortage: None,
         trace: None,
     };

@@ -36,12 +36,9 @@ use sizing::{CommitTimes, has_room_for_second};
 const ALL_PERMITS: u32 = limits::ENTRIES_IN_FLIGHT_MAX as u32;
 
 #[derive(Debug)]
-pub struct Committed {
+pub(crate) struct Committed {
     /// The state machine's result.
     pub result: CommandResult,
-    pub log_index: u64,
-    /// The log's time once that entry is applied, in milliseconds since 1970.
-    pub time_ms: u64,
     /// The cause, if the batch was refused because a table of idempotency keys is full.
     pub(crate) key_shortage: Option<KeyShortage>,
     /// The trace of a client's batch, which ends once the caller is done with this result.

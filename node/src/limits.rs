@@ -604,7 +604,7 @@ pub(crate) const HEAL_AFTER: std::ops::RangeInclusive<Duration> =
 /// the healing delay is shorter.
 pub(crate) const PLACEMENT_SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The silence after which a member of a release that is too old no longer holds the level back.
+/// The silence after which a member whose release may be too old no longer holds the level back.
 pub(crate) const OUTDATED_SILENCE_MIN: Duration = Duration::from_secs(5);
 /// The time that each founder of a new partition leaves to the one before it.
 pub(crate) const FOUNDER_TURN: Duration = Duration::from_secs(2);

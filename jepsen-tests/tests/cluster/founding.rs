@@ -75,9 +75,9 @@ async fn play(cluster: &Cluster) {
     insist(cluster, append).await;
 }
 
-/// Kills the node `victim` as soon as the coordinator has written the first membership.
+/// Kills the node `victim` as soon as the coordinator has sent node 2 the first membership.
 async fn kill_once_formed(cluster: &Cluster, victim: u64) {
-    while (cluster.replica(1, 0).await).is_none_or(|it| it.term == 0) {
+    while (cluster.replica(2, 0).await).is_none_or(|it| it.members.is_empty()) {
         tokio::time::sleep(PAUSE).await;
     }
     let pid = cluster.nodes()[usize::try_from(victim - 1).expect("small")].pid();

@@ -213,7 +213,7 @@ async fn upgrade_too_early(cluster: &mut Cluster, id: u64, outdated: &str) {
     node.set_program(&huntlog_jepsen::binary("huntlog-node").expect("built"));
     node.start().expect("started");
     let address = node.spec().admin_address();
-    let advice = format!("do not support: {outdated}. Stop them all");
+    let advice = format!("do not support: {outdated}. Stop those members");
     let says = async || {
         let readiness = try_get(&address, "/readyz").await?;
         readiness.contains(&advice).then_some(())

@@ -116,8 +116,8 @@ conditions! {
     CatchingUp = "catching_up", Warning as Reason {
         meaning: "A node has not caught up since its start",
         impact: "It is not ready, and its stale reads are old.",
-        next_step: "Wait while its lag shrinks. Otherwise check that there is a leader, and \
-            that the leader reaches the node.",
+        next_step: "If its message names a step, take that. Otherwise wait while its lag shrinks, \
+            or check that there is a leader, and that the leader reaches the node.",
         command: "huntctl top",
     }
     Draining = "draining", Warning as Reason {

@@ -206,8 +206,8 @@ impl Node {
 
     /// Sends `request` on a task of its own.
     fn append(&self, request: peer::AppendEntriesRequest) -> impl Future<Output = ()> + use<> {
-        let (raft, header) = (self.raft.peer_raft().clone(), peer::Header::default());
-        let sent = tokio::spawn(async move { raft.take_beat(&header, None, request).await });
+        let raft = self.raft.peer_raft().clone();
+        let sent = tokio::spawn(async move { raft.take_beat(None, request).await });
         async {
             sent.await.expect("no panic").expect("a response");
         }
@@ -237,7 +237,7 @@ impl Node {
         request: peer::AppendEntriesRequest,
     ) -> Result<peer::AppendEntriesResponse, tonic::Status> {
         let raft = self.raft.peer_raft();
-        raft.take_beat(&Default::default(), None, request).await
+        raft.take_beat(None, request).await
     }
 
     /// Appends one entry of the first term.

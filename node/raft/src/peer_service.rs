@@ -54,8 +54,6 @@ pub struct LeaderConnection {
     pub vote: Ballot,
     /// A channel whose sender is dropped when the connection ends.
     pub end: watch::Receiver<()>,
-    /// The highest feature level that the leader's release reads.
-    pub feature_level_max: u32,
 }
 
 impl LeaderConnection {
@@ -153,7 +151,7 @@ impl PeerRaft {
                 .is_ok()
     }
 
-    /// Responds to a heartbeat whose sender has `header`. `connection` is as in
+    /// Responds to a heartbeat. `connection` is as in
     /// [`Self::append_stream`].
     ///
     /// # Errors
@@ -161,7 +159,6 @@ impl PeerRaft {
     /// leader may not renew its lease, INTERNAL when Raft has stopped.
     pub async fn take_beat(
         &self,
-        header: &peer::Header,
         connection: Option<watch::Receiver<()>>,
         request: peer::AppendEntriesRequest,
     ) -> Result<peer::AppendEntriesResponse, Status> {
@@ -178,7 +175,6 @@ impl PeerRaft {
             self.heard_on(LeaderConnection {
                 vote: ballot(&vote),
                 end,
-                feature_level_max: header.feature_level_max,
             });
         }
         let result = self.raft.append_entries(request).await;
@@ -206,8 +202,6 @@ impl PeerRaft {
             limits::REPLICATION_IN_FLIGHT_BYTES_MAX,
             self.peers.inbound.bytes.clone(),
         );
-        let header = first.header.as_ref();
-        let feature_level_max = header.map_or(0, |header| header.feature_level_max);
         // A message that does not parse, or a broken connection, ends the
         // stream: the leader opens another.
         let this = self.clone();
@@ -219,11 +213,7 @@ impl PeerRaft {
                     this.check_term(&request.vote)?;
                     if let Some(end) = connection.take() {
                         let vote = ballot(&request.vote);
-                        this.heard_on(LeaderConnection {
-                            vote,
-                            end,
-                            feature_level_max,
-                        });
+                        this.heard_on(LeaderConnection { vote, end });
                     }
                     Ok(request)
                 });
@@ -462,7 +452,6 @@ mod tests {
         let heard = |vote, end: &watch::Receiver<()>| LeaderConnection {
             vote,
             end: end.clone(),
-            feature_level_max: 0,
         };
         let known = heard(vote(2, 1), &end);
         assert!(!heard(vote(2, 1), &end).replaces(&known), "nothing is new");

@@ -220,7 +220,7 @@ pub fn warn_of_cut_record(partition: PartitionId, log_index: u64) {
     tracing::warn!(
         partition = partition.0,
         log_index,
-        "the entry unlocked more clues than its apply record can hold: its events are read without them, but players' open clues are not affected; feature level 3 (`huntctl cluster finalize`) prevents this"
+        "the entry unlocked more clues than its apply record can hold: its events are read without them, but players' open clues are not affected"
     );
 }
 

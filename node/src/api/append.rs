@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::pool_named_by;
-use huntlog_machine::{BatchResult, CommandResult, LOWEST_SERVED_LEVEL, Refusal, key_session};
+use huntlog_machine::{BatchResult, CommandResult, Refusal, key_session};
 use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
@@ -17,7 +17,7 @@ use crate::auth::Caller;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{Committed, Partition, WriteError, WriteResult};
-use crate::routing::{Call, NodeContext, Route};
+use crate::routing::{Call, NodeContext};
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
@@ -89,16 +89,6 @@ pub(super) fn admit_append(
         batch,
         counted,
     })
-}
-
-pub(super) fn route_append(partition: &Partition, forwarded: bool) -> Result<Route, ApiError> {
-    let route = Route::of(partition, forwarded)?;
-    if let Route::Forward(leader) = &route {
-        // A batch with a field of the newest level has to name that level here, since a leader of the
-        // previous release would drop the field.
-        partition.check_leaders_level(leader.id, LOWEST_SERVED_LEVEL)?;
-    }
-    Ok(route)
 }
 
 /// Increments the overload metric if `error` says that a resource is exhausted. The proposer

@@ -11,7 +11,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, committed, count_overload,
-    route_append,
 };
 use super::append_stream::AppendStream;
 use super::definitions::DefinitionOrder;
@@ -238,7 +237,7 @@ async fn append_at_leader(
     let encoded = bytes::Bytes::from(batch.encode_to_vec());
     let (mut wait, mut unknown) = (FailoverWait::default(), None);
     loop {
-        let result = match route_append(partition, false) {
+        let result = match Route::of(partition, false) {
             Ok(Route::Forward(leader)) => {
                 trace.forward_to(leader.id);
                 let hop = Hop::to_leader(context.peers(), partition, leader);

@@ -1,13 +1,13 @@
 //! Bringing a partition into service: its feature level, the number of partitions, and its pool.
 //!
 //! Every log begins at the first level, and an old data directory can be at any. Until the leader has
-//! raised such a log to a level that this release serves, the partition accepts nothing else (I51).
+//! raised such a log to a level that this release serves, the partition accepts no request (I51).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use huntlog_machine::{EncodedCommand, FIRST_LEVEL, encode_partitions, encode_raise_level};
-use huntlog_raft::{Members, NodeId, PartitionId};
+use huntlog_raft::{NodeId, PartitionId};
 
 use super::pools::commands_to_found_pool;
 use super::state::ClusterState;
@@ -58,36 +58,35 @@ async fn level_to_raise_to(cluster: &ClusterState, partition: &Partition) -> Opt
     }
 
     // The directory is old. A node of its release would stop at the raise, which cannot be undone.
-    let members = Members {
-        nodes: cluster.partitions().members(),
-        ..partition.raft().state().members()
-    };
-    let responses = cluster.greet_all(&members).await.into_iter();
-    let responding = responses.filter_map(|(id, response)| response.is_ok().then_some(id));
-    let responding = BTreeSet::from_iter(responding.chain([partition.raft().node_id()]));
-    let outdated = cluster.outdated_members(lowest);
     let voters = partition.raft().state().voters();
-    let is_quorum = |nodes: &BTreeSet<NodeId>| 2 * (nodes & &voters).len() > voters.len();
-    if is_quorum(&outdated) {
+    let outdated = &cluster.outdated_members(lowest) & &voters;
+    if 2 * outdated.len() > voters.len() {
         // They can serve without this node. If the transfer fails, the next round repeats it.
-        drop(partition.lead().transfer(&(&outdated & &voters)).await);
+        drop(partition.lead().transfer(&outdated).await);
     }
-    (outdated.is_empty() && is_quorum(&responding)).then_some(lowest)
+    let may_raise = cluster.doubtful_members(lowest).is_empty() || planted!(RaiseIgnoresOldNodes);
+    may_raise.then_some(lowest)
 }
 
 impl ClusterState {
-    /// Returns the members whose release lacks `level`, unless they have stopped. One lost hello does
-    /// not show that.
-    fn outdated_members(&self, level: u32) -> BTreeSet<NodeId> {
+    /// Returns the members that are not known to support `level`, unless they have stopped. Only a
+    /// lasting silence shows that, and only while a quorum responds.
+    fn doubtful_members(&self, level: u32) -> BTreeSet<NodeId> {
         let liveness = self.liveness();
-        let is_outdated = |id: &NodeId| {
+        let is_doubtful = |id: &NodeId| {
             let report = liveness.last_report(*id);
-            report.is_some_and(|it| it.feature_level_max < level)
+            report.is_none_or(|it| it.feature_level_max < level)
                 && liveness.silence_of(*id) < Some(limits::OUTDATED_SILENCE_MIN)
-                && !planted!(RaiseIgnoresOldNodes)
         };
         let members = self.partitions().members().into_keys();
-        members.filter(is_outdated).collect()
+        members.filter(is_doubtful).collect()
+    }
+
+    /// Returns those of [`Self::doubtful_members`] that have reported their release.
+    fn outdated_members(&self, level: u32) -> BTreeSet<NodeId> {
+        let mut members = self.doubtful_members(level);
+        members.retain(|id| self.liveness().last_report(*id).is_some());
+        members
     }
 
     /// Says which members keep `partition` at a level that this release does not serve, if any do.
@@ -97,7 +96,7 @@ impl ClusterState {
         let outdated = Vec::from_iter(outdated.map(|id| format!("node {id}"))).join(", ");
         (have < need && !outdated.is_empty()).then(|| {
             format!(
-                "feature level {have} is active, and this release needs level {need}, which these members do not support: {outdated}. Stop them all and start them with this release, or start this node with its former release"
+                "feature level {have} is active, and this release needs level {need}, which these members do not support: {outdated}. Stop those members and start them with this release, which cannot be undone. Or start this node with its former release"
             )
         })
     }

@@ -283,6 +283,7 @@ impl ErrorMapping {
             WriteError::FeatureLevel { have, need } => {
                 Self::level(table::LEVEL_TOO_LOW, *have, *need)
             }
+            WriteError::LevelNotServed { .. } => table::LEVEL_NOT_SERVED.into(),
             WriteError::TimeJump(jump) => Self::time_jump(table::TIME_JUMP, jump),
             WriteError::ClocksUnknown => table::CLOCKS_UNKNOWN.into(),
             WriteError::LeadershipLost => table::LEADERSHIP_LOST.into(),

@@ -37,6 +37,7 @@ fn write_errors() -> Vec<WriteError> {
         NoLeader, Stopping, LeadershipLost, NodeFailed, TimeJump(JUMP), ClocksUnknown,
         Overloaded { in_flight_bytes: 64 },
         FeatureLevel { have: 1, need: 2 },
+        LevelNotServed { have: 1, need: 2 },
     ]
 }
 

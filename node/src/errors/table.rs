@@ -76,12 +76,13 @@ table! {
 
     // Appends.
     LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
+    LEVEL_NOT_SERVED: NoLeader, Unavailable, NOT, SOON, "retry; if it persists, `huntctl cluster health` says what the cluster waits for";
     LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then activate the level with `huntctl cluster finalize`";
     TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
     CLOCKS_UNKNOWN: NoLeader, Unavailable, NOT, LATER, "retry; if it persists, correct the clocks or start the nodes that are down";
     SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
     KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "";
-    DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys from feature level 12 on (in HTTP, `Idempotency-Window: short`)";
+    DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys (in HTTP, `Idempotency-Window: short`)";
     SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
     KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use huntlog_machine::EncodedCommand;
-use huntlog_raft::NodeId;
 
 use super::{Partition, WriteError};
 
@@ -30,11 +29,23 @@ impl Partition {
         founded
     }
 
-    /// Whether the partition takes requests, as far as this node has applied the log. Below the
-    /// lowest served level, a new hunt would keep that level's rules for ever (I51).
+    /// Checks that the partition's level, as far as this node knows it, is one that this release
+    /// serves. At a lower one, a new hunt would keep that level's rules for ever (I51).
+    pub(crate) fn check_served_level(&self) -> Result<(), WriteError> {
+        let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
+        let (have, need) = (
+            elsewhere.unwrap_or_else(|| self.level()),
+            self.lowest_served_level,
+        );
+        match have >= need || planted!(ServesBelowLevel) {
+            true => Ok(()),
+            false => Err(WriteError::LevelNotServed { have, need }),
+        }
+    }
+
+    /// Whether the partition takes requests.
     pub(crate) fn serves(&self) -> bool {
-        self.is_founded()
-            && (self.level() >= self.lowest_served_level || planted!(ServesBelowLevel))
+        self.is_founded() && self.check_served_level().is_ok()
     }
 
     /// Proposes the `commands` that a partition needs before it serves, one after the other. Returns
@@ -55,9 +66,11 @@ impl Partition {
     ///
     /// # Errors
     /// [`WriteError::FeatureLevel`], when a lower level is in force. [`WriteError::NoLeader`],
-    /// while the level in force is uncertain or the partition does not serve.
+    /// while the level in force is uncertain or the partition is not founded. Also as
+    /// [`Self::check_served_level`].
     pub(crate) fn check_level(&self, need: u32) -> Result<(), WriteError> {
-        if !self.serves() {
+        self.check_served_level()?;
+        if !self.is_founded() {
             return Err(WriteError::NoLeader);
         }
         let have = self.level();
@@ -72,36 +85,6 @@ impl Partition {
         match applied.is_some_and(|applied| (applied.term, applied.node_id) >= leadership) {
             true => Err(WriteError::FeatureLevel { have, need }),
             false => Err(WriteError::NoLeader),
-        }
-    }
-
-    /// Checks that the leader `id` supports the feature level `need`. A leader of the previous
-    /// release would drop the fields that it does not know, and accept the rest.
-    ///
-    /// # Errors
-    /// [`WriteError::FeatureLevel`], when the leader does not support the level.
-    /// [`WriteError::NoLeader`], when this node does not know the leader's levels yet.
-    pub(crate) fn check_leaders_level(&self, id: NodeId, need: u32) -> Result<(), WriteError> {
-        let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
-        let have = elsewhere.unwrap_or_else(|| self.level());
-        // Every leader supports the level in force, and no peer lacks the lowest served level.
-        if need <= have.max(self.lowest_served_level) {
-            return Ok(());
-        }
-        if elsewhere.is_some() {
-            return Err(WriteError::FeatureLevel { have, need });
-        }
-        let connection = self.raft.peer_raft().leader_connection();
-        let connection = connection.borrow();
-        // Trust the leader's reported level only while its connection is open. Once the
-        // connection closes, the leader may have restarted with another release.
-        let heard = connection
-            .as_ref()
-            .filter(|leader| leader.vote.node_id == id && leader.end.has_changed().is_ok());
-        match heard {
-            Some(leader) if leader.feature_level_max >= need => Ok(()),
-            Some(_) => Err(WriteError::FeatureLevel { have, need }),
-            None => Err(WriteError::NoLeader),
         }
     }
 }

@@ -71,7 +71,7 @@ impl Sender {
         beat: peer::Beat,
     ) -> Result<peer::BeatAnswer, Status> {
         let request = beat.request.filter(|request| request.entries.is_empty());
-        let (Some(header), Some(request)) = (&self.header, request) else {
+        let (Some(_), Some(request)) = (&self.header, request) else {
             return Err(Status::invalid_argument(
                 "a heartbeat needs a header, and a request without entries",
             ));
@@ -83,7 +83,7 @@ impl Sender {
             .await
         {
             Ok(raft) => {
-                let taken = raft.take_beat(header, self.connection.clone(), request);
+                let taken = raft.take_beat(self.connection.clone(), request);
                 tokio::time::timeout(PEER_RESPONSE_TIMEOUT, taken)
                     .await
                     .ok()

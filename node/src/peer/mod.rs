@@ -245,9 +245,10 @@ impl PeerServer {
     ) -> Result<Response<peer::AppendEntriesResponse>, Status> {
         let connection = ConnectionInfo::end_in(request.extensions());
         let (caller, it) = (Caller::of(&request), request.into_inner());
-        let raft = self.raft_for(&caller, &it.header, &it.vote, it.partition);
-        let (raft, header) = (raft.await?, it.header.clone().unwrap_or_default());
-        let response = raft.take_beat(&header, connection, it).await?;
+        let raft = self
+            .raft_for(&caller, &it.header, &it.vote, it.partition)
+            .await?;
+        let response = raft.take_beat(connection, it).await?;
         Ok(Response::new(response))
     }
 

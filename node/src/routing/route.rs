@@ -98,6 +98,15 @@ impl Route {
     /// Finds the destination of a write to `partition`. A `forwarded` write is not
     /// forwarded again.
     pub(crate) fn of(partition: &Partition, forwarded: bool) -> Result<Self, ApiError> {
+        let route = Self::to_leader(partition, forwarded)?;
+        if matches!(route, Self::Forward(_)) {
+            // A leader of an earlier release would accept the write at any level.
+            partition.check_served_level()?;
+        }
+        Ok(route)
+    }
+
+    fn to_leader(partition: &Partition, forwarded: bool) -> Result<Self, ApiError> {
         if let Some(elsewhere) = partition.elsewhere() {
             return match elsewhere.leader {
                 Some((id, node)) if !forwarded => Ok(Self::Forward(RemoteNode { id, node })),

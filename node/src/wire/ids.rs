@@ -1,4 +1,4 @@
-//! The rules for ids, texts and answers in batches, at feature level 3 and above.
+//! The rules for ids, texts and answers in batches.
 //!
 //! A new id is refused if it has invisible characters, or if it exists already in decomposed
 //! form (NFD). Other new ids are stored in composed form (NFC). Older ids may be stored in

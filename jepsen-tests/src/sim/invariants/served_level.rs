@@ -1,5 +1,5 @@
-//! I51: a leader appends only the raise of the feature level, until its log is at a level that its
-//! release serves. In a new cluster, that is the founding level.
+//! I51: a leader appends no command but the raise of the feature level, until its log is at a level
+//! that its release serves. In a new cluster, that is the founding level.
 //!
 //! The checker reads the entries that leaders append, and asks no node for its level.
 

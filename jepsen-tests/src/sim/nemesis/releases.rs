@@ -55,8 +55,9 @@ impl Upgrade {
 }
 
 /// Lets the old release work for a while, and then restarts every node with this one. An operator who
-/// goes `one_by_one` must not make the remaining nodes exit.
-pub(in crate::sim) fn leave_old_release(world: &mut World, one_by_one: bool, random: &mut Random) {
+/// restarts one at a time must not make the remaining nodes exit.
+pub(in crate::sim) fn leave_old_release(world: &mut World, random: &mut Random) {
+    let one_by_one = random.one_in(2);
     let ids = Vec::from_iter(world.nodes.keys().copied());
     for (position, id) in ids.into_iter().enumerate() {
         if position == 0 || one_by_one {

@@ -225,9 +225,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
             stages.check_liveness(Frozen::Graph, &mut of_liveness);
         }
         if let Some(Upgrade::FromOldDirectory { .. }) = upgrade {
-            // The middlebox could lose every hello to an old node, which would then count as stopped.
-            let one_by_one = !has_request_faults;
-            leave_old_release(&mut stages.world, one_by_one, &mut of_upgrade);
+            leave_old_release(&mut stages.world, &mut of_upgrade);
         }
         for group in 0..stages.world.groups.len() {
             stages.add_historian(group);

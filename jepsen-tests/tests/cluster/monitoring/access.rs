@@ -116,7 +116,9 @@ async fn repeated_refusals_of_callers_are_detected() {
 #[ignore = "scripts/test --all conditions"]
 async fn a_node_that_does_not_know_the_operator_is_detected() {
     let (cluster, _secrets) = prepare_with_reader(2);
-    let monitored = MonitoredCluster::admit(cluster).await;
+    let mut monitored = MonitoredCluster::admit(cluster).await;
+    // The alert needs a target without the node's metrics, so only promtool tests it.
+    monitored.prometheus = None;
     let spec = monitored.cluster.nodes()[1].spec();
     fs::write(spec.dir.join("access.toml"), READER).expect("written");
     monitored.finds(PartialAnswer, "is unknown").await;

@@ -29,7 +29,6 @@ use tonic::{Status, Streaming};
 
 use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
-    route_append,
 };
 use super::definitions::DefinitionOrder;
 use crate::admission::CountedAppend;
@@ -275,7 +274,7 @@ where
         let (context, connection) = (&self.context, self.connection.as_ref());
         let admitted = admit_append(context, &self.caller, connection, batch, &trace, has_share)?;
         let (served, batch) = (admitted.partition, admitted.batch);
-        match route_append(&served, self.forwarded)? {
+        match Route::of(&served, self.forwarded)? {
             Route::Local => {
                 let order = DefinitionOrder::of(&served, &batch)?;
                 let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;

@@ -45,6 +45,10 @@ pub(crate) async fn reconcile_members(cluster: Arc<ClusterState>, partition: Arc
             _ if members.joint => {
                 (partition.lead().finish_members_change().await).map(|()| Step::Taken)
             }
+            Some(_) if partition.check_served_level().is_err() => {
+                tokio::time::sleep(limits::RETRY_DELAY_UNAVAILABLE).await;
+                continue;
+            }
             Some(known) => cluster.take_step(&partition, &members, known).await,
             None => tokio::select! {
                 _ = rosters.changed() => continue,

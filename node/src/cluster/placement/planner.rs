@@ -309,7 +309,7 @@ impl Choice<'_> {
             Some(old) => self.gain(old, id, from).is_some(),
             None => is_repair || self.survey.rank(self.partition, id) < Rank::Leaving,
         };
-        // A node that is being replaced waits for the new one, which level 10 cannot record.
+        // A node that is being replaced waits for the new one, even if its stored row names no successor.
         let is_urgent = is_repair && !old.is_some_and(|id| self.is_leaving(id));
         let mut others = self.survey.staying().filter(|id| !self.hosts.contains(id));
         let mut none =

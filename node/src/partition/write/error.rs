@@ -23,6 +23,10 @@ pub(crate) enum WriteError {
     Stopping,
     #[error("the request needs feature level {need}, and level {have} is active")]
     FeatureLevel { have: u32, need: u32 },
+    #[error(
+        "the partition serves only from feature level {need} on, and this node knows it at level {have}"
+    )]
+    LevelNotServed { have: u32, need: u32 },
     /// The clocks are too far ahead of the log.
     #[error("{0}: the jump needs an operator's approval")]
     TimeJump(TimeJump),

@@ -223,32 +223,6 @@ async fn the_level_rises_once_all_members_support_it() {
     nodes.stop_all().await;
 }
 
-/// A request that needs a newer level is not forwarded to a leader of an old release. That
-/// leader would drop the fields that it does not know, and accept the rest.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_is_not_forwarded_to_a_leader_below_its_level() {
-    let nodes = start(&[NEW, NEW, OLD]).await;
-    nodes.have_the_third_lead().await;
-    nodes.ready(NodeId(1)).await;
-    let follower = nodes.partition(NodeId(1));
-    let old = follower.check_leaders_level(NodeId(3), LATEST_LEVEL);
-    assert!(
-        matches!(
-            old,
-            Err(WriteError::FeatureLevel {
-                have: LOWEST_SERVED_LEVEL,
-                need: LATEST_LEVEL
-            })
-        ),
-        "{old:?}"
-    );
-    let unheard = follower.check_leaders_level(NodeId(9), LATEST_LEVEL);
-    assert!(matches!(unheard, Err(WriteError::NoLeader)), "{unheard:?}");
-    let ordinary = follower.check_leaders_level(NodeId(9), OLD.max);
-    ordinary.expect("every leader reads the active level");
-    nodes.stop_all().await;
-}
-
 /// Shows the failure that finalize prevents: a node that cannot read the new level stops. It
 /// loses no data, and resumes once it is upgraded.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -435,7 +409,7 @@ async fn an_old_directory_is_raised_only_once_the_old_nodes_have_stopped() {
     nodes.unready_saying(NodeId(3), "node 1, node 2.").await;
     let read = nodes.context(NodeId(3)).to_read(PartitionId(0));
     let refusal = read.err().expect("it does not serve").to_string();
-    assert!(refusal.contains("Stop them all"), "{refusal}");
+    assert!(refusal.contains("Stop those members"), "{refusal}");
     nodes.restart(NodeId(3), OUTDATED).await;
 
     for id in [2, 3] {
@@ -445,7 +419,7 @@ async fn an_old_directory_is_raised_only_once_the_old_nodes_have_stopped() {
     nodes.ready(NodeId(2)).await;
     for id in [2, 3].map(NodeId) {
         let refused = nodes.partition(id).submit(opening("s"));
-        assert!(matches!(refused, Err(WriteError::NoLeader)));
+        assert!(matches!(refused, Err(WriteError::LevelNotServed { .. })));
         assert_eq!(nodes.data_version(id), OUTDATED.max);
     }
 
@@ -476,11 +450,27 @@ async fn a_leader_that_cannot_raise_the_level_gives_way_to_a_quorum_of_old_nodes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_of_the_previous_release_below_the_level_asks_for_finalize() {
+async fn a_follower_below_the_level_forwards_nothing_and_asks_for_finalize() {
     let mut nodes = start(&[OLD, OLD, OUTDATED]).await;
     nodes.have_a_new_one_lead().await;
     nodes.switch(NodeId(3), NEW).await;
     nodes.unready_saying(NodeId(3), "finalize` first").await;
+    // The leader would accept the request.
+    let server = format!("http://{}:7650", address(NodeId(3), &nodes.dir));
+    let mut client = EventServiceClient::connect(server)
+        .await
+        .expect("it listens");
+    let request = v1::OpenSessionRequest {
+        session: "s".to_owned(),
+        nonce: "any nonce".into(),
+        ..Default::default()
+    };
+    let refused = client
+        .open_session(request)
+        .await
+        .expect_err("not forwarded");
+    assert!(refused.message().contains("serves only from"), "{refused}");
+
     nodes.restart(NodeId(3), OLD).await;
     nodes.finalize().await.expect("all support the level");
     nodes.restart(NodeId(3), NEW).await;

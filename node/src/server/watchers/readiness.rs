@@ -52,6 +52,9 @@ async fn catch_up(
             Err(_) if !has_members && cluster.identity().was_added()? => {
                 "no leader has sent this new node the members; if `huntctl member list` does not show it, repeat `huntctl member add`".to_owned()
             }
+            Err(_) if !has_members => {
+                "the initial member with the lowest id has not finished forming the cluster; all initial members must run for that".to_owned()
+            }
             Err(error) => error.to_string(),
         };
         let outdated = cluster.describe_outdated_members(partition);

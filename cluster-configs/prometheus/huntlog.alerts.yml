@@ -69,7 +69,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node has not caught up since its start"
-          description: "It is not ready, and its stale reads are old. Wait while its lag shrinks. Otherwise check that there is a leader, and that the leader reaches the node."
+          description: "It is not ready, and its stale reads are old. If its message names a step, take that. Otherwise wait while its lag shrinks, or check that there is a leader, and that the leader reaches the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#catching_up
       - alert: HuntlogDraining

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use huntlog_machine::LOWEST_SERVED_LEVEL;
+
 use super::{Group, World};
 use crate::sim::disk::Remains;
 use crate::sim::invariants::{
@@ -111,6 +113,13 @@ impl World {
             self.violations.extend(kept.err());
         }
         for (host, text) in self.trace.take_errors() {
+            // A release that is too old is told so by the nodes that are upgraded before it.
+            let machine = self.nodes.get(&host);
+            if machine.is_some_and(|node| node.levels.max < LOWEST_SERVED_LEVEL)
+                && text.contains("the sender's release lacks feature level")
+            {
+                continue;
+            }
             match damage_reported(&text, &self.known(host)) {
                 Ok(Explained::Disk) => {}
                 Ok(Explained::Removed) => {

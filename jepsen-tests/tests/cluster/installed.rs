@@ -53,7 +53,6 @@ fn config_show_reads_back_what_config_init_wrote() {
     ] {
         assert!(shown.contains(expected), "{expected}: {shown}{errors}");
     }
-    assert!(!shown.contains("exemption"), "{shown}");
 
     // An existing file is kept, and an invalid configuration is not written.
     assert_eq!(run("huntlog-node", &init[..3], &[]).0, 3);

@@ -18,7 +18,9 @@ use crate::partition::Partition;
 /// Founds `partition` whenever this node leads it, and then keeps it at the cluster's level.
 pub(crate) async fn found_partition(cluster: Arc<ClusterState>, partition: Arc<Partition>) {
     let mut raft = partition.raft().watch();
-    while raft.wait_to_lead().await.is_ok() && !partition.serves() {
+    // Only this replica's own state counts here, also while it is dormant.
+    let is_done = || partition.level() >= partition.lowest_served_level() && partition.is_founded();
+    while raft.wait_to_lead().await.is_ok() && !is_done() {
         let is_applied = match next_commands(&cluster, &partition).await {
             Some(commands) => partition.found(commands).await,
             None => false,

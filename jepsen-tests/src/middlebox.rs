@@ -17,6 +17,10 @@ use huntlog_proto::peer::{BeatsRequest, Header, InstallSnapshotRequest, ReadInde
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
+use tonic::Status;
+
+use crate::changes::{Effect, says_not_applied};
+use crate::history::{Change, Op, Recorder};
 
 /// The largest body that is held in memory, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -48,6 +52,8 @@ pub(crate) struct Middlebox {
     cuts: watch::Sender<Vec<Cut>>,
     dropped: Arc<AtomicU64>,
     fates: Arc<dyn Fn() -> Fate + Send + Sync>,
+    /// Gets the changes that the middlebox repeats. Their callers cannot know of those requests.
+    pub(crate) recorder: Option<Arc<Recorder>>,
 }
 
 impl Default for Middlebox {
@@ -90,6 +96,7 @@ impl Middlebox {
             cuts: watch::Sender::new(Vec::new()),
             dropped: Arc::default(),
             fates: Arc::new(fates),
+            recorder: None,
         }
     }
 
@@ -282,12 +289,10 @@ impl Middlebox {
         let fate = (self.fates)();
         if let Some(again) = fate.again {
             let (head, body, requests) = (head.clone(), body.clone(), requests.clone());
+            let this = self.clone();
             tokio::spawn(async move {
                 tokio::time::sleep(again).await;
-                // The second answer is read and dropped.
-                if let Ok(answer) = send(head, body, requests).await {
-                    let _ = collect(answer.into_body()).await;
-                }
+                this.repeat(head, body, requests).await;
             });
         }
         if fate.lost {
@@ -298,6 +303,24 @@ impl Middlebox {
         }
         let answer = send(head, body, requests).await?;
         answer_with(answer, respond).await
+    }
+
+    /// Sends a request a second time. Its caller does not get the answer.
+    async fn repeat(&self, head: Request<()>, body: Bytes, requests: client::SendRequest<Bytes>) {
+        let message = body.get(PREFIX_BYTES..).unwrap_or_default();
+        let effect = Effect::of_request(head.uri().path(), message);
+        let mut recording = self.recorder.as_ref().map(Recorder::client);
+        // Unless it is refused, the change is recorded with an unknown outcome.
+        let change = (recording.as_mut().zip(effect))
+            .map(|(client, effect)| client.invoke(Op::Change(Change { key: effect.key() })));
+        let Ok(answer) = send(head, body, requests).await else {
+            return;
+        };
+        let refusal = Status::from_header_map(answer.headers()).filter(says_not_applied);
+        if let Some((change, refusal)) = change.zip(refusal) {
+            change.fail(refusal);
+        }
+        let _ = collect(answer.into_body()).await;
     }
 }
 
@@ -416,9 +439,13 @@ fn prefixed(message: &impl Message) -> Bytes {
 #[cfg(test)]
 mod tests {
     use huntlog_proto::peer::{AppendEntriesRequest, Beat};
+    use huntlog_proto::v1::RemoveMemberRequest;
     use tokio::io::AsyncReadExt as _;
+    use tonic::Code;
+    use tonic_types::{ErrorDetails, StatusExt as _};
 
     use super::*;
+    use crate::history::Kind;
 
     #[tokio::test(start_paused = true)]
     async fn the_far_end_of_a_quiet_connection_is_pinged() {
@@ -433,6 +460,39 @@ mod tests {
         let ended = tokio::time::timeout(2 * PING_INTERVAL, callee.read_to_end(&mut arrived));
         ended.await.expect_err("the connection stays open");
         assert!(arrived.windows(9).any(|bytes| bytes == PING_HEADER));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_change_is_in_the_history_with_its_own_outcome() {
+        for (disposition, outcome) in [("NOT_APPLIED", Kind::Fail), ("UNKNOWN", Kind::Info)] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            tokio::spawn(async move {
+                let mut node = server::handshake(far).await.expect("a connection");
+                while let Some(Ok((_, mut respond))) = node.accept().await {
+                    let metadata = [("disposition".to_owned(), disposition.to_owned())];
+                    let details = ErrorDetails::with_error_info("NO_LEADER", "huntlog", metadata);
+                    let status = Status::with_error_details(Code::Unavailable, "", details);
+                    respond.send_response(status.into_http(), true).unwrap();
+                }
+            });
+            let (requests, connection) = client::handshake(near).await.expect("a connection");
+            tokio::spawn(connection);
+
+            let recorder = Recorder::observed(|| 0, |_| ());
+            let middlebox = Middlebox {
+                recorder: Some(recorder.clone()),
+                ..Middlebox::default()
+            };
+            let head = Request::post("http://node/huntlog.v1.AdminService/RemoveMember");
+            let body = prefixed(&RemoveMemberRequest {
+                node_id: 3,
+                ..RemoveMemberRequest::default()
+            });
+            (middlebox.repeat(head.body(()).unwrap(), body, requests)).await;
+            let events = recorder.history().events;
+            assert_eq!(events[1].kind, outcome);
+            assert!(events[1].to_string().contains("node 3 is removed"));
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::journal::{FinalState, Note};
 use super::{GROUP, PLAYERS, Scenario};
-use crate::changes::{is_not_applied, record_change, record_sighting};
+use crate::changes::{Effect, is_not_applied, record_change, record_sighting};
 
 const PAUSE: Duration = Duration::from_millis(300);
 /// The lowest `max_in_flight` that [`Scenario::tune`] sets. It is too high to hold a worker back.
@@ -70,7 +70,7 @@ impl Scenario {
     /// Changes the group's policy again and again until the faults are over. After an error it
     /// waits to see the policy, so that the history shows whether the error was true (I10).
     pub(crate) async fn tune(&self, client: Client) {
-        let key = |max_in_flight| format!("the group's max_in_flight is {max_in_flight}");
+        let key = |max_in_flight| Effect::MaxInFlight(max_in_flight).key();
         let mut is_in_doubt = false;
         while !self.is_healed() || is_in_doubt {
             sleep(PAUSE / 2).await;

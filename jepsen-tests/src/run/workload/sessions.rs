@@ -11,7 +11,6 @@ use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
-use tonic_types::StatusExt as _;
 
 use super::super::error::SetupError;
 use super::super::stage::{Pace, Stage};
@@ -20,6 +19,7 @@ use super::clients::{Clients, random_timeout, workers};
 use super::key::{Key, PADDING_BYTES};
 use super::keys::{Keys, Lane};
 use super::reading;
+use crate::changes::says_not_applied;
 use crate::history::{Append, Client, Op, Open, producer_name};
 use crate::values::{EntryPosition, value_event};
 
@@ -217,7 +217,7 @@ async fn send(stage: &Stage, random: &mut SmallRng, partition: u32, batch: Batch
         };
         // Once unknown, the outcome stays unknown: a refusal says nothing about earlier
         // attempts. A time-out, on the client or on the node, always counts as unknown.
-        unknown |= !is_not_applied(&status) || status.code() == Code::DeadlineExceeded;
+        unknown |= !says_not_applied(&status) || status.code() == Code::DeadlineExceeded;
         if !is_transient(&status) || Instant::now() > deadline {
             return if unknown {
                 Sent::Unknown(status.to_string())
@@ -227,14 +227,6 @@ async fn send(stage: &Stage, random: &mut SmallRng, partition: u32, batch: Batch
         }
         sleep(Duration::from_millis(random.random_range(10..100))).await;
     }
-}
-
-fn is_not_applied(status: &Status) -> bool {
-    status.get_details_error_info().is_some_and(|info| {
-        info.metadata
-            .get("disposition")
-            .is_some_and(|disposition| disposition == "NOT_APPLIED")
-    })
 }
 
 fn is_transient(status: &Status) -> bool {

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 use super::claimer::player;
 use super::{Phase, Program, Shared};
-use crate::changes::{is_not_applied, record_change, record_sighting};
+use crate::changes::{Effect, is_not_applied, record_change, record_sighting};
 use crate::history::Phase as FaultPhase;
 use crate::sim::faults::Fault;
 use crate::sim::invariants::REPLICAS;
@@ -86,9 +86,9 @@ impl Order {
     /// Names the order's effect, if it lasts and nothing but such an order brings it about.
     fn effect(&self) -> Option<String> {
         match self {
-            Self::Add { node } => Some(format!("node {node} is added")),
-            Self::Remove { node } => Some(format!("node {node} is removed")),
-            Self::Place { .. } => Some("placement is on".to_owned()),
+            Self::Add { node } => Some(Effect::Added(*node).key()),
+            Self::Remove { node } => Some(Effect::Removed(*node).key()),
+            Self::Place { .. } => Some(Effect::Placed.key()),
             // With placement the cluster promotes by itself, and an old cluster raises its own level.
             Self::Promote { .. } | Self::Finalize => None,
             Self::TransferLeader | Self::Snapshot { .. } | Self::Drain { .. } => None,

@@ -79,7 +79,7 @@ impl World {
         usual: LinkQuality,
         trace: Trace,
         operators: Vec<Arc<Operator>>,
-        request_faults: Option<RequestFaultInjector>,
+        mut request_faults: Option<RequestFaultInjector>,
     ) -> Self {
         let net = Net::new(Random::new(seed, 1), usual);
         let (phase, phase_seen) = watch::channel(Phase::Chaos);
@@ -94,6 +94,9 @@ impl World {
                 move |event| trace.line(&format!("history: {event}"))
             },
         );
+        if let Some(injector) = &mut request_faults {
+            injector.middlebox.recorder = Some(recorder.clone());
+        }
         let shared = Shared {
             partition: 0,
             kind: setup.kind,

@@ -652,6 +652,10 @@ pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node
 /// whose own clock differs by more reports a warning.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
+/// Time for which a step of a wall clock must last before its node follows it.
+pub const CLOCK_STEP_DELAY: Duration = Duration::from_mins(3);
+/// Time after a machine's boot in which its wall clock is not believed if it shows a long outage.
+pub const BOOT_CLOCK_DELAY: Duration = Duration::from_mins(1);
 /// Time by which a log may be ahead of the clocks without a warning.
 pub(crate) const LOG_TIME_LEAD_WARNING: Duration = Duration::from_secs(5);
 /// Largest jump in the log's time that causes no warning. The warning about a larger jump names

@@ -255,8 +255,8 @@ impl Client {
     }
 
     /// Advances the log's time to the nodes' clocks, unless the clocks are past `until`.
-    /// Needed when appends are refused because the log's time is too far behind the clocks.
-    /// Idempotent.
+    /// This ends the wait after a jump of the clocks. It is needed when appends are refused because
+    /// the log's time is too far behind the clocks. Idempotent.
     ///
     /// # Errors
     /// Refused, or no response in time.

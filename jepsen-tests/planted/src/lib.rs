@@ -246,6 +246,8 @@ bugs! {
     RefusalHidesUnknown "refusal-hides-unknown" => "I10",
     /// A leader that does not know the other clocks continues from the log's last stamp.
     StampWithoutClocks "stamp-without-clocks" => "I49",
+    /// A node follows every step of its wall clock at once.
+    ClockStepTrusted "clock-step-trusted" => "I52",
     /// Retention by size deletes all entries before the watermark, also in the newest segments.
     WatermarkOverrulesSegments "watermark-overrules-segments" => "I47",
     /// An entry with a stamp in the future keeps all later segments on the disk.

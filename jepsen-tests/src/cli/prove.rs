@@ -167,6 +167,7 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::CallForgetsUnknown => of_kind(WorldKind::Plain, Some(Fault::ClusterOutage)),
         KnownBug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
         KnownBug::StampWithoutClocks
+        | KnownBug::ClockStepTrusted
         | KnownBug::WatermarkOverrulesSegments
         | KnownBug::FutureStampsPin
         | KnownBug::RetentionTrustsClock => of_kind(WorldKind::Timed, None),

@@ -60,6 +60,13 @@ pub(super) fn true_time_ms() -> u64 {
     (1_000 * WALL_START_SECONDS + SKIPPED_MS.get() + elapsed_ms).unsigned_abs()
 }
 
+/// Returns what the running host's wall clock would show if nobody had set it.
+pub(super) fn unset_wall_ms() -> u64 {
+    let elapsed_ms = i64::try_from((monotonic() - MONOTONIC_START).as_millis());
+    (1_000 * WALL_START_SECONDS + SKIPPED_MS.get() + elapsed_ms.expect("a short run"))
+        .unsigned_abs()
+}
+
 /// Sets the offset of the wall clock for the host that runs next, in milliseconds.
 pub(super) fn set_wall_ahead_ms(ahead_ms: i64) {
     WALL_AHEAD_MS.set(ahead_ms);

@@ -11,6 +11,7 @@
 //! store ([`invariants`]), and by its recovery: once every fault is healed, the cluster has
 //! to answer all pending requests, and all nodes have to reach the same state.
 
+mod boot;
 mod clients;
 mod compact;
 mod coverage;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,7 @@ use huntlog_storage::{OpenReport, Options, Storage};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::boot::Boot;
 use super::disk::Disk;
 use super::kind::WorldKind;
 use super::nemesis::{NEW, Upgrade};
@@ -212,6 +213,7 @@ struct SimPlatform {
     id: u64,
     way: Route,
     disk: Disk,
+    boot: Boot,
     limits: Limits,
     look_ahead_bytes: usize,
     levels: LevelRange,
@@ -229,6 +231,23 @@ impl Platform for SimPlatform {
 
     fn dialer(&self) -> Arc<dyn Dial> {
         self.way.dialer(self.id)
+    }
+
+    fn boot_id(&self) -> Option<String> {
+        Some(self.boot.id())
+    }
+
+    fn uptime(&self) -> Duration {
+        self.boot.uptime()
+    }
+
+    fn load_clock(&self, _: &Path) -> Option<Vec<u8>> {
+        self.boot.load()
+    }
+
+    fn store_clock(&self, _: &Path, record: &[u8]) -> io::Result<()> {
+        self.boot.store(record);
+        Ok(())
     }
 
     fn look_ahead_bytes(&self) -> usize {
@@ -405,6 +424,7 @@ pub(super) fn node_process(
     levels: LevelRange,
     way: Route,
     disk: Disk,
+    boot: Boot,
 ) -> (impl Future<Output = ()> + Send + use<>, NodeHandle) {
     let handle = NodeHandle {
         stop: Arc::default(),
@@ -423,6 +443,7 @@ pub(super) fn node_process(
             id,
             way,
             disk,
+            boot,
             limits,
             look_ahead_bytes,
             levels,

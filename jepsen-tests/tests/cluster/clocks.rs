@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use crate::networks::probe;
 use crate::support::{
-    ask, bring_up, clue, ends_saying, get, hunt_of, hunt_request, libfaketime, open, request, run,
-    spec_of, start_nodes, until,
+    ask, bring_up, clue, ends_saying, forget_clocks, get, hunt_of, hunt_request, libfaketime, open,
+    request, run, spec_of, start_nodes, until,
 };
 
 fn now_seconds() -> i64 {
@@ -172,6 +172,7 @@ async fn the_logs_time_follows_a_long_jump_once_an_operator_accepts_it() {
     assert_eq!(nothing["already_done"], true);
 
     cluster.node(1).stop().await.expect("stopped");
+    forget_clocks(&cluster);
     let ahead = [
         ("LD_PRELOAD", library.as_str()),
         ("FAKETIME", "+800d"),
@@ -189,6 +190,7 @@ async fn the_logs_time_follows_a_long_jump_once_an_operator_accepts_it() {
 
     // The clock is put right, but the log's time does not go back.
     cluster.node(1).stop().await.expect("stopped");
+    forget_clocks(&cluster);
     bring_up(&mut cluster, 1).await;
     let nothing = accept(1).await.done();
     assert_eq!(nothing["already_done"], true);
@@ -218,6 +220,7 @@ async fn a_log_that_is_ahead_of_a_corrected_clock_goes_on_and_is_reported() {
     cluster.wait_ready().await.expect("ready");
     let mut probe = probe(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
+    forget_clocks(&cluster);
     bring_up(&mut cluster, 1).await;
 
     probe.require_time_to_pass(0.5).await.expect("time passes");

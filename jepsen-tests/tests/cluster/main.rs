@@ -6,6 +6,7 @@ mod absent_history;
 mod amended_fixtures;
 mod balancer;
 mod catch_up;
+mod clock_steps;
 mod clocks;
 mod cluster_fixture;
 mod console;

@@ -1,6 +1,5 @@
 //! Outages and wrong clocks neither misdate an event (I49) nor make retention delete it (I47, I50).
 
-use std::fs;
 use std::time::{Duration, SystemTime};
 
 use huntlog_client::proto::event_service_client::EventServiceClient;
@@ -11,51 +10,16 @@ use prost_types::Timestamp;
 use tokio::time::sleep;
 
 use crate::support::{
-    Filler, HUNT, append, ask, bring_up, client_of, endpoints_of, get, hunt_in, libfaketime,
-    long_timeout_client, open_hunt, open_hunts, prepare, run, spec_of, start_nodes, until,
-    until_within,
+    Filler, HUNT, append, ask, ask_text, assert_contains, assert_stamp, bring_up, client_of,
+    endpoints_of, fake_clocks, forget_clocks, get, hunt_in, hunt_of_each, long_timeout_client,
+    open_hunt, open_hunts, prepare, run, set_clocks, spec_of, start_nodes, until, until_within,
 };
 
 const HOUR: i64 = 3_600;
 
-/// Makes each node take its wall clock from a file, so that [`set_clocks`] works while it runs.
-fn fake_clocks(cluster: &mut Cluster) {
-    for id in 1..=cluster.nodes().len() as u64 {
-        set_clocks(cluster, &[id], 0);
-        let file = cluster.dir().join(format!("clock-{id}"));
-        let node = cluster.node(id);
-        node.set_env("LD_PRELOAD", &libfaketime());
-        node.set_env("FAKETIME_TIMESTAMP_FILE", &file.to_string_lossy());
-        node.set_env("FAKETIME_NO_CACHE", "1");
-        node.set_env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-    }
-}
-
-fn set_clocks(cluster: &Cluster, ids: &[u64], ahead_seconds: i64) {
-    for id in ids {
-        // A node must not read half of the file.
-        let draft = cluster.dir().join("clock");
-        fs::write(&draft, format!("{ahead_seconds:+}\n")).expect("written");
-        fs::rename(draft, cluster.dir().join(format!("clock-{id}"))).expect("renamed");
-    }
-}
-
 async fn write(cluster: &Cluster, hunt: &str) -> Appended {
     let note = event::custom(hunt, "", "note", vec![7]);
     append(&long_timeout_client(cluster), vec![note]).await
-}
-
-/// Checks a stamp against the host's clock plus `ahead_seconds`. The write was sent at `sent`.
-#[track_caller]
-fn assert_stamp(stamp: Option<Timestamp>, sent: SystemTime, ahead_seconds: i64) {
-    let seconds = |time| Timestamp::from(time).seconds + ahead_seconds;
-    let (earliest, latest) = (seconds(sent) - 3, seconds(SystemTime::now()) + 3);
-    let stamp = stamp.expect("a stamp").seconds;
-    assert!(
-        (earliest..=latest).contains(&stamp),
-        "the stamp is off by {} s",
-        stamp - latest + 3
-    );
 }
 
 async fn count_events(cluster: &Cluster, hunt: &str) -> usize {
@@ -99,6 +63,7 @@ async fn the_first_entry_after_a_staggered_restart_has_the_present_time() {
             cluster.node(id).kill().await.expect("killed");
         }
         set_clocks(&cluster, &[1, 2, 3], hours * HOUR);
+        forget_clocks(&cluster);
         cluster.node(1).start().expect("started");
         // Node 1 asks for the other clocks once a second. The rounds meet different parts of that second.
         sleep(Duration::from_millis(1_000 + 250 * hours.unsigned_abs())).await;
@@ -122,6 +87,7 @@ async fn two_restarted_nodes_whose_clocks_differ_wait_for_the_third() {
     // Two hours have passed, and the clock of node 1 has missed one.
     set_clocks(&cluster, &[1], HOUR);
     set_clocks(&cluster, &[2, 3], 2 * HOUR);
+    forget_clocks(&cluster);
     for id in [1, 2] {
         cluster.node(id).start().expect("started");
     }
@@ -129,22 +95,60 @@ async fn two_restarted_nodes_whose_clocks_differ_wait_for_the_third() {
     until(&cluster, "a refusal that names the clocks", async || {
         let answer = ask(&running, "--timeout 3s play --events 1").await;
         assert_ne!(answer.status, 0, "something was written");
-        answer.error.contains("clocks").then_some(())
+        answer.error.contains("cannot tell the time").then_some(())
     })
     .await;
 
-    // Either node can be the wrong one, so both warn.
+    // Either node can be the wrong one, so both report it.
     for id in [1, 2] {
-        until(&cluster, "a warning beside its readiness", async || {
+        until(&cluster, "the reason why it is not ready", async || {
             let ready = get(&spec_of(&cluster, id).admin_address(), "/readyz").await;
-            ready.contains("cannot tell the time").then_some(())
+            (ready.starts_with("HTTP/1.1 503") && ready.contains("time_unknown")).then_some(())
         })
         .await;
     }
+    assert_contains!(ask_text(&running, "doctor --fast").await.1, "time_unknown");
+    let read = ask(&running, &format!("--timeout 2s hunt get {HUNT}")).await;
+    assert_contains!(read.error, "cannot tell the time");
+    ask(&running, &format!("hunt get {HUNT} --stale"))
+        .await
+        .done();
 
     cluster.node(3).start().expect("started");
     let sent = SystemTime::now();
     assert_stamp(write(&cluster, HUNT).await.committed_at, sent, 2 * HOUR);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restarted_node_learns_the_time_from_the_only_other_although_their_clocks_differ() {
+    let mut cluster = prepare(3, 4, "");
+    fake_clocks(&mut cluster);
+    set_clocks(&cluster, &[2], 5);
+    start_nodes(&mut cluster).await;
+    let hunts = hunt_of_each(4);
+    open_hunts(&long_timeout_client(&cluster), &hunts).await;
+    cluster.node(3).kill().await.expect("killed");
+    cluster.node(1).stop().await.expect("stopped");
+    // The present is now well after the last stamp.
+    sleep(Duration::from_secs(4)).await;
+    let restarted = Timestamp::from(SystemTime::now() - Duration::from_secs(1));
+    bring_up(&mut cluster, 1).await;
+
+    let node_1 = endpoints_of(&cluster, &[1]);
+    let scoreboard = format!("hunt scoreboard {} --at {restarted}", hunts[0]);
+    ask(&node_1, &scoreboard).await.done();
+    until(&cluster, "a leadership for node 1", async || {
+        let mut leaders = Vec::new();
+        for partition in 0..4 {
+            leaders.push(cluster.leader_of(partition).await.ok()?);
+        }
+        leaders.contains(&1).then_some(())
+    })
+    .await;
+    for hunt in &hunts {
+        let sent = SystemTime::now();
+        assert_stamp(write(&cluster, hunt).await.committed_at, sent, 0);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -158,9 +162,12 @@ async fn a_clock_that_is_briefly_far_ahead_deletes_nothing() {
         // The restart closes the segment.
         cluster.node(1).stop().await.expect("stopped");
         set_clocks(&cluster, &[1], i64::from(is_at_start) * 60 * 24 * HOUR);
+        forget_clocks(&cluster);
         let logged = cluster.node(1).log().len();
         bring_up(&mut cluster, 1).await;
         set_clocks(&cluster, &[1], 60 * 24 * HOUR);
+        let accept = "cluster accept-time --until 2099-01-01T00:00:00Z";
+        run(&cluster, accept).await.done();
         until(&cluster, "a warning", async || {
             let log = cluster.nodes()[0].log();
             assert!(!log.contains("retention is deleting"), "{log}");
@@ -191,6 +198,13 @@ async fn the_segment_of_a_stopped_leader_expires_in_an_idle_cluster() {
     .await;
 }
 
+async fn restart_with_clock(cluster: &mut Cluster, ahead_seconds: i64) {
+    cluster.node(1).stop().await.expect("stopped");
+    set_clocks(cluster, &[1], ahead_seconds);
+    forget_clocks(cluster);
+    bring_up(cluster, 1).await;
+}
+
 async fn write_positions(cluster: &Cluster, hunt: &str, mebibytes: u32) {
     let position = event::custom(hunt, "", "position", vec![7; 256 << 10]);
     let mut filler = Filler::open(&long_timeout_client(cluster), "walker").await;
@@ -212,11 +226,11 @@ async fn stamps_in_the_future_neither_displace_a_running_hunt_nor_fill_the_disk(
     let [game, walk, ahead] = hunts.map(|(name, partition)| hunt_in(name, partition, 2));
     let client = long_timeout_client(&cluster);
     open_hunts(&client, std::slice::from_ref(&ahead)).await;
-    set_clocks(&cluster, &[1], HOUR);
+    restart_with_clock(&mut cluster, HOUR).await;
     // A session would also be opened in partition 0, and move its time too.
     let note = vec![event::custom(&ahead, "", "note", vec![7])];
     client.append_keyed("early", note).await.expect("appended");
-    set_clocks(&cluster, &[1], 0);
+    restart_with_clock(&mut cluster, 0).await;
     write_positions(&cluster, &ahead, 320).await;
     open_hunts(&client, &[game.clone(), walk.clone()]).await;
     for _ in 0..20 {

@@ -134,6 +134,21 @@ conditions! {
             node's machine responds.",
         command: "cat /etc/resolv.conf",
     }
+    TimeUnknown = "time_unknown", Critical as Reason {
+        meaning: "A node cannot tell the time, and reaches no node that can",
+        impact: "It refuses writes if it leads, and linearizable reads of hunts.",
+        next_step: "Compare each clock with a trusted source and correct it, or start the voters \
+            that are down. After a boot, the wait ends by itself within a minute.",
+        command: "date --utc",
+    }
+    ClockStep = "clock_step", Warning as Warning {
+        meaning: "A node's clock has jumped",
+        impact: "The node ignores the jump for three minutes. If most clocks stay at the new time, \
+            the log follows them, and a jump forward cannot be undone.",
+        next_step: "Correct the clock at once if it is wrong. If it is right, wait, or run `huntctl \
+            cluster accept-time --until TIME`.",
+        command: "date --utc",
+    }
     ClockSkew = "clock_skew", Warning as Warning {
         meaning: "A node's clock is far from the others'",
         impact: "Hunts start and end by the median of the clocks, which is wrong if a majority of \

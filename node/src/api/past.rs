@@ -89,13 +89,24 @@ pub(super) async fn see(
     }
     as_of.revision = hunt.revision();
     // The log's time stands still between entries, but lockouts end and clues unlock meanwhile.
-    let now_ms = context.to_read(partition)?.replica().log_time_ms();
+    let now_ms = time_of_read(&*context.to_read(partition)?, consistency).await?;
     Ok(Seen {
         hunt: hunt.clone(),
         present: present.clone(),
         as_of,
         time_ms: now_ms.max(view.time_ms()),
     })
+}
+
+/// Returns the log's time as it is now. Only a stale read may use a time that is in doubt.
+async fn time_of_read(
+    partition: &Partition,
+    consistency: Option<v1::Consistency>,
+) -> Result<u64, ApiError> {
+    match consistency_from_proto(consistency) {
+        ReadLevel::Linearizable => Ok(partition.certain_time_ms().await?),
+        _ => Ok(partition.replica().log_time_ms()),
+    }
 }
 
 /// Describes the point that `fold` has reached. `present` describes the view behind `past`.
@@ -305,7 +316,9 @@ impl Question {
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
 
         // The log's time stands still between entries, so the clock tells what is in the future.
-        let now_ms = partition.replica().log_time_ms().max(view.time_ms());
+        let now_ms = time_of_read(&partition, consistency)
+            .await?
+            .max(view.time_ms());
         if moments
             .iter()
             .any(|at| matches!(at.moment, Moment::TimeMs(time_ms) if time_ms > now_ms))

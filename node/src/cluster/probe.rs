@@ -36,6 +36,24 @@ pub(super) async fn probe_peer(
     address: &str,
     recipient: Recipient<'_>,
 ) -> Result<peer::HelloResponse, tonic::Status> {
+    greet(
+        own,
+        peers,
+        address,
+        recipient,
+        peer::HelloRequest::default(),
+    )
+    .await
+}
+
+/// Sends `request`, with the identities of both nodes added.
+async fn greet(
+    own: &LocalIdentity,
+    peers: &Peers,
+    address: &str,
+    recipient: Recipient<'_>,
+    request: peer::HelloRequest,
+) -> Result<peer::HelloResponse, tonic::Status> {
     let (Recipient::Node(id) | Recipient::Member(id, _)) = recipient;
     let mut client = peers
         .client(id, address, Purpose::Control)
@@ -52,7 +70,7 @@ pub(super) async fn probe_peer(
         cluster_id: own.cluster_id.clone(),
         node_id: own.node_id.0,
         node_uuid: own.node_uuid.clone(),
-        ..peer::HelloRequest::default()
+        ..request
     };
     let response = response_in_time(client.hello(request)).await;
     let is_wrong_node = match &response {
@@ -104,7 +122,19 @@ pub(super) async fn probe_member(
     id: NodeId,
     node: &MemberNode,
 ) -> Result<peer::HelloResponse, String> {
-    match probe_peer(own, peers, &node.peer_address, Recipient::member(id, node)).await {
+    greet_member(own, peers, id, node, peer::HelloRequest::default()).await
+}
+
+/// Does the same as [`probe_member`], with further fields in the `request`.
+pub(super) async fn greet_member(
+    own: &LocalIdentity,
+    peers: &Peers,
+    id: NodeId,
+    node: &MemberNode,
+    request: peer::HelloRequest,
+) -> Result<peer::HelloResponse, String> {
+    let recipient = Recipient::member(id, node);
+    match greet(own, peers, &node.peer_address, recipient, request).await {
         Ok(response)
             if response.cluster_id == own.cluster_id
                 && response.node_id == id.0

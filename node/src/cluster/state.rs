@@ -14,16 +14,17 @@ use tonic::Status;
 use super::identity::{NodeIdentity, UuidMismatch};
 use super::liveness::Liveness;
 use super::peer_memory::PeerMemory;
-use crate::partition::{Absent, Partition, Partitions};
+use crate::partition::{Absent, LogClock, Partition, Partitions};
 use crate::telemetry::{Health, Metrics};
 
-/// The facts about this node that placement needs, besides its identity.
+/// The facts about this node that it reports to the others, besides its identity.
 pub(crate) struct OwnNode {
     pub zone: String,
     pub pools: Vec<String>,
     pub retention: peer::Retention,
     pub storage: Storage,
     pub disk: Mutex<Option<peer::DiskReport>>,
+    pub clock: Arc<LogClock>,
     pub health: Health,
     pub metrics: Arc<Metrics>,
     /// Writes a decision and its reason to the audit log.

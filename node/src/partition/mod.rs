@@ -57,7 +57,7 @@ pub(crate) use retention::{
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
-    AppendBudget, AppendRoom, Committed, LogClock, Moment, TimeJump, WriteError, WriteResult,
+    AppendBudget, AppendRoom, ClockRecord, Committed, LogClock, TimeJump, WriteError, WriteResult,
     time_in_words, wall_clock_ms,
 };
 
@@ -177,14 +177,26 @@ impl Partition {
             })
     }
 
-    /// Advances the log's time to the nodes' wall-clock time, however large the jump. Returns
-    /// the log's time, and whether this call has moved it.
+    /// Advances the log's time to the nodes' wall-clock time, however large or recent the jump.
+    /// `others_accept` makes the other nodes accept their clocks. Returns the log's time, and whether
+    /// this call has moved it.
     ///
     /// # Errors
     /// [`AdminError::ClocksPast`], when the clocks are past `until_ms`. Also fails when this
     /// node does not lead, or stops.
-    pub(crate) async fn accept_time(&self, until_ms: u64) -> Result<(u64, bool), AdminError> {
-        write::accept_time(&self.raft, &self.replica, until_ms).await
+    pub(crate) async fn accept_time(
+        &self,
+        until_ms: u64,
+        others_accept: impl Future<Output = ()>,
+    ) -> Result<(u64, bool), AdminError> {
+        write::accept_time(&self.raft, &self.replica, until_ms, others_accept).await
+    }
+
+    /// Returns the log's time as it is now, unless this node cannot tell the time.
+    pub(crate) async fn certain_time_ms(&self) -> Result<u64, WriteError> {
+        let present = self.replica.clock().present(|| self.raft.state().voters());
+        present.await.ok_or(WriteError::ClocksUnknown)?;
+        Ok(self.replica.log_time_ms())
     }
 
     /// Takes a snapshot of the applied state, and returns once it is on disk.

@@ -21,7 +21,7 @@ use super::{
     AppendBudget, Budgets, LogClock, Partition, PartitionTotal, Retention, SnapshotEvery, gauges,
     retention, write,
 };
-use crate::telemetry::{Job, Metrics};
+use crate::telemetry::{Health, Job, Metrics};
 
 #[derive(Clone)]
 pub(crate) struct PartitionParts {
@@ -43,6 +43,7 @@ pub(crate) struct PartitionParts {
     pub budgets: Budgets,
     /// The clock that stamps this partition's entries.
     pub clock: Arc<LogClock>,
+    pub health: Health,
     pub metrics: Arc<Metrics>,
 }
 
@@ -148,14 +149,14 @@ impl Partition {
             machine.clone(),
             log,
             parts.clock.clone(),
-            parts.budgets,
+            parts.budgets.clone(),
             metrics.clone(),
         );
         let replica = Arc::new(replica);
         let started = RaftGroup::start(RaftGroupParts {
             partition: parts.id,
             node_id: parts.node_id,
-            cluster_name: parts.cluster_name,
+            cluster_name: parts.cluster_name.clone(),
             timings: parts.timings,
             storage: parts.storage.clone(),
             peers: parts.peers.clone(),
@@ -183,7 +184,11 @@ impl Partition {
         let time_ms = replica.machine().view().time_ms();
         parts.clock.note_applied(parts.id, time_ms);
 
-        let proposer = Proposer::new(parts.append_budget, parts.total.clone(), metrics.clone());
+        let proposer = Proposer::new(
+            parts.append_budget.clone(),
+            parts.total.clone(),
+            metrics.clone(),
+        );
         let quorum = QuorumContact::new(raft.clone(), parts.timings);
         let partition = Arc::new(Self {
             id: parts.id,
@@ -192,12 +197,11 @@ impl Partition {
             founded: AtomicBool::new(false),
             definitions_in_flight: Default::default(),
             lead: LeaderState::new(
-                parts.total.clone(),
+                &parts,
                 raft.clone(),
                 replica.clone(),
                 proposer.clone(),
                 quorum,
-                parts.timings,
                 metrics.clone(),
             ),
             raft,

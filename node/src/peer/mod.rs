@@ -21,7 +21,7 @@ use crate::cluster::{
 use crate::compact::respond_to_drop;
 use crate::errors::{ApiError, Operation};
 use crate::limits;
-use crate::partition::{Partition, Partitions, ReadIndexError, wall_clock_ms};
+use crate::partition::{Partition, Partitions, ReadIndexError};
 
 use crate::transport::{ConnectionInfo, handlers};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
@@ -395,6 +395,10 @@ impl PeerServer {
             true => self.state.memory().of_node(NodeId(asker.node_id)),
             false => Vec::new(),
         };
+        if let Some(until_ms) = asker.accept_until_ms.filter(|_| same_cluster) {
+            // The response shows whether the clock was accepted.
+            let _ = self.state.own().clock.accept_step(until_ms);
+        }
         let (report, layout) = (self.state.report().await, self.state.partitions().layout());
         Ok(Response::new(peer::HelloResponse {
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -413,7 +417,6 @@ impl PeerServer {
             cluster_name: own.cluster_name,
             cluster_id: own.cluster_id,
             node_uuid: own.node_uuid,
-            clock_unix_ms: wall_clock_ms(),
             remembered,
             members: known
                 .iter()

@@ -4,6 +4,7 @@
 //! Production uses [`OsPlatform`]. The simulation has its own [`Platform`], and runs all other
 //! code of a node unchanged.
 
+mod boot;
 mod data_dir;
 mod facts;
 mod ports;
@@ -14,6 +15,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use huntlog_machine::{LevelRange, Limits};
@@ -92,6 +94,26 @@ pub trait Platform: Send + Sync + 'static {
     /// Returns the reason why an open data directory can no longer be used, if there is one.
     fn data_dir_fault(&self, _dir: &Path) -> Option<String> {
         None
+    }
+
+    /// Returns a text that differs for each boot of the machine, if the host has one.
+    fn boot_id(&self) -> Option<String> {
+        boot::id()
+    }
+
+    /// Returns the time since the machine's boot, suspensions included. Nobody can set this clock.
+    fn uptime(&self) -> Duration {
+        boot::uptime()
+    }
+
+    /// Returns what [`Self::store_clock`] has last stored in the data directory. Blocks.
+    fn load_clock(&self, dir: &Path) -> Option<Vec<u8>> {
+        boot::load_clock(dir)
+    }
+
+    /// Replaces the reading of the clocks in the data directory. Blocks.
+    fn store_clock(&self, dir: &Path, record: &[u8]) -> io::Result<()> {
+        boot::store_clock(dir, record)
     }
 
     /// Whether the node keeps an audit log, which needs real files.

@@ -15,8 +15,9 @@ use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
     await_partitions, become_ready, evict_player_indexes, keep_earlier_metrics, measure_directory,
-    measure_log, sample, watch_clock, watch_digests, watch_jobs, watch_keys, watch_leader,
-    watch_members, watch_names, watch_platform, watch_raft, watch_tasks, watch_writes,
+    measure_log, sample, store_clock, watch_clock, watch_digests, watch_jobs, watch_keys,
+    watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_tasks,
+    watch_writes,
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
@@ -51,16 +52,16 @@ impl BringUp {
         let (mut tasks, initial) = (Tasks::default(), initial_members(&self.config));
         tasks.spawn(watch_names(self.changer.state().clone(), initial));
         self.join_cluster().await?;
-        let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
+        let clock = self.changer.state().own().clock.clone();
         let budgets = Budgets::new(self.context.read_pool().clone());
         let (cluster, partitions) = (self.changer.state(), self.context.partitions());
         if cluster.identity().is_alone() {
             tasks.spawn(watch_former_peers(cluster.clone(), self.context.clone()));
         }
-        self.start_partitions(&clock, &budgets).await?;
+        self.start_partitions(&budgets).await?;
         // Partition 0 has applied its log by now, and lists the pools.
         partitions.refresh_layout();
-        self.start_partitions(&clock, &budgets).await?;
+        self.start_partitions(&budgets).await?;
         self.begin_service();
 
         for partition in partitions.all().values() {
@@ -96,7 +97,7 @@ impl BringUp {
                 .map(drop);
             tokio::select! {
                 error = tasks.failed() => return Err(error),
-                () = has_grown => self.start_partitions(&clock, &budgets).await?,
+                () = has_grown => self.start_partitions(&budgets).await?,
             }
             for (_, partition) in partitions.all().range(PartitionId(started)..) {
                 if self.context.service().is_draining() {
@@ -150,15 +151,11 @@ impl BringUp {
     }
 
     /// Starts the partitions that this node knows and does not run yet.
-    async fn start_partitions(
-        &self,
-        clock: &Arc<LogClock>,
-        budgets: &Budgets,
-    ) -> Result<(), NodeError> {
+    async fn start_partitions(&self, budgets: &Budgets) -> Result<(), NodeError> {
         let partitions = self.changer.state().partitions();
         let started = partitions.started_count();
         let parts = (started..partitions.total())
-            .map(|id| self.partition_parts(PartitionId(id), clock.clone(), budgets.clone()));
+            .map(|id| self.partition_parts(PartitionId(id), budgets.clone()));
         partitions.start(parts).await?;
         self.context.health().set_partitions(partitions.all().len());
         self.changer.state().restore_hosting(PartitionId(started));
@@ -253,8 +250,8 @@ impl BringUp {
         tasks.spawn(pace_heartbeats(partitions(), self.timings()));
         tasks.spawn(test_calls_to_leaders(cluster.clone(), self.timings()));
         tasks.spawn(finish_forming(identity(), peers(), partitions()));
-        tasks.spawn(probe_members(cluster.clone(), clock.clone(), metrics()));
-        tasks.spawn(probe_clocks_on_demand(cluster.clone(), clock.clone()));
+        tasks.spawn(probe_members(cluster.clone(), metrics()));
+        tasks.spawn(probe_clocks_on_demand(cluster.clone()));
         tasks.spawn(follow_members(
             cluster.clone(),
             clock.clone(),
@@ -262,7 +259,12 @@ impl BringUp {
         ));
         tasks.spawn(measure_disk(cluster.clone()));
         tasks.spawn(watch_placement(cluster.clone()));
-        tasks.spawn(watch_clock(clock, partitions(), health(), metrics()));
+        tasks.spawn(watch_clock(
+            clock.clone(),
+            partitions(),
+            health(),
+            metrics(),
+        ));
         tasks.spawn(sample(self.context.clone()));
         tasks.spawn(keep_earlier_metrics(metrics()));
         // All partitions share the segments.
@@ -271,6 +273,7 @@ impl BringUp {
             metrics(),
         ));
         let data_dir = self.config.node.data_dir.clone();
+        tasks.spawn(store_clock(clock, self.platform.clone(), data_dir.clone()));
         tasks.spawn(watch_platform(
             self.platform.clone(),
             data_dir,
@@ -294,12 +297,7 @@ impl BringUp {
         }
     }
 
-    fn partition_parts(
-        &self,
-        id: PartitionId,
-        clock: Arc<LogClock>,
-        budgets: Budgets,
-    ) -> PartitionParts {
+    fn partition_parts(&self, id: PartitionId, budgets: Budgets) -> PartitionParts {
         let limit = |configured: u64| Some(configured).filter(|limit| *limit > 0);
         PartitionParts {
             id,
@@ -325,7 +323,8 @@ impl BringUp {
             peers: self.context.peers().clone(),
             append_budget: self.context.budgets().append_budget().clone(),
             budgets,
-            clock,
+            clock: self.changer.state().own().clock.clone(),
+            health: self.context.health().clone(),
             metrics: self.context.metrics().clone(),
         }
     }

@@ -15,7 +15,7 @@ use crate::cluster::{ClusterState, MemberChanger, OwnNode, load_or_mint};
 use crate::config::{Config, TlsMode};
 use crate::consumer::Coordinators;
 use crate::limits;
-use crate::partition::{Partitions, ReadPool};
+use crate::partition::{LogClock, Partitions, ReadPool};
 use crate::platform::{OsPlatform, Platform, Runtimes, bind_ports};
 use crate::routing::NodeContext;
 use crate::telemetry::{Health, Metrics};
@@ -177,7 +177,7 @@ impl Node {
             if expected > 1 {
                 peers.note_pools();
             }
-            let own = own_node(&config, &context, &storage, security.clone());
+            let own = own_node(&config, &context, &storage, security.clone(), &platform);
             let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
             let changer = Arc::new(MemberChanger::new(cluster.clone()));
             let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
@@ -268,8 +268,14 @@ fn own_node(
     context: &NodeContext,
     storage: &Storage,
     security: Arc<Security>,
+    platform: &Arc<dyn Platform>,
 ) -> OwnNode {
+    // Without a readable record, the node believes its wall clock, as on its first start.
+    let record = platform.load_clock(&config.node.data_dir);
+    let record = record.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let clock = LogClock::new(NodeId(config.node.id), platform.clone(), record);
     OwnNode {
+        clock: Arc::new(clock),
         zone: config.node.zone.clone(),
         pools: config.node.pools.clone(),
         retention: huntlog_proto::peer::Retention {

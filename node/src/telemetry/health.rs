@@ -108,6 +108,16 @@ impl HealthState {
         move |partition| none_works || partition.is_none_or(|id| !stuck.contains(&id))
     }
 
+    /// Returns whether the node could accept writes if it led. Otherwise it leaves elections to the
+    /// others, and the balancer gives it no partition.
+    pub(crate) fn can_lead(&self) -> bool {
+        // These reports make the node unready too, except for a hung disk: such a node still forwards
+        // requests, and a stall of a shared disk must not take all nodes out of service.
+        use Condition::{DiskHangs, Failed, TimeUnknown};
+        !(self.reports())
+            .any(|(condition, ..)| matches!(condition, Failed | TimeUnknown | DiskHangs))
+    }
+
     pub(crate) fn is_ready(&self) -> bool {
         let mut troubled = self.unready.keys().map(|it| it.partition);
         self.is_live() && !troubled.any(self.concerns_node())
@@ -232,6 +242,10 @@ impl Health {
             state.failure.get_or_insert(message);
             first
         });
+    }
+
+    pub(crate) fn can_lead(&self) -> bool {
+        self.state.borrow().can_lead()
     }
 
     pub fn state(&self) -> HealthState {

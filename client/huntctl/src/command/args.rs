@@ -340,9 +340,9 @@ pub(crate) enum ClusterCommand {
     /// Check whether the next node can be restarted with another release now, and say which
     /// node is next.
     UpgradeCheck,
-    /// Confirm that the nodes' clocks are right. Needed when writes are refused because the
-    /// clocks are more than 400 days ahead of the log's time, or past the year 2099. The
-    /// log's time then moves forward to the clocks, and never goes back. Safe to repeat.
+    /// Confirm that the nodes' clocks are right. This ends the wait after a jump of the clocks or a
+    /// boot. It is needed when the clocks are more than 400 days ahead of the log's time, or past the
+    /// year 2099. The log's time then moves forward to the clocks, and never goes back. Safe to repeat.
     AcceptTime {
         /// The latest time to accept, such as 2027-03-16T19:00:00Z. The command fails if the
         /// nodes' clocks show a later time.

@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use huntlog_client::ClientOptions;
@@ -39,6 +39,8 @@ pub(in crate::sim) enum MachineChange {
     Kill,
     SyncTime(Duration),
     ClockAheadMs(i64),
+    /// The same, for a step that an operator is going to accept.
+    AcceptedClockAheadMs(i64),
     /// Undoes the other changes.
     Repair,
 }
@@ -170,17 +172,28 @@ impl Check<'_> {
         self.repair(judged).await
     }
 
-    /// Sets most clocks ahead for a moment, or one clock back while another node is down.
+    /// Sets most clocks ahead for a moment, with or without an operator's consent, or one clock back while another node is down.
     async fn under_wrong_clocks(mut self) -> Result<(), String> {
         let mut ids = self.voters.clone();
         ids.sort_by_cached_key(|_| self.random.next());
         let speed = if self.random.one_in(2) {
-            self.change(&ids[1..], MachineChange::ClockAheadMs(8_000));
+            let is_accepted = self.random.one_in(2);
+            let step = match is_accepted {
+                true => MachineChange::AcceptedClockAheadMs(8_000),
+                false => MachineChange::ClockAheadMs(8_000),
+            };
+            self.change(&ids[1..], step);
             sleep(2 * CLOCK_EXCHANGE_INTERVAL).await;
+            if is_accepted {
+                let until = SystemTime::now() + Duration::from_mins(1);
+                let accepted = self.probe.client().accept_time(until.into()).await;
+                accepted.map_err(|error| format!("I52: the time is not accepted: {error}"))?;
+                sleep(2 * CLOCK_EXCHANGE_INTERVAL).await;
+            }
             self.probe.require_progress(Instant::now()).await?;
             self.change(&ids, MachineChange::Repair);
             sleep(2 * CLOCK_EXCHANGE_INTERVAL).await;
-            0.5
+            if is_accepted { 0.5 } else { 1.0 }
         } else {
             self.change(&ids[..1], MachineChange::ClockAheadMs(-3_600_000));
             self.change(&ids[1..2], MachineChange::Kill);

@@ -27,6 +27,7 @@ mod retained;
 mod same_state;
 mod served_level;
 mod stamped_entry;
+mod steps_ignored;
 mod true_stamps;
 
 pub(super) use bounded::{bounded, streams_bounded};
@@ -51,6 +52,7 @@ pub(super) use replicated::{REPLICAS, replicated};
 pub(super) use retained::{Kept, NodeHistory, covered, longest_retained, retained, unpinned};
 pub(super) use same_state::SameState;
 pub(super) use served_level::ServedLevel;
+pub(super) use steps_ignored::{MachineClock, Steps};
 pub(super) use true_stamps::{NewEntry, TrueStamps};
 
 /// A node's report of its own state.

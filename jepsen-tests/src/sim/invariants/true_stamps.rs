@@ -9,7 +9,7 @@ use huntlog_storage::PartitionId;
 use parking_lot::Mutex;
 
 /// The largest error of a clock that counts as right. The nodes' alert has the same threshold.
-const RIGHT_CLOCK_MS: u64 = 500;
+pub(super) const RIGHT_CLOCK_MS: u64 = 500;
 /// The skew that I49 states, plus the error of a right clock, plus half of the longest round trip.
 pub(super) const STAMP_SKEW_MS: u64 = 2_000 + RIGHT_CLOCK_MS + 500;
 /// The time for which a reading of a clock can outlast its correction.
@@ -44,15 +44,14 @@ pub(in crate::sim) struct TrueStamps {
 }
 
 impl TrueStamps {
-    /// Records each node's clock error at `now`. A quorum is right while at most `tolerated` are wrong.
+    /// Records the nodes that may believe a `wrong` clock at `now`. A quorum is right while at most `tolerated` are wrong.
     pub(in crate::sim) fn see_clocks(
         &mut self,
-        errors_ms: impl Iterator<Item = (u64, i64)>,
+        wrong: impl Iterator<Item = u64>,
         tolerated: usize,
         now: Duration,
     ) {
-        let wrong = errors_ms.filter(|(_, error_ms)| error_ms.unsigned_abs() > RIGHT_CLOCK_MS);
-        self.wrong_at.extend(wrong.map(|(node, _)| (node, now)));
+        self.wrong_at.extend(wrong.map(|node| (node, now)));
         self.wrong_at.retain(|_, at| now < *at + READING_LASTS);
         self.is_in_doubt =
             self.wrong_at.len() > tolerated || (self.is_in_doubt && !self.wrong_at.is_empty());
@@ -85,7 +84,7 @@ impl TrueStamps {
             return Ok(true);
         }
         Err(format!(
-            "I49: entry {} of partition {partition} is stamped {} ms {} the true time",
+            "entry {} of partition {partition} is stamped {} ms {} the true time",
             entry.index,
             stamp_ms.abs_diff(true_ms),
             if stamp_ms < true_ms {
@@ -110,8 +109,7 @@ mod tests {
         wrong_nodes: u64,
         error_ms: i64,
     ) -> Result<bool, String> {
-        let errors = (1..=wrong_nodes).map(|node| (node, 60_000));
-        checker.see_clocks(errors, 1, Duration::from_secs(seconds));
+        checker.see_clocks(1..=wrong_nodes, 1, Duration::from_secs(seconds));
         let true_ms = START_MS + 1_000 * seconds;
         let entry = NewEntry {
             partition: PartitionId(0),

@@ -1,5 +1,5 @@
 //! Timed worlds: bursts of writes to otherwise idle partitions, under retention, between outages of the
-//! whole cluster and brief wrong clocks. The world's own checks judge them (I47, I49, I50).
+//! whole cluster and brief wrong clocks. The world's own checks judge them (I47, I49, I50, I52).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use huntlog_ids::Layout;
 use huntlog_machine::Limits;
+use huntlog_node::limits::CLOCK_STEP_DELAY;
 use huntlog_storage::Crash;
 
 use super::{Outcome, Plan, RECOVERY, operator, outcome, timers};
@@ -14,7 +15,7 @@ use crate::history::{History, Phase as FaultPhase};
 use crate::sim::clients::{MachineChange, Phase, Program as _, Writer};
 use crate::sim::disk::SEGMENT_BYTES;
 use crate::sim::faults::Fault;
-use crate::sim::interpose::true_time_ms;
+use crate::sim::interpose::{skip_time, true_time_ms};
 use crate::sim::invariants::Deletions;
 use crate::sim::kind::WorldKind;
 use crate::sim::nemesis::NEW;
@@ -77,6 +78,7 @@ pub(super) fn run(plan: Plan, trace: &Trace) -> (Outcome, History) {
     while episodes.world.now < end && episodes.world.violations.is_empty() {
         episodes.play_one();
     }
+    episodes.let_corrections_last();
     episodes.require_bounded_size();
     episodes.require_expiry();
 
@@ -248,12 +250,14 @@ impl Episodes {
         self.set_right();
     }
 
-    /// Sets all clocks wrong for up to 4 s, with or without a restart and a write.
+    /// Sets all clocks wrong for up to 4 s, with or without a restart, a boot and a write.
     fn set_all_wrong(&mut self) {
         let ids = self.ids.clone();
-        let restarts = self.random.one_in(2);
-        if restarts {
-            self.cut_power();
+        let crash = *self
+            .random
+            .pick(&[None, Some(Crash::Process), Some(Crash::Power)]);
+        for (id, crash) in ids.iter().zip(crash.iter().cycle()) {
+            self.world.crash_node(*id, *crash);
         }
         self.set_wrong(&ids);
         for id in ids {
@@ -267,6 +271,15 @@ impl Episodes {
         self.wait_up_to(2_500);
         self.set_right();
         self.await_writer();
+        if crash == Some(Crash::Power) {
+            self.let_corrections_last();
+        }
+    }
+
+    /// A node that has believed a wrong clock, as after a boot, follows its correction only later.
+    fn let_corrections_last(&mut self) {
+        skip_time(CLOCK_STEP_DELAY);
+        self.wait(CLOCKS_SETTLE);
     }
 
     /// Writes far more than the size limit to one partition. The stamps of the idle ones may be wrong, but

@@ -8,6 +8,7 @@ use super::{ClockFault, World};
 use crate::history::Phase as FaultPhase;
 use crate::sim::clients::MachineChange;
 use crate::sim::faults::Fault;
+use crate::sim::interpose::true_time_ms;
 
 impl World {
     /// Makes the change that a liveness check has asked for.
@@ -29,6 +30,10 @@ impl World {
                         drift_ppm: 0,
                     },
                 );
+            }
+            MachineChange::AcceptedClockAheadMs(step_ms) => {
+                self.steps.believe(id, step_ms, true_time_ms());
+                self.change_machine(id, MachineChange::ClockAheadMs(step_ms));
             }
             MachineChange::Repair => {
                 self.set_clock_right(id, FAULT);

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use huntlog_machine::LevelRange;
 
+use crate::sim::boot::Boot;
 use crate::sim::clients::Program;
 use crate::sim::disk::Disk;
 use crate::sim::faults::Fault;
 use crate::sim::host::Process;
+use crate::sim::invariants::MachineClock;
 use crate::sim::node::NodeHandle;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -25,6 +27,7 @@ pub(in crate::sim) struct NodeMachine {
     pub(in crate::sim) process: Option<Process>,
     pub(in crate::sim) handle: Option<NodeHandle>,
     pub(in crate::sim) disk: Disk,
+    pub(super) boot: Boot,
     pub(super) initial: Vec<u64>,
     pub(super) clock_faults: BTreeMap<u64, ClockFault>,
     /// The feature levels that its process reads.
@@ -56,6 +59,7 @@ impl NodeMachine {
             process: None,
             handle: None,
             disk,
+            boot: Boot::default(),
             initial: initial.to_vec(),
             clock_faults: BTreeMap::new(),
             levels,
@@ -80,9 +84,12 @@ impl NodeMachine {
         self.clock_faults.values().fold(ClockFault::default(), sum)
     }
 
-    /// Returns the time by which the machine's wall clock is ahead of the true time.
-    pub(super) fn wall_error_ms(&self) -> i64 {
-        self.clock().wall_ahead_ms + self.process.as_ref().map_or(0, Process::drifted_ms)
+    pub(super) fn describe_clock(&self) -> MachineClock {
+        MachineClock {
+            step_ms: self.clock().wall_ahead_ms,
+            drift_ms: self.process.as_ref().map_or(0, Process::drifted_ms),
+            stored_ms: self.boot.stored_ms(),
+        }
     }
 
     /// Applies the machine's clock offset and drift to its process.

@@ -27,7 +27,7 @@ use super::disk::Disk;
 use super::faults::Fault;
 use super::host::Process;
 use super::interpose;
-use super::invariants::{Deletions, Explained, ServedLevel, TrueStamps, damage_reported};
+use super::invariants::{Deletions, Explained, ServedLevel, Steps, TrueStamps, damage_reported};
 use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
@@ -68,6 +68,7 @@ pub(super) struct World {
     /// Nodes that were told that they are no longer members.
     reported_removed: BTreeSet<u64>,
     stamps: TrueStamps,
+    steps: Steps,
     pub(super) served: ServedLevel,
     pub(super) violations: Vec<String>,
 }
@@ -143,6 +144,7 @@ impl World {
             judged: (0, Duration::ZERO),
             reported_removed: BTreeSet::new(),
             stamps: TrueStamps::default(),
+            steps: Steps::default(),
             served,
             violations: Vec::new(),
         }
@@ -216,7 +218,9 @@ impl World {
             machine.levels,
             self.groups[0].shared.way.clone(),
             machine.disk.clone(),
+            machine.boot.clone(),
         );
+        machine.boot.power_on();
         let drops = machine.next_compaction.take();
         let drops = drops.filter(|_| !machine.disk.is_hung());
         let compaction = drops.map(|drops| self.compactor(id).run(drops));
@@ -269,6 +273,9 @@ impl World {
         machine.handle = None;
         machine.to_tear = None;
         machine.disk.crash(crash);
+        if crash == Crash::Power {
+            machine.boot.power_off();
+        }
     }
 
     pub(super) fn add_operators(&mut self, partitions: Range<u32>) {
@@ -397,6 +404,7 @@ impl World {
         *self.clock.lock() = self.now;
         self.place(0);
         self.net.advance(self.now);
+        self.note_clocks();
         for (id, machine) in &mut self.nodes {
             set_place(self.now, *id);
             if let Some(process) = &mut machine.process {

@@ -4,7 +4,6 @@ use std::mem::take;
 use std::time::Duration;
 
 use super::World;
-use super::machine::NodeMachine;
 use crate::sim::interpose;
 use crate::sim::invariants::Deletions;
 use crate::sim::kind::WorldKind;
@@ -22,16 +21,20 @@ impl World {
         interpose::skip_time(Duration::from_secs(seconds));
     }
 
-    /// Judges the entries that leaders have appended in this tick: their stamps (I49) and level (I51).
-    pub(super) fn judge_new_entries(&mut self) {
+    /// Shows the checker the machines' clocks, before their nodes read them.
+    pub(super) fn note_clocks(&mut self) {
         // In the other worlds, three of the nodes can be the only voters.
         let tolerated = match self.setup.kind {
             WorldKind::Timed => (self.nodes.len() - 1) / 2,
             _ => 1,
         };
-        let error_of = |(id, node): (&u64, &NodeMachine)| (*id, node.wall_error_ms());
-        let errors = self.nodes.iter().map(error_of);
-        self.stamps.see_clocks(errors, tolerated, self.now);
+        let clocks = self.nodes.iter().map(|(id, it)| (*id, it.describe_clock()));
+        let wrong = self.steps.see(clocks, interpose::true_time_ms());
+        self.stamps.see_clocks(wrong, tolerated, self.now);
+    }
+
+    /// Judges the entries that leaders have appended in this tick: their stamps (I49, I52) and level (I51).
+    pub(super) fn judge_new_entries(&mut self) {
         for (id, node) in &self.nodes {
             let entries = node.disk.take_new_entries();
             if let Err(text) = self.served.see(&entries, node.levels.max) {
@@ -42,7 +45,14 @@ impl World {
                     Ok(applied) => {
                         self.common().coverage.lock().stamps_judged += u64::from(applied)
                     }
-                    Err(text) => self.violations.push(format!("{text}, on node {id}")),
+                    Err(text) => {
+                        let invariant = if self.steps.are_ignored() {
+                            "I52"
+                        } else {
+                            "I49"
+                        };
+                        (self.violations).push(format!("{invariant}: {text}, on node {id}"));
+                    }
                 }
             }
         }

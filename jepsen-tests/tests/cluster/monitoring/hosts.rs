@@ -10,9 +10,9 @@ use huntlog_jepsen::{Cluster, LoopDisk};
 
 use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
-    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, get, libfaketime,
-    limit_descriptors, log_into_unread_pipe, open, open_writer, require, resident_bytes,
-    start_nodes, start_waiting, until, with_name_servers, with_node, write,
+    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, forget_clocks, get,
+    libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer, require,
+    resident_bytes, start_nodes, start_waiting, until, with_name_servers, with_node, write,
 };
 
 fn run_program(program: &str, words: &[&str]) {
@@ -118,6 +118,17 @@ async fn clock_skew_and_a_time_jump_are_detected() {
         fake_clock(&mut monitored.cluster, id, "+800d");
     }
     monitored.cluster.start_all().expect("started");
+    monitored.finds(ClockStep, "ahead of").await;
+    for node in monitored.cluster.nodes_mut() {
+        node.kill().await.expect("killed");
+    }
+    forget_clocks(&monitored.cluster);
+    fake_clock(&mut monitored.cluster, 1, "+801d");
+    for id in [1, 2] {
+        monitored.cluster.node(id).start().expect("started");
+    }
+    monitored.finds(TimeUnknown, "cannot tell the time").await;
+    monitored.cluster.node(3).start().expect("started");
     monitored.finds(TimeJump, "accept-time").await;
     let (_, output) = ask_text(&monitored.cluster.endpoints(), "doctor --fast").await;
     assert_contains!(output, "ahead of the machine that runs huntctl");
@@ -125,6 +136,7 @@ async fn clock_skew_and_a_time_jump_are_detected() {
         monitored.cluster.node(id).kill().await.expect("killed");
         fake_clock(&mut monitored.cluster, id, "-150m");
     }
+    forget_clocks(&monitored.cluster);
     monitored.cluster.start_all().expect("started");
     monitored
         .finds(LogTimeAhead, "the log's time is 2h 2")

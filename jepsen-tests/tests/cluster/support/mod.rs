@@ -1,6 +1,7 @@
 //! Support functions that the tests on real clusters share.
 
 mod admin_port;
+mod clocks;
 mod clusters;
 mod commands;
 mod digests;
@@ -20,6 +21,7 @@ mod stored;
 mod transcripts;
 
 pub(crate) use admin_port::*;
+pub(crate) use clocks::*;
 pub(crate) use clusters::*;
 pub(crate) use commands::*;
 pub(crate) use digests::*;

@@ -41,6 +41,10 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         ),
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
         CommitStalled => ("30s", &reported),
+        // The wait after a boot needs no operator.
+        TimeUnknown => ("1m", &reported),
+        // An operator has only three minutes to correct the clock.
+        ClockStep => ("15s", &reported),
         ReplicaStalled => ("1m", &reported),
         Draining => ("1h", &reported),
         // Without a ready node there is one alert for the cluster; starting nodes export no

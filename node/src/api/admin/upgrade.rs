@@ -46,7 +46,9 @@ impl AdminApi {
             return forward!(self.accept_time(request), partition, leader, call);
         }
         self.context.check_serves(&partition).map_err(refused)?;
-        let (time_ms, moved) = within(&call, partition.accept_time(until_ms)).await?;
+        let others_accept = self.changer.state().read_clocks(Some(until_ms));
+        let accepting = partition.accept_time(until_ms, others_accept);
+        let (time_ms, moved) = within(&call, accepting).await?;
         Ok(Response::new(v1::AcceptTimeResponse {
             log_time: Some(timestamp_of_ms(time_ms)),
             already_done: !moved,

@@ -13,7 +13,7 @@ use crate::cluster::identity::RemovedFromCluster;
 use crate::cluster::probe::{probe_member, runs_partition};
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::{LogClock, Moment, Partition};
+use crate::partition::Partition;
 use crate::telemetry::Metrics;
 
 /// Asks the members periodically for their clocks, the history they keep, and whether they
@@ -23,12 +23,12 @@ use crate::telemetry::Metrics;
 /// Once a member says that this node was removed.
 pub(crate) async fn probe_members(
     cluster: Arc<ClusterState>,
-    clock: Arc<LogClock>,
     metrics: Arc<Metrics>,
 ) -> Result<Infallible, RemovedFromCluster> {
     let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (identity, peers, partitions) = (cluster.identity(), cluster.peers(), cluster.partitions());
+    let clock = &cluster.own().clock;
     let mut contacts = BTreeMap::new();
     loop {
         rounds.tick().await;
@@ -43,7 +43,7 @@ pub(crate) async fn probe_members(
         });
         let _ = future::select_all(joined).await;
         let members = partitions.members();
-        let moment = Moment::now();
+        let moment = clock.moment();
         let questions =
             members
                 .iter()
@@ -58,7 +58,7 @@ pub(crate) async fn probe_members(
                         count: it.partition_count,
                     });
                     partitions.note_pools(&Vec::from_iter(pools));
-                    clock.observe(*id, response.clock_unix_ms, moment);
+                    clock.observe(*id, &response, moment);
                     metrics
                         .peer(*id)
                         .round_trip_seconds
@@ -139,23 +139,6 @@ pub(crate) async fn probe_members(
         )]
         let ahead_seconds = clock.ahead_ms() as f64 / 1_000.0;
         metrics.node.clock_skew_seconds.set(ahead_seconds);
-    }
-}
-
-/// Asks the members for their clocks whenever a stamp waits for them. The regular round can be a
-/// second away, or wait that long for a silent member.
-pub(crate) async fn probe_clocks_on_demand(cluster: Arc<ClusterState>, clock: Arc<LogClock>) {
-    loop {
-        clock.until_wanted().await;
-        let (own, members) = (cluster.identity().local(), cluster.partitions().members());
-        let others = members.iter().filter(|(id, _)| **id != own.node_id);
-        let questions = others.map(async |(id, node)| {
-            let asked = Moment::now();
-            if let Ok(response) = probe_member(&own, cluster.peers(), *id, node).await {
-                clock.observe(*id, response.clock_unix_ms, asked);
-            }
-        });
-        future::join_all(questions).await;
     }
 }
 

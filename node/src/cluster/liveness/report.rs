@@ -11,7 +11,6 @@ use crate::cluster::probe::probe_member;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
-use crate::telemetry::Condition;
 
 async fn history_of(partition: &Partition) -> Option<peer::History> {
     let stored_offset = partition.earliest_offset().await.ok();
@@ -69,6 +68,7 @@ impl ClusterState {
         };
         let stalls = partitions.values().filter(|_| is_placed);
         let (health, identity) = (own.health.state(), self.identity().local());
+        let (clock_unix_ms, agreed_unix_ms) = own.clock.to_report();
         peer::HelloResponse {
             node_id: identity.node_id.0,
             feature_level_min: identity.levels.min,
@@ -78,7 +78,9 @@ impl ClusterState {
             replicas: replicas
                 .filter(|_| partitions.len() > 1 || is_placed)
                 .collect(),
-            fit_to_lead: health.is_ready() && !health.warnings.contains_key(&Condition::DiskHangs),
+            fit_to_lead: health.is_ready() && health.can_lead(),
+            clock_unix_ms,
+            agreed_unix_ms,
             has_storage_fault: health.has_storage_fault(),
             draining: partitions.values().any(|it| it.lead().is_drained()),
             zone: own.zone.clone(),

@@ -41,34 +41,34 @@ impl LeaderState {
 
     fn set_drained(&self, drained: bool) {
         self.is_drained.store(drained, Ordering::Relaxed);
-        self.raft.set_elects(!drained);
+        self.raft.set_elects(self.is_candidate());
     }
 
-    /// Keeps this node from leading while it is drained, as far as possible. If this node
-    /// leads, it hands over as soon as a node in service is available. It stands for election
-    /// only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a node in service
-    /// would have been elected by then. A leader that cannot be called hands over too. Returns when
-    /// Raft stops.
+    /// Keeps this node from leading while it is drained or cannot lead, as far as possible. It then
+    /// stands for election only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a
+    /// better node would have been elected by then. A drained leader hands over as soon as a node in
+    /// service is available, and so does one that cannot be called. Returns when Raft stops.
     pub(crate) async fn avoid_leadership(&self, peers: &Peers) {
         let mut raft = self.raft.watch();
         let mut keeps = false;
         let mut led = Instant::now();
         loop {
             self.give_up_if_uncallable(peers).await;
-            if !self.is_drained() {
-                (keeps, led) = (false, Instant::now());
-            } else if raft.state().leads() {
-                led = Instant::now();
+            let leads = raft.state().leads();
+            if leads && self.is_drained() {
                 self.hand_on(&mut keeps).await;
             } else {
                 keeps = false;
+            }
+            if leads || self.is_candidate() {
+                led = Instant::now();
+            } else {
                 let contact = self.raft.leader_contact_age();
                 let contact = contact.and_then(|age| Instant::now().checked_sub(age));
                 led = contact.map_or(led, |contact| contact.max(led));
-                let alone = led.elapsed() > limits::DRAINED_SILENCE_MAX;
-                // The node may have been put back in service in the meantime.
-                self.raft.set_elects(alone || !self.is_drained());
             }
+            let alone = led.elapsed() > limits::DRAINED_SILENCE_MAX;
+            self.raft.set_elects(alone || self.is_candidate());
             tokio::select! {
                 changed = raft.changed() => if changed.is_err() {
                     return;

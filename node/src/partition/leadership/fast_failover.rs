@@ -157,7 +157,7 @@ impl LeaderState {
     fn may_succeed(&self, leader: &Ballot) -> bool {
         let state = self.raft.state();
         let follows = state.vote == *leader && state.voters().contains(&self.node_id);
-        follows && !self.is_drained() && !self.replica.is_dormant()
+        follows && self.is_candidate() && !self.replica.is_dormant()
     }
 
     /// Returns how many candidates ask for votes before this node, and how many there are. `lost`

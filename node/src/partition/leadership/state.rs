@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::partition::write::{HeldAppends, Proposer};
-use crate::telemetry::PartitionMetrics;
+use crate::partition::{PartitionParts, PartitionTotal};
+use crate::telemetry::{Health, PartitionMetrics};
 
 /// This node's part in the leadership of its Raft group.
 pub(crate) struct LeaderState {
@@ -26,6 +26,7 @@ pub(crate) struct LeaderState {
     pub(super) proposer: Proposer,
     pub(super) quorum: QuorumContact,
     pub(super) timings: RaftTimings,
+    health: Health,
     pub(super) metrics: PartitionMetrics,
     /// Whether an operator has taken this node out of service.
     pub(super) is_drained: AtomicBool,
@@ -56,23 +57,23 @@ pub(super) struct Stalls {
 impl LeaderState {
     /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
-        total: PartitionTotal,
+        parts: &PartitionParts,
         raft: RaftGroup,
         replica: Arc<Replica>,
         proposer: Proposer,
         quorum: QuorumContact,
-        timings: RaftTimings,
         metrics: PartitionMetrics,
     ) -> Self {
         Self {
             partition: replica.log().id(),
             node_id: raft.node_id(),
-            total,
+            total: parts.total.clone(),
             raft,
             replica,
             proposer,
             quorum,
-            timings,
+            timings: parts.timings,
+            health: parts.health.clone(),
             metrics,
             is_drained: AtomicBool::new(false),
             others_drained: Mutex::default(),
@@ -97,6 +98,11 @@ impl LeaderState {
 
     pub(crate) fn is_drained(&self) -> bool {
         self.is_drained.load(Ordering::Relaxed)
+    }
+
+    /// Whether this node stands for election in its turn.
+    pub(super) fn is_candidate(&self) -> bool {
+        !self.is_drained() && self.health.can_lead()
     }
 
     pub(crate) fn drained_nodes(&self) -> BTreeSet<NodeId> {

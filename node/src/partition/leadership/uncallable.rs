@@ -85,6 +85,6 @@ impl LeaderState {
         if let Err(error) = self.transfer(&callable.unwrap_or(reporting)).await {
             tracing::debug!(partition, %error, "no other leader is seen yet");
         }
-        self.raft.set_elects(!self.is_drained());
+        self.raft.set_elects(self.is_candidate());
     }
 }

@@ -78,6 +78,7 @@ pub(super) mod tests {
     use super::*;
     use crate::partition::Budgets;
     use crate::partition::write::LogClock;
+    use crate::platform::OsPlatform;
     use crate::telemetry::Metrics;
 
     /// A replica with a log on disk, and nothing in the tail.
@@ -100,7 +101,7 @@ pub(super) mod tests {
             let log = storage.partition(PartitionId(0));
             let machine = Arc::new(RwLock::new(Machine::new(PartitionId(0), Limits::default())));
             let metrics = Metrics::new("test", 1, "test").partition(PartitionId(0));
-            let clock = Arc::new(LogClock::new(NodeId(1)));
+            let clock = Arc::new(LogClock::new(NodeId(1), Arc::new(OsPlatform), None));
             Self {
                 replica: Arc::new(Replica::new(
                     machine.clone(),

@@ -97,7 +97,10 @@ impl RetentionTask {
     /// Returns the present time by the clocks, but at most by the log, so that neither deletes early.
     fn clock_ms(&self) -> u64 {
         let own_ms = u64::try_from(wall_clock_ms()).unwrap_or(0);
-        let clocks_ms = self.replica.clock().clocks_ms().unwrap_or(own_ms);
+        let clock = self.replica.clock();
+        // A step back may be a correction, so it counts here before it is confirmed.
+        let less_step = |time_ms: u64| time_ms.saturating_add_signed(clock.step_ms().min(0));
+        let clocks_ms = clock.clocks_ms().map_or(own_ms, less_step);
         // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
         self.replica.now_ms().unwrap_or(0).min(clocks_ms)
     }

@@ -2,21 +2,26 @@
 //!
 //! Applying an entry does not read a clock: a hunt starts and ends by the stamps in the log. A
 //! leader's own clock may be wrong, so a stamp stays within a second of the median of the
-//! voters' clocks. While that median is unknown, nothing is stamped (I49).
+//! voters' clocks. While that median is unknown, nothing is stamped (I49). A clock enters the median
+//! without its unconfirmed steps (I52).
 //!
 //! The log's time never goes back, so a step too far ahead could not be undone. A step above a
 //! limit needs an operator's consent. After a smaller one, the log is ahead of the corrected clocks.
 //! Its time then advances at half speed until they reach it, so that lockouts still end (I42).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use huntlog_proto::peer::HelloResponse;
 use huntlog_raft::{NodeId, PartitionId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::voter_clocks::{CLOCK_SKEW_MAX_MS, Moment, VoterClocks};
+use super::own_clock::{ClockRecord, HostTime, OwnClock};
+use super::voter_clocks::{CLOCK_SKEW_MAX_MS, Moment, VoterClocks, whole_ms};
 use crate::limits;
+use crate::platform::Platform;
 
 /// Error when the clocks are so far ahead of the log's time that catching up needs an
 /// operator's consent.
@@ -27,6 +32,20 @@ pub(crate) struct TimeJump {
     pub log_ms: u64,
     /// The nodes' wall-clock time, in milliseconds since 1970.
     pub clock_ms: u64,
+}
+
+/// The reason why a node cannot tell the time, although it may reach a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Doubt {
+    #[error(
+        "this node cannot tell the time: the clocks of the running voters differ; check each of them, or start the other voters"
+    )]
+    Disputed,
+    #[error(
+        "this node cannot tell the time until its machine has been up for {} s, since its clock has jumped across the boot; if the clock is right, `huntctl cluster accept-time` ends the wait",
+        limits::BOOT_CLOCK_DELAY.as_secs()
+    )]
+    Booted,
 }
 
 /// Formats a time of the log as in RFC 3339.
@@ -50,6 +69,7 @@ pub(in crate::partition) struct Stamp {
 /// The clock that stamps this node's entries.
 pub(crate) struct LogClock {
     state: Mutex<State>,
+    boot_id: Option<String>,
     /// Notified when voters or their clocks become known.
     learnt: Notify,
     /// Notified when a stamp waits for them.
@@ -57,6 +77,8 @@ pub(crate) struct LogClock {
 }
 
 struct State {
+    platform: Arc<dyn Platform>,
+    own: OwnClock,
     /// The running partitions, with or without a stamp.
     partitions: BTreeSet<PartitionId>,
     clocks: VoterClocks,
@@ -77,13 +99,22 @@ pub(in crate::partition) struct Present {
 }
 
 impl LogClock {
-    pub(crate) fn new(own_id: NodeId) -> Self {
+    /// Creates the clock of a node, with the `record` that its last run has stored.
+    pub(crate) fn new(
+        own_id: NodeId,
+        platform: Arc<dyn Platform>,
+        record: Option<ClockRecord>,
+    ) -> Self {
+        let boot_id = platform.boot_id();
         Self {
             state: Mutex::new(State {
+                own: OwnClock::new(record, boot_id.as_deref(), HostTime::now(&*platform)),
+                platform,
                 partitions: BTreeSet::new(),
                 clocks: VoterClocks::new(own_id),
                 last: BTreeMap::new(),
             }),
+            boot_id,
             learnt: Notify::new(),
             wanted: Notify::new(),
         }
@@ -95,18 +126,64 @@ impl LogClock {
         self.learnt.notify_waiters();
     }
 
-    /// Records a peer's clock: the peer was `asked`, and has just responded with `clock_ms`.
-    pub(crate) fn observe(&self, peer: NodeId, clock_ms: i64, asked: Moment) {
+    pub(crate) fn moment(&self) -> Moment {
+        self.state.lock().moment()
+    }
+
+    /// Returns this node's clock, and the time of the voters' clocks if it is known, for a hello.
+    pub(crate) fn to_report(&self) -> (i64, Option<i64>) {
+        let present = self.state.lock().present(BTreeSet::new);
+        (
+            present.moment.wall_ms,
+            present.clocks_ms.map(u64::cast_signed),
+        )
+    }
+
+    /// Returns the last confirmed reading of this node's clock.
+    pub(crate) fn record(&self) -> Option<ClockRecord> {
+        Some(ClockRecord {
+            boot_id: self.boot_id.clone(),
+            time: self.state.lock().own.confirmed()?,
+        })
+    }
+
+    /// Records a peer's clock: the peer was `asked`, and has just sent `response`.
+    pub(crate) fn observe(&self, peer: NodeId, response: &HelloResponse, asked: Moment) {
         let mut state = self.state.lock();
-        state.clocks.observe(peer, clock_ms, asked, Moment::now());
+        let host_time = HostTime::now(&*state.platform);
+        let now = state.moment_at(host_time);
+        state.clocks.observe(peer, response, asked, now);
+        if state.clocks.confirm_step(now) {
+            state.own = OwnClock::Confirmed(host_time);
+        }
         state.present(BTreeSet::new);
         self.learnt.notify_waiters();
+    }
+
+    /// Believes this node's wall clock from now on, on an operator's word.
+    ///
+    /// # Errors
+    /// The clock's time, if it is in question and past `until_ms`.
+    pub(crate) fn accept_step(&self, until_ms: u64) -> Result<(), u64> {
+        let mut state = self.state.lock();
+        let now = HostTime::now(&*state.platform);
+        let wall_ms = now.wall_ms.unsigned_abs();
+        if wall_ms > until_ms && state.moment_at(now).step_ms != Some(0) {
+            return Err(wall_ms);
+        }
+        state.own = OwnClock::Confirmed(now);
+        Ok(())
     }
 
     /// Records the end of a round of probes that `began` earlier.
     pub(crate) fn note_round(&self, began: Moment) {
         self.state.lock().clocks.probed = Some(began);
         self.learnt.notify_waiters();
+    }
+
+    /// Waits for the next news of the voters or their clocks.
+    pub(crate) async fn until_probed(&self) {
+        self.learnt.notified().await;
     }
 
     /// Waits until a stamp needs the peers' clocks, and cannot wait for the next regular probe.
@@ -142,7 +219,7 @@ impl LogClock {
         self.state.lock().partitions.remove(&partition);
     }
 
-    /// Returns the present for a leader, whose partition has these `voters`. If the time of the clocks is
+    /// Returns the present for a partition with these `voters`. If the time of the clocks is
     /// unknown, asks for them, and gives up after [`limits::HELLO_TIMEOUT`].
     pub(in crate::partition) async fn present(
         &self,
@@ -156,6 +233,10 @@ impl LogClock {
             return Some(present);
         }
         self.wanted.notify_one();
+        // Waiting would not help, and would hide the cause behind the caller's deadline.
+        if self.doubt().is_some() {
+            return known();
+        }
         let learning = async {
             loop {
                 let learnt = self.learnt.notified();
@@ -171,7 +252,7 @@ impl LogClock {
     }
 
     /// Returns the log's time as it is now, in milliseconds since 1970. While the time of the clocks is
-    /// unknown, it can be wrong.
+    /// unknown, it can be too early.
     ///
     /// # Errors
     /// When the clocks are too far ahead for an entry to be proposed.
@@ -212,22 +293,38 @@ impl LogClock {
         until_ms: u64,
     ) -> Result<Stamp, TimeJump> {
         let (last, now) = (self.last_of(partition), present.moment.at);
-        let clock_ms = present.reading(last);
+        let clock_ms = present.reading(None);
         if clock_ms > until_ms {
             let log_ms = extrapolated(last, now).unwrap_or(0);
             return Err(TimeJump { log_ms, clock_ms });
         }
-        Ok(Stamp::new(last, now, clock_ms))
+        Ok(Stamp::new(last, now, present.reading(last)))
     }
 
-    /// Returns the time by which this node's clock is ahead of the voters' median.
+    /// Returns the time by which this node's wall clock is ahead of the voters' median.
     pub(crate) fn ahead_ms(&self) -> i64 {
-        self.state.lock().clocks.own_lead_ms(Moment::now())
+        let mut state = self.state.lock();
+        let now = state.moment();
+        state.clocks.own_lead_ms(now)
     }
 
-    /// Returns whether the voters that respond show different times, and none is known to be right.
-    pub(crate) fn is_disputed(&self) -> bool {
-        self.state.lock().clocks.are_disputed(Moment::now())
+    /// Returns the unconfirmed step of this node's wall clock; positive if it is forward.
+    pub(crate) fn step_ms(&self) -> i64 {
+        self.moment().step_ms.unwrap_or(0)
+    }
+
+    /// Returns why this node cannot tell the time, although it has asked all voters. A missing quorum
+    /// is no such reason, because it keeps a node from leading anyway.
+    pub(crate) fn doubt(&self) -> Option<Doubt> {
+        let mut state = self.state.lock();
+        let Present { moment, clocks_ms } = state.present(BTreeSet::new);
+        if clocks_ms.is_some() || !state.clocks.has_probed(moment) {
+            return None;
+        }
+        match moment.step_ms {
+            None => Some(Doubt::Booted),
+            Some(_) => state.clocks.are_disputed(moment).then_some(Doubt::Disputed),
+        }
     }
 
     fn last_of(&self, partition: PartitionId) -> Option<LastStamp> {
@@ -274,8 +371,21 @@ impl State {
         }
     }
 
+    fn moment(&mut self) -> Moment {
+        self.moment_at(HostTime::now(&*self.platform))
+    }
+
+    fn moment_at(&mut self, now: HostTime) -> Moment {
+        let steady_ms = self.own.read(now);
+        Moment {
+            at: Instant::now(),
+            wall_ms: steady_ms.unwrap_or(now.wall_ms),
+            step_ms: steady_ms.map(|steady_ms| now.wall_ms - steady_ms),
+        }
+    }
+
     fn present(&mut self, other_voters: impl FnOnce() -> BTreeSet<NodeId>) -> Present {
-        let moment = Moment::now();
+        let moment = self.moment();
         let clocks_ms = self.clocks.read(moment, other_voters);
         Present {
             moment,
@@ -285,6 +395,15 @@ impl State {
 }
 
 impl Present {
+    /// Whether the clocks' time has only passed since `earlier`, and has not jumped.
+    pub(super) fn continues(self, earlier: Self) -> bool {
+        let elapsed_ms = whole_ms(self.moment.at - earlier.moment.at).unsigned_abs();
+        let times = self.clocks_ms.zip(earlier.clocks_ms);
+        times.is_some_and(|(now_ms, then_ms)| {
+            now_ms.abs_diff(then_ms + elapsed_ms) <= CLOCK_SKEW_MAX_MS
+        })
+    }
+
     /// Returns the time of the clocks, unless that is too far ahead of the log.
     fn checked(self, last: Option<LastStamp>) -> Result<u64, TimeJump> {
         let clock_ms = self.reading(last);

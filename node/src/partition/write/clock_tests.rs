@@ -1,15 +1,32 @@
 use super::*;
 use crate::partition::wall_clock_ms;
+use crate::platform::OsPlatform;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: i64 = 86_400_000;
 const WALL_MS: u64 = 10 * HOUR_MS;
 
+fn new_clock() -> LogClock {
+    LogClock::new(NodeId(1), Arc::new(OsPlatform), None)
+}
+
+fn hear(clock: &LogClock, peer: u64, clock_unix_ms: i64) {
+    let response = HelloResponse {
+        clock_unix_ms,
+        ..HelloResponse::default()
+    };
+    clock.observe(NodeId(peer), &response, clock.moment());
+}
+
 /// Returns the moment `at`, when the voters' clocks show `clocks_ms` and this node's `wall_ms`.
 fn present(at: Instant, wall_ms: u64, clocks_ms: u64) -> Present {
     let wall_ms = wall_ms.cast_signed();
     Present {
-        moment: Moment { at, wall_ms },
+        moment: Moment {
+            at,
+            wall_ms,
+            step_ms: Some(0),
+        },
         clocks_ms: Some(clocks_ms),
     }
 }
@@ -64,12 +81,12 @@ fn a_large_time_step_is_reported_and_an_excessive_one_refused() {
 fn an_accepted_time_takes_effect_once_its_entry_is_applied() {
     const LOG: PartitionId = PartitionId(0);
     const OTHER: PartitionId = PartitionId(1);
-    let clock = LogClock::new(NodeId(1));
+    let clock = new_clock();
     let log_ms = wall_clock_ms();
     clock.note_applied(LOG, log_ms as u64);
     clock.note_applied(OTHER, log_ms as u64);
     clock.set_voters([NodeId(7)].into());
-    clock.observe(NodeId(7), log_ms + 800 * DAY_MS, Moment::now());
+    hear(&clock, 7, log_ms + 800 * DAY_MS);
     let present = clock.state.lock().present(BTreeSet::new);
     let until_ms = |days: i64| (log_ms + days * DAY_MS) as u64;
     assert!(clock.accept(LOG, present, until_ms(700)).is_err());
@@ -103,7 +120,7 @@ fn a_long_idle_period_is_not_a_time_jump() {
 #[tokio::test(start_paused = true)]
 async fn a_restarted_leader_asks_for_the_clocks_and_stamps_nothing_without_them() {
     const LOG: PartitionId = PartitionId(0);
-    let clock = LogClock::new(NodeId(1));
+    let clock = new_clock();
     clock.set_voters([1, 2, 3].map(NodeId).into());
     clock.note_applied(LOG, WALL_MS);
     let asked = tokio::time::Instant::now();
@@ -112,7 +129,7 @@ async fn a_restarted_leader_asks_for_the_clocks_and_stamps_nothing_without_them(
 
     let probe = async {
         clock.until_wanted().await;
-        clock.observe(NodeId(2), wall_clock_ms(), Moment::now());
+        hear(&clock, 2, wall_clock_ms());
     };
     let before_ms = wall_clock_ms().unsigned_abs();
     let (present, ()) = tokio::join!(clock.present(BTreeSet::new), probe);
@@ -123,7 +140,7 @@ async fn a_restarted_leader_asks_for_the_clocks_and_stamps_nothing_without_them(
 #[test]
 fn a_log_that_is_ahead_goes_on_at_half_speed_until_the_clocks_reach_it() {
     const LOG: PartitionId = PartitionId(0);
-    let (mut state, start) = (LogClock::new(NodeId(1)).state.into_inner(), Instant::now());
+    let (mut state, start) = (new_clock().state.into_inner(), Instant::now());
     state.advance(LOG, WALL_MS + 10_000, start);
     // Several entries in each millisecond must not round the progress away.
     for micros in (0..30_000_000).step_by(400) {
@@ -133,4 +150,32 @@ fn a_log_that_is_ahead_goes_on_at_half_speed_until_the_clocks_reach_it() {
         assert_eq!(stamp, WALL_MS + elapsed_ms.max(10_000 + elapsed_ms / 2));
         state.advance(LOG, stamp, now);
     }
+}
+
+/// Returns the clock of a node of three, whose wall clock has just stepped forward by a day.
+fn stepped_clock() -> LogClock {
+    let clock = new_clock();
+    let mut record = clock.record().expect("it is confirmed");
+    record.time.wall_ms -= DAY_MS;
+    clock.state.lock().own = OwnClock::Confirmed(record.time);
+    clock.set_voters([1, 2, 3].map(NodeId).into());
+    clock
+}
+
+#[test]
+fn a_step_is_confirmed_by_a_peer_that_shows_the_new_time() {
+    let clock = stepped_clock();
+    hear(&clock, 2, wall_clock_ms() - DAY_MS);
+    assert!(clock.step_ms() > DAY_MS - 1_000);
+    hear(&clock, 3, wall_clock_ms());
+    assert_eq!(clock.step_ms(), 0);
+}
+
+#[test]
+fn an_operator_accepts_a_step_only_up_to_the_named_time() {
+    let (clock, now_ms) = (stepped_clock(), wall_clock_ms().unsigned_abs());
+    assert!(clock.accept_step(now_ms - HOUR_MS).is_err());
+    assert_ne!(clock.step_ms(), 0);
+    assert_eq!(clock.accept_step(now_ms + HOUR_MS), Ok(()));
+    assert_eq!(clock.step_ms(), 0);
 }

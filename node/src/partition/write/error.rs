@@ -31,7 +31,7 @@ pub(crate) enum WriteError {
     #[error("{0}: the jump needs an operator's approval")]
     TimeJump(TimeJump),
     #[error(
-        "the leader cannot tell the time, because no majority of the voters has responded with clocks that agree"
+        "the node cannot tell the time, because no majority of the voters has responded with clocks that agree, or the machines have just booted"
     )]
     ClocksUnknown,
     /// The entry was appended, and its outcome is unknown to this node.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use huntlog_machine::EntryBuilder;
 use tokio::sync::oneshot;
 
+use super::clock::TimeJump;
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
 use huntlog_raft::{ProposalError, RaftGroup, Stopped};
@@ -94,18 +95,26 @@ async fn propose_tick(
     }
 }
 
-/// Advances the log's time to the nodes' wall-clock time, however large the jump. Fails if the
-/// clocks are past `until_ms`. Returns the log's time, and whether this call has moved it.
+/// Advances the log's time to the nodes' wall-clock time. See [`Partition::accept_time`].
+///
+/// [`Partition::accept_time`]: crate::partition::Partition::accept_time
 pub(in crate::partition) async fn accept_time(
     raft: &RaftGroup,
     replica: &Replica,
     until_ms: u64,
+    others_accept: impl Future<Output = ()>,
 ) -> Result<(u64, bool), AdminError> {
     let log_ms = || replica.machine().view().time_ms();
     let (clock, partition) = (replica.clock(), replica.log().id());
+    let before = clock.present(|| raft.state().voters()).await;
+    clock.accept_step(until_ms).map_err(|clock_ms| {
+        let log_ms = replica.log_time_ms();
+        AdminError::ClocksPast(TimeJump { log_ms, clock_ms })
+    })?;
+    others_accept.await;
     let present = clock.present(|| raft.state().voters()).await;
     let present = present.ok_or(AdminError::ClocksUnknown)?;
-    if clock.stamp(partition, present).is_ok() {
+    if before.is_some_and(|it| present.continues(it)) && clock.stamp(partition, present).is_ok() {
         return Ok((log_ms(), false));
     }
     let stamp = clock.accept(partition, present, until_ms);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use huntlog_proto::peer::HelloResponse;
 use huntlog_raft::NodeId;
 
 use crate::limits;
@@ -18,27 +19,22 @@ pub(crate) fn wall_clock_ms() -> i64 {
 }
 
 /// Converts to milliseconds, rounded down.
-fn whole_ms(time: Duration) -> i64 {
+pub(super) fn whole_ms(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// A moment by this host's monotonic clock and by its wall clock.
+/// A moment by this host's monotonic clock and by its wall clock, less an unconfirmed step.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Moment {
     pub(super) at: Instant,
     pub(super) wall_ms: i64,
+    /// The unconfirmed step; `None` while the wall clock is not credible at all.
+    pub(super) step_ms: Option<i64>,
 }
 
 impl Moment {
-    pub(crate) fn now() -> Self {
-        Self {
-            at: Instant::now(),
-            wall_ms: wall_clock_ms(),
-        }
-    }
-
-    /// Returns the time since `earlier`, or `None` if the two clocks disagree on it. Either the wall
-    /// clock was set, or the monotonic clock stood still while the machine was suspended.
+    /// Returns the time since `earlier`, or `None` if the two clocks disagree on it. Either a step of
+    /// the wall clock was confirmed, or the monotonic clock stood still while the machine was suspended.
     fn since(self, earlier: Self) -> Option<Duration> {
         let elapsed = self.at.duration_since(earlier.at);
         let wall_elapsed_ms = self.wall_ms.saturating_sub(earlier.wall_ms);
@@ -60,6 +56,13 @@ impl Reading {
     }
 }
 
+/// What a peer has said about the time.
+struct PeerReading {
+    clock: Reading,
+    /// The voters' time, if the peer knows it.
+    agreed: Option<Reading>,
+}
+
 struct Median {
     time_ms: i64,
     /// False if the clocks disagree, and only a voter that has not responded could tell which is right.
@@ -71,7 +74,7 @@ pub(super) struct VoterClocks {
     own_id: NodeId,
     /// The cluster's voters. Their clocks count for all partitions.
     pub(super) voters: BTreeSet<NodeId>,
-    peers: BTreeMap<NodeId, Reading>,
+    peers: BTreeMap<NodeId, PeerReading>,
     /// The last certain median. A stamp cannot replace it, because nobody knows a stamp's age.
     agreed: Option<Reading>,
     newest_stamp_ms: i64,
@@ -88,20 +91,34 @@ impl VoterClocks {
     }
 
     /// Records the clock of a peer that was `asked`, and has responded `now`.
-    pub(super) fn observe(&mut self, peer: NodeId, clock_ms: i64, asked: Moment, now: Moment) {
+    pub(super) fn observe(
+        &mut self,
+        peer: NodeId,
+        response: &HelloResponse,
+        asked: Moment,
+        now: Moment,
+    ) {
         // This process can be paused before it takes the response, which is then of unknown age.
         let round_trip = now.since(asked);
         if let Some(round_trip) = round_trip.filter(|time| *time <= limits::HELLO_TIMEOUT) {
-            let time_ms = clock_ms.saturating_add(whole_ms(round_trip / 2));
-            self.peers.insert(
-                peer,
-                Reading {
-                    time_ms,
-                    taken: now,
-                },
-            );
+            let reading = |time_ms: i64| Reading {
+                time_ms: time_ms.saturating_add(whole_ms(round_trip / 2)),
+                taken: now,
+            };
+            let clock = reading(response.clock_unix_ms);
+            let agreed = response.agreed_unix_ms.map(reading);
+            self.peers.insert(peer, PeerReading { clock, agreed });
         }
-        self.peers.retain(|_, reading| is_fresh(reading, now));
+        self.peers.retain(|_, peer| is_fresh(&peer.clock, now));
+    }
+
+    /// Whether this node's wall clock has stepped to the time of a peer's clock, as in a correction.
+    pub(super) fn confirm_step(&self, now: Moment) -> bool {
+        let Some(step_ms) = now.step_ms.filter(|step_ms| *step_ms != 0) else {
+            return false;
+        };
+        let mut clocks = self.peers.values().map(|peer| peer.clock.advanced_to(now));
+        clocks.any(|clock_ms| clock_ms.abs_diff(now.wall_ms + step_ms) <= CLOCK_SKEW_MAX_MS)
     }
 
     pub(super) fn note_stamp(&mut self, stamp_ms: u64) {
@@ -118,7 +135,10 @@ impl VoterClocks {
         now: Moment,
         other_voters: impl FnOnce() -> BTreeSet<NodeId>,
     ) -> Option<i64> {
-        let certain = |voters: &_| self.median(voters, now).filter(|median| median.is_certain);
+        self.adopt_from_peers(now);
+        let is_credible = now.step_ms.is_some();
+        let is_certain = |median: &Median| median.is_certain && is_credible;
+        let certain = |voters: &_| self.median(voters, now).filter(is_certain);
         let median = certain(&self.voters).or_else(|| certain(&other_voters()));
         if let Some(Median { time_ms, .. }) = median {
             self.agreed = Some(Reading {
@@ -130,10 +150,27 @@ impl VoterClocks {
         now.since(agreed.taken).map(|_| agreed.advanced_to(now))
     }
 
-    /// Returns the time by which this node's clock is ahead of the median; 0 without a quorum's clocks.
+    /// Takes over the earliest time that a peer knows, if this node has lost the time. A peer that was
+    /// cut off can be wrong, so all voters first get their chance to respond.
+    fn adopt_from_peers(&mut self, now: Moment) {
+        let is_known = self.agreed.is_some_and(|it| now.since(it.taken).is_some());
+        if !is_known && self.has_probed(now) {
+            let known = self.peers.values().filter_map(|peer| peer.agreed);
+            let fresh = known.filter(|reading| is_fresh(reading, now));
+            self.agreed = (fresh.min_by_key(|it| it.advanced_to(now))).or(self.agreed);
+        }
+    }
+
+    /// Whether a whole round of probes has passed since this node's start, or the last step of its clock.
+    pub(super) fn has_probed(&self, now: Moment) -> bool {
+        self.probed.is_some_and(|began| now.since(began).is_some())
+    }
+
+    /// Returns the time by which this node's wall clock is ahead of the median; 0 without a quorum's clocks.
     pub(super) fn own_lead_ms(&self, now: Moment) -> i64 {
         let median = self.median(&self.voters, now);
-        median.map_or(0, |median| now.wall_ms.saturating_sub(median.time_ms))
+        let wall_ms = now.wall_ms + now.step_ms.unwrap_or(0);
+        median.map_or(0, |median| wall_ms.saturating_sub(median.time_ms))
     }
 
     pub(super) fn are_disputed(&self, now: Moment) -> bool {
@@ -147,7 +184,7 @@ impl VoterClocks {
             if *voter == self.own_id {
                 return Some(now.wall_ms);
             }
-            let reading = self.peers.get(voter)?;
+            let reading = &self.peers.get(voter)?.clock;
             is_fresh(reading, now).then(|| reading.advanced_to(now))
         };
         let mut clocks: Vec<i64> = voters.iter().filter_map(clock_of).collect();
@@ -169,10 +206,9 @@ impl VoterClocks {
         let distance = |clock_ms: &i64| clock_ms.abs_diff(expected_ms).max(CLOCK_SKEW_MAX_MS);
         // After a step of this node's clock, the agreed time may be the wrong one. So the other voters
         // first get their chance to respond.
-        let is_steady = |earlier: Moment| now.since(earlier).is_some();
         let is_expected = self
             .agreed
-            .is_some_and(|agreed| is_steady(agreed.taken) || self.probed.is_some_and(is_steady));
+            .is_some_and(|agreed| now.since(agreed.taken).is_some() || self.has_probed(now));
         Some(Median {
             time_ms: candidates.iter().copied().min_by_key(distance)?,
             is_certain: spread_ms <= 2 * CLOCK_SKEW_MAX_MS

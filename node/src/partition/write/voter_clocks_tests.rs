@@ -11,6 +11,7 @@ struct Node {
     at: Instant,
     true_ms: i64,
     own_error_ms: i64,
+    is_credible: bool,
 }
 
 impl Node {
@@ -22,6 +23,7 @@ impl Node {
             at: Instant::now(),
             true_ms: START_MS,
             own_error_ms: 0,
+            is_credible: true,
         }
     }
 
@@ -29,6 +31,7 @@ impl Node {
         Moment {
             at: self.at,
             wall_ms: self.true_ms + self.own_error_ms,
+            step_ms: self.is_credible.then_some(0),
         }
     }
 
@@ -38,9 +41,16 @@ impl Node {
     }
 
     fn hear(&mut self, peer: u64, error_ms: i64) {
-        let now = self.now();
-        self.clocks
-            .observe(NodeId(peer), self.true_ms + error_ms, now, now);
+        self.hear_agreed(peer, error_ms, None);
+    }
+
+    fn hear_agreed(&mut self, peer: u64, error_ms: i64, agreed_error_ms: Option<i64>) {
+        let response = HelloResponse {
+            clock_unix_ms: self.true_ms + error_ms,
+            agreed_unix_ms: agreed_error_ms.map(|error_ms| self.true_ms + error_ms),
+            ..HelloResponse::default()
+        };
+        (self.clocks).observe(NodeId(peer), &response, self.now(), self.now());
     }
 
     /// Returns the error of the clocks' time, if that time is known.
@@ -65,6 +75,39 @@ fn the_time_is_unknown_until_a_quorum_agrees() {
         node.hear(3, 0);
         assert_eq!(node.error_ms(), Some(0));
     }
+}
+
+#[test]
+fn a_restarted_node_takes_the_time_from_a_peer_once_it_has_asked_all() {
+    for (own_error_ms, peer_error_ms) in [(0, 3_000), (-3_000, 0), (HOUR_MS, 0)] {
+        let mut node = Node::of(3);
+        node.own_error_ms = own_error_ms;
+        node.hear_agreed(2, peer_error_ms, Some(0));
+        assert_eq!(node.error_ms(), None);
+        node.clocks.probed = Some(node.now());
+        assert_eq!(node.error_ms(), Some(0));
+    }
+}
+
+#[test]
+fn a_quorum_overrules_the_time_that_a_peer_knows() {
+    let mut node = Node::of(3);
+    node.hear_agreed(2, -HOUR_MS, Some(-HOUR_MS));
+    node.hear(3, 0);
+    node.clocks.probed = Some(node.now());
+    assert_eq!(node.error_ms(), Some(0));
+}
+
+#[test]
+fn a_node_whose_clock_is_not_credible_only_takes_the_time_over() {
+    let mut node = Node::of(3);
+    node.is_credible = false;
+    node.hear(2, 0);
+    node.hear(3, 0);
+    node.clocks.probed = Some(node.now());
+    assert_eq!(node.error_ms(), None);
+    node.hear_agreed(3, 0, Some(0));
+    assert_eq!(node.error_ms(), Some(0));
 }
 
 #[test]
@@ -128,9 +171,12 @@ fn a_response_that_has_waited_through_a_pause_is_ignored() {
     let mut node = Node::of(3);
     let asked = node.now();
     node.wait(Duration::from_hours(1));
+    let response = HelloResponse {
+        clock_unix_ms: START_MS,
+        ..HelloResponse::default()
+    };
     for peer in [2, 3] {
-        node.clocks
-            .observe(NodeId(peer), START_MS, asked, node.now());
+        (node.clocks).observe(NodeId(peer), &response, asked, node.now());
     }
     assert_eq!(node.error_ms(), None);
 }

@@ -1,9 +1,10 @@
 //! The log's time on a whole node whose clocks jump.
 
+use huntlog_proto::peer::HelloResponse;
 use huntlog_raft::NodeId;
 
 use super::*;
-use crate::partition::{AdminError, Moment, wall_clock_ms};
+use crate::partition::{AdminError, wall_clock_ms};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -13,8 +14,11 @@ fn set_ahead(nodes: &Nodes, days: i64) {
     let partition = nodes.partition(NodeId(1));
     let clock = partition.replica().clock();
     clock.set_voters([NodeId(7)].into());
-    let clock_ms = wall_clock_ms() + days * DAY_MS as i64;
-    clock.observe(NodeId(7), clock_ms, Moment::now());
+    let response = HelloResponse {
+        clock_unix_ms: wall_clock_ms() + days * DAY_MS as i64,
+        ..HelloResponse::default()
+    };
+    clock.observe(NodeId(7), &response, clock.moment());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,7 +41,7 @@ async fn a_jump_of_the_clocks_waits_for_an_operator() {
 
     let past = loop {
         set_ahead(&nodes, 800);
-        match partition.accept_time(until_ms(700)).await {
+        match partition.accept_time(until_ms(700), async {}).await {
             Err(AdminError::ClocksPast(jump)) => break jump,
             accepted => assert!(!accepted.expect("it leads").1),
         }
@@ -46,7 +50,7 @@ async fn a_jump_of_the_clocks_waits_for_an_operator() {
     loop {
         set_ahead(&nodes, 800);
         let (time_ms, moved) = partition
-            .accept_time(until_ms(801))
+            .accept_time(until_ms(801), async {})
             .await
             .expect("it leads");
         if moved {

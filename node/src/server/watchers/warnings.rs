@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use huntlog_json::time::describe_lead;
 use huntlog_proto::resolver;
 use huntlog_raft::blocking::spawn_blocking;
 use huntlog_raft::{MemberNode, NodeId};
@@ -14,7 +13,7 @@ use huntlog_storage::Storage;
 use super::METRICS_INTERVAL;
 use crate::cluster::ClusterState;
 use crate::limits;
-use crate::partition::{LogClock, Partitions};
+use crate::partition::Partitions;
 use crate::platform::Platform;
 use crate::telemetry::{Condition, Health, Job, Metrics};
 
@@ -59,55 +58,6 @@ pub(in crate::server) async fn watch_names(
         let trouble = addresses().find_map(resolver::trouble);
         let message = trouble.map(|trouble| trouble.to_string());
         (cluster.own().health).set_warning(Condition::DnsFailing, message);
-    }
-}
-
-/// Warns while this node's clock is far from the others', or all clocks are far from the
-/// log's time.
-pub(in crate::server) async fn watch_clock(
-    clock: Arc<LogClock>,
-    partitions: Arc<Partitions>,
-    health: Health,
-    metrics: Arc<Metrics>,
-) {
-    let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
-    rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        rounds.tick().await;
-        let ahead_ms = clock.ahead_ms();
-        if clock.is_disputed() {
-            let message = "this node cannot tell the time, and refuses writes if it leads: the clocks of the running voters differ; check each of them, or start the other voters";
-            health.warn(Condition::ClockSkew, message.to_owned());
-        } else if u128::from(ahead_ms.unsigned_abs()) > limits::CLOCK_SKEW_MAX.as_millis() {
-            health.warn(
-                Condition::ClockSkew,
-                format!(
-                    "this node's clock is {} ms {} the voters' median; fix the clock",
-                    ahead_ms.unsigned_abs(),
-                    if ahead_ms > 0 { "ahead of" } else { "behind" }
-                ),
-            );
-        } else {
-            health.calm(Condition::ClockSkew);
-        }
-        let all = partitions.all();
-        let largest = all
-            .keys()
-            .filter_map(|id| Some((clock.lead(*id)?, *id)))
-            .max();
-        let seconds = largest.map_or(0.0, |(lead, _)| lead.as_secs_f64());
-        metrics.node.log_time_lead_seconds.set(seconds);
-        let message = largest.map(|(lead, id)| format!("partition {id}: {}", describe_lead(lead)));
-        health.set_warning(Condition::LogTimeAhead, message);
-        match clock.too_far_ahead() {
-            None => health.calm(Condition::TimeJump),
-            Some((partition, jump)) => health.warn(
-                Condition::TimeJump,
-                format!(
-                    "{jump}, so nothing is written to partition {partition}: fix the clocks, or accept the time with `huntctl cluster accept-time`"
-                ),
-            ),
-        }
     }
 }
 

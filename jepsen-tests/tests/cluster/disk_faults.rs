@@ -2,6 +2,7 @@
 //! Acknowledged events stay, and the other nodes go on.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,8 @@ use tonic::{Code, Request};
 
 use crate::support::{
     Load, assert_contains, bring_up, check_all_nodes, ended, events_at, fill, get, mebibyte,
-    metric, no_node_panicked, open, request, require, spec_of, start_on_disks, until,
+    metric, no_node_panicked, open, prepare, request, require, spec_of, start_nodes,
+    start_on_disks, started_by, until,
 };
 
 /// The exit status of a node that failed while running. A supervisor starts it again.
@@ -106,6 +108,48 @@ async fn a_node_reports_a_disk_full_of_segments_and_recovers_with_space() {
 #[ignore = "scripts/test --all slow"]
 async fn a_node_reports_no_space_for_the_index_and_recovers_with_space() {
     a_full_disk(400 << 20, 64 << 10).await;
+}
+
+/// ext4 keeps some blocks from root too, and reports them like those that root may use.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn root_starts_on_a_full_disk_and_leaves_the_freed_reserve_alone() {
+    require(LoopDisk::unavailable());
+    let mut cluster = prepare(1, 1, "");
+    cluster.add_disk(1, 1 << 30).expect("a disk");
+    start_nodes(&mut cluster).await;
+    let reserve = cluster.node(1).spec().data_dir().join("reserve");
+    // The second start has room for the reserve, but not for anything else.
+    for free_bytes in [64 << 10, (8 << 20) + (64 << 10)] {
+        cluster.node(1).kill().await.expect("killed");
+        // Recovery would free the rest of a preallocated segment, so leave none.
+        let segment = open_segment(&cluster.node(1).spec().data_dir());
+        let size = fs::metadata(&segment).expect("it is there").len();
+        let segment = fs::File::options()
+            .write(true)
+            .open(segment)
+            .expect("opened");
+        segment.set_len(size.min(64 << 10)).expect("shortened");
+        segment.sync_all().expect("synced");
+        cluster.disk(1).fill(free_bytes).expect("filled");
+        bring_up(&mut cluster, 1).await;
+        assert!(!reserve.exists());
+    }
+    cluster.node(1).kill().await.expect("killed");
+    cluster.disk(1).fill(200 << 20).expect("room");
+    bring_up(&mut cluster, 1).await;
+    assert_eq!(fs::metadata(reserve).expect("set aside").len(), 8 << 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_starts_although_it_cannot_list_its_directorys_parent() {
+    let mut cluster = prepare(1, 1, "");
+    let spec = cluster.node(1).spec().clone();
+    fs::create_dir_all(spec.data_dir()).expect("made");
+    fs::set_permissions(&spec.dir, fs::Permissions::from_mode(0o311)).expect("set");
+    let obeying = "exec setpriv --bounding-set -dac_override,-dac_read_search \"$node\" \"$@\"";
+    let program = started_by(cluster.dir(), obeying);
+    cluster.node(1).set_program(&program);
+    start_nodes(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -61,6 +61,7 @@ mod ranges;
 mod read_only;
 mod recovery;
 mod replacement;
+mod reserve;
 mod scrub;
 mod segment;
 mod segment_files;

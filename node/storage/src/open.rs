@@ -14,6 +14,7 @@ use crate::pipeline::{Driver, Pipeline};
 use crate::recovery::{
     Context, PriorKnowledge, Recovered, ReplayError, States, bring_up_to_date, recover,
 };
+use crate::reserve::{check_room, with_reserve};
 use crate::segment_files::SegmentFiles;
 use crate::snapshot::{self, Catalogue, SnapshotStore};
 use crate::state::PartitionState;
@@ -29,7 +30,6 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 pub(crate) const LOCK: &str = "lock";
-const RESERVE: &str = "reserve";
 
 /// A function that opens the existing index. If its argument is `true`, it replaces the index
 /// with an empty one.
@@ -64,10 +64,9 @@ impl Storage {
         let io = |operation| move |error| OpenError::io(operation, dir.display(), error);
         fs::create_dir_all(dir).map_err(io("create"))?;
         let absolute = dir.canonicalize().map_err(io("open"))?;
-        if let Some(parent) = absolute.parent() {
-            fs::File::open(parent)
-                .and_then(|parent| parent.sync_all())
-                .map_err(io("sync"))?;
+        // A parent that cannot be read has had this directory before.
+        if let Some(Ok(parent)) = absolute.parent().map(fs::File::open) {
+            parent.sync_all().map_err(io("sync the parent of"))?;
         }
         let lock = lock(dir)?;
         replacement::settle(dir).map_err(io("finish the compaction of"))?;
@@ -145,9 +144,9 @@ fn lock(dir: &Path) -> Result<fs::File, OpenError> {
         }
         Err(fs::TryLockError::Error(error)) => return Err(io(error)),
     }
-    // The padding keeps the length constant, so that the id is overwritten in place. On a
-    // full disk, a file that was truncated first might not get its space back.
-    write!(file, "{:<10}", std::process::id()).map_err(io)?;
+    // The padding lets the id be overwritten in place. A full copy-on-write file system can refuse
+    // even that, which must not stop the start: the id is only for a message.
+    write!(file, "{:<10}", std::process::id()).ok();
     Ok(file)
 }
 
@@ -155,6 +154,21 @@ pub(crate) fn open_with(
     files: Arc<dyn Files>,
     open_index: &IndexOpener<'_>,
     options: Options,
+    lock: Option<fs::File>,
+    fresh_salt: [u8; 16],
+) -> Result<(Storage, OpenReport), OpenError> {
+    with_reserve(&*files, options.reserve_bytes, || {
+        // A clone shares the lock, so no other process gets it between two attempts.
+        let lock = lock.as_ref().map(fs::File::try_clone).transpose();
+        let lock = lock.map_err(files.failed("lock", LOCK))?;
+        open_once(files.clone(), open_index, &options, lock, fresh_salt)
+    })
+}
+
+fn open_once(
+    files: Arc<dyn Files>,
+    open_index: &IndexOpener<'_>,
+    options: &Options,
     lock: Option<fs::File>,
     fresh_salt: [u8; 16],
 ) -> Result<(Storage, OpenReport), OpenError> {
@@ -175,13 +189,14 @@ pub(crate) fn open_with(
     let context = Context {
         files: &files,
         salt: version.salt,
-        options: &options,
+        options,
     };
     let known = PriorKnowledge {
         in_use: version.in_use || identity.is_some(),
         identified: identity.is_some(),
     };
-    let recovered = recover_with_reserve(&context, known)?;
+    check_room(&*files, options.reserve_bytes)?;
+    let recovered = recover(&context, known)?;
     let version = mark_in_use(&*files, version)?;
     let (index, index_report) = open_and_replay(&context, open_index, &recovered, version.version)?;
     // The index's directory may be new, so its name has to be synced.
@@ -214,7 +229,7 @@ pub(crate) fn open_with(
         Writer::new(recovered.engine, segments),
         indexer,
         driver,
-        &options,
+        options,
     );
     let owner = Owner::start(pipeline, lock)?;
     let snapshots = SnapshotStore::new(owner.clone(), catalogue);
@@ -306,59 +321,6 @@ fn unusable(files: &dyn Files, fault: IndexError) -> OpenError {
         path: files.path(index::DIR).display().to_string(),
         reason: fault.reason(),
     }
-}
-
-/// Refuses to start if the free disk space is below half the reserve file's size. This is
-/// checked before any write, since each start that ran out of space half-way would leave a
-/// segment behind.
-fn check_room(context: &Context<'_>) -> Result<(), OpenError> {
-    let files = &**context.files;
-    let needed_bytes = context.options.reserve_bytes / 2;
-    // If the free space is unknown, the first write shows whether there is enough.
-    match files.space() {
-        Ok(space) if space.free_bytes.saturating_add(space.reserved_bytes) < needed_bytes => {
-            let free_bytes = space.free_bytes;
-            let what = format!(
-                "the disk is full: {free_bytes} bytes are free, a start needs {needed_bytes}"
-            );
-            let error = std::io::Error::new(std::io::ErrorKind::StorageFull, what);
-            Err(OpenError::io("start", files.path("").display(), error))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Recovers the log. If the disk is full, deletes the reserve file and tries again. Otherwise,
-/// creates the reserve file if it is missing.
-fn recover_with_reserve(
-    context: &Context<'_>,
-    known: PriorKnowledge,
-) -> Result<Recovered, OpenError> {
-    let files = &**context.files;
-    let recovered = match check_room(context).and_then(|()| recover(context, known)) {
-        Err(error) if error.is_disk_full() && files.open(RESERVE).is_ok() => {
-            tracing::error!("the disk is full; starting with the reserved space; make room");
-            let freed = files.remove(RESERVE).and_then(|()| files.sync_dir(""));
-            freed.map_err(files.failed("remove", RESERVE))?;
-            check_room(context)?;
-            return recover(context, known);
-        }
-        recovered => recovered?,
-    };
-    let bytes = context.options.reserve_bytes;
-    if bytes > 0 && files.open(RESERVE).is_err() {
-        let set_aside = files.create(RESERVE).and_then(|file| {
-            file.reserve(bytes)?;
-            file.sync()?;
-            files.sync_dir("")
-        });
-        if let Err(error) = set_aside {
-            tracing::warn!(%error, bytes, "no space could be set aside for starting on a full disk; make room");
-            // Frees a reserve that was allocated in part.
-            files.remove(RESERVE).ok();
-        }
-    }
-    Ok(recovered)
 }
 
 /// Opens the index and brings it up to date; rebuilds it if it is damaged in any way.

@@ -43,6 +43,10 @@ pub(crate) trait Files: Send + Sync {
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     /// Removes a file. Readers that have it open can still read it.
     fn remove(&self, name: &str) -> io::Result<()>;
+    /// Removes a file of the root directory, and waits until its space can be used again.
+    fn release(&self, name: &str) -> io::Result<()> {
+        self.remove(name).and_then(|()| self.sync_dir(""))
+    }
     /// Removes a file that may be large. The name is gone when this returns. The space is freed
     /// in small steps, so that no [`File::sync`] is stalled for long. Readers that have the
     /// file open can still read it, but the handle from [`Self::create`] must no longer be
@@ -90,9 +94,6 @@ impl dyn Files + '_ {
 pub struct DiskSpace {
     /// Bytes that any process can still use, as `df` shows them.
     pub free_bytes: u64,
-    /// Additional bytes that this process may be able to use because it is root. The file
-    /// system may have reserved them for another user, so disk space warnings ignore them.
-    pub reserved_bytes: u64,
     pub total_bytes: u64,
 }
 

@@ -15,8 +15,6 @@ use std::sync::Arc;
 pub(crate) struct OsFiles {
     root: PathBuf,
     remover: Remover,
-    /// Whether this process may use the blocks that the file system reserves for root.
-    is_root: bool,
 }
 
 impl OsFiles {
@@ -24,7 +22,6 @@ impl OsFiles {
         Self {
             root: root.to_owned(),
             remover: Remover::new(root),
-            is_root: is_root(),
         }
     }
 
@@ -32,13 +29,6 @@ impl OsFiles {
     pub(super) fn remover(&self) -> &Remover {
         &self.remover
     }
-}
-
-/// Whether this process is root for the file system too, and not only inside a container
-/// that maps user ids.
-fn is_root() -> bool {
-    let users = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
-    rustix::process::geteuid().is_root() && users.split_whitespace().take(2).eq(["0", "0"])
 }
 
 /// Adds up the allocated blocks below `dir`, as `du` does. Files that vanish meanwhile count as empty.
@@ -111,19 +101,21 @@ impl Files for OsFiles {
         fs::File::open(self.path(dir))?.sync_all()
     }
 
+    /// btrfs frees space only with its next commit, which a directory's sync does not force.
+    #[cfg(target_os = "linux")]
+    fn release(&self, name: &str) -> io::Result<()> {
+        self.remove(name)?;
+        Ok(rustix::fs::syncfs(fs::File::open(&self.root)?)?)
+    }
+
     fn used_bytes(&self) -> u64 {
         used_bytes(&self.path(""))
     }
 
     fn space(&self) -> io::Result<DiskSpace> {
         let found = rustix::fs::statvfs(&self.root)?;
-        let reserved = match self.is_root {
-            true => found.f_bfree.saturating_sub(found.f_bavail),
-            false => 0,
-        };
         Ok(DiskSpace {
             free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
-            reserved_bytes: reserved.saturating_mul(found.f_frsize),
             total_bytes: found.f_blocks.saturating_mul(found.f_frsize),
         })
     }

@@ -553,7 +553,6 @@ impl Files for SimFiles {
         let total_bytes = disk.capacity.unwrap_or(u64::MAX);
         Ok(DiskSpace {
             free_bytes: total_bytes.saturating_sub(disk.used_bytes()),
-            reserved_bytes: 0,
             total_bytes,
         })
     }

@@ -225,7 +225,7 @@ fn a_full_disk_at_any_operation_loses_nothing_acknowledged() {
 /// operations: rewriting, sealing, removing.
 #[test]
 fn a_failure_during_open_loses_no_existing_data() {
-    for (errno, refused_min, opened_min) in [(EIO, 15, 1), (ENOSPC, 4, 10)] {
+    for (errno, refusals, opened_min) in [(EIO, 15..=u32::MAX, 1), (ENOSPC, 0..=0, 14)] {
         let (mut refused, mut opened) = (0, 0);
         for operation in 0.. {
             let mut life = Life::begin();
@@ -254,7 +254,7 @@ fn a_failure_during_open_loses_no_existing_data() {
             });
         }
         assert!(
-            refused >= refused_min && opened >= opened_min,
+            refusals.contains(&refused) && opened >= opened_min,
             "errno {errno}: refused {refused}, opened {opened}"
         );
     }

@@ -11,7 +11,7 @@ use tonic_types::StatusExt as _;
 
 use super::json::line;
 use super::response;
-use crate::errors::{ApiError, Operation};
+use crate::errors::{ApiError, Operation, after_unknown_attempt};
 
 pub(super) struct Problem {
     error: Box<ApiError>,
@@ -50,7 +50,14 @@ impl Problem {
     }
 
     pub(super) fn into_json(self, operation: Operation) -> (StatusCode, Value) {
-        let error = self.error.into_status(operation);
+        let is_no_route = matches!(*self.error, ApiError::NoRoute);
+        let mut error = self.error.into_status(operation);
+        // Go's client and some proxies repeat a request without marking the repeat, so an earlier
+        // attempt may have been applied (I10), unless the request itself is at fault.
+        let is_faulty = is_no_route || error.code() == Code::InvalidArgument;
+        if !is_faulty || self.status == Some(StatusCode::REQUEST_TIMEOUT) {
+            error = after_unknown_attempt(&error).unwrap_or(error);
+        }
         let details = error.get_error_details();
         let info = details.error_info();
         let reason = info.map_or(ErrorReason::NodeFailed.name(), |it| &it.reason);

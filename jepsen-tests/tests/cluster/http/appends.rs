@@ -30,17 +30,28 @@ async fn a_repeat_gets_the_first_outcome_from_every_node_and_after_a_failover() 
     }
     assert_eq!(read_pages(&cluster, last, "").await.concat().len(), 3);
 
-    // Without a quorum, the caller learns that nothing was applied, and when to try again.
+    // Without a quorum, a node cannot rule out that it gets a repeat, which Go's client does not mark.
     let second = cluster.leader().await.expect("a leader");
     cluster.node(second).kill().await.expect("killed");
     let survivor = if second == last { follower } else { last };
     let is_alone = async || (!cluster.is_ready(survivor).await).then_some(());
     until(&cluster, "the lost quorum", is_alone).await;
     let curl = Curl::of(&cluster, survivor);
-    let refused = curl.post("late", &note("h", "late")).await;
+    let refused = curl.post("k", &batch).await;
     assert_eq!(refused.header("retry-after"), Some("1"), "{refused:?}");
     let problem = refused.problem(503, "NO_LEADER");
-    assert_eq!(problem["disposition"], "NOT_APPLIED");
+    assert_eq!(problem["disposition"], "UNKNOWN");
+    assert!(
+        !text(&problem["detail"]).contains("nothing was"),
+        "{problem}"
+    );
+    // The same holds for a refusal that no retry changes.
+    let foreign = curl.with_header(&format!("huntlog-cluster-id: {}", "f".repeat(32)));
+    let problem = foreign
+        .post("k", &batch)
+        .await
+        .problem(409, "WRONG_CLUSTER");
+    assert_eq!(problem["disposition"], "UNKNOWN");
     let stale = curl.get("/v1/hunts/h?stale=true").await.ok();
     assert_eq!(stale["players"], 1);
 }

@@ -139,7 +139,7 @@ async fn a_quota_gives_its_delay(callers: &Callers) {
     curl.post("first", &on_credit).await.ok();
     let refused = curl.post("second", &note("h", "a")).await;
     let problem = refused.problem(429, "QUOTA");
-    assert_eq!(problem["disposition"], "NOT_APPLIED");
+    assert_eq!(problem["disposition"], "UNKNOWN");
     assert!(
         problem["retry_after_ms"].as_u64() > Some(30_000),
         "{problem}"

@@ -6,4 +6,6 @@ mod response;
 mod table;
 
 pub(crate) use error::{ApiError, Resource, Unauthenticated};
-pub(crate) use response::{Operation, after_unknown_attempt, is_not_applied, partly_done, refused};
+pub(crate) use response::{
+    Operation, PUSHBACK, after_unknown_attempt, is_not_applied, partly_done, refused,
+};

@@ -52,13 +52,14 @@ pub(crate) fn after_unknown_attempt(status: &Status) -> Option<Status> {
     Some(Status::with_error_details(status.code(), message, details))
 }
 
-/// Copies the retry delay to the header that gRPC's built-in retries obey (gRFC A6).
+/// The header with the retry delay that gRPC's built-in retries obey (gRFC A6).
+pub(crate) const PUSHBACK: &str = "grpc-retry-pushback-ms";
+
 fn with_pushback(mut status: Status) -> Status {
     let retry = status.get_details_retry_info();
     if let Some(delay) = retry.and_then(|retry| retry.retry_delay) {
         let ms = i32::try_from(delay.as_micros().div_ceil(1_000)).unwrap_or(i32::MAX);
-        let headers = status.metadata_mut();
-        headers.insert("grpc-retry-pushback-ms", ms.into());
+        status.metadata_mut().insert(PUSHBACK, ms.into());
     }
     status
 }

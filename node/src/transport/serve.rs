@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _, TryFutureExt as _};
@@ -29,7 +30,7 @@ use super::movable::{Http1Request, MovableTasks, move_to_read_pool, poll_move_to
 use super::page_body::send_attached_pages;
 use super::timer::MainTimer;
 use super::{Connection, ConnectionInfo};
-use crate::errors::{Operation, after_unknown_attempt};
+use crate::errors::{Operation, PUSHBACK, after_unknown_attempt};
 use crate::routing::{NodeContext, QueuedSince, named_timeout};
 use crate::telemetry::Method;
 
@@ -167,6 +168,9 @@ impl hyper::service::Service<Request<Incoming>> for ConnectionService {
             respond_by_http1(response).boxed()
         } else if let Some(timeout) = timeout {
             let expired = |_| Ok(Status::cancelled(TimeoutExpired(()).to_string()).into_http());
+            let began = Instant::now();
+            let left = move || timeout.saturating_sub(began.elapsed());
+            let response = response.map_ok(move |it| forbid_late_retry(it, left()));
             tokio::time::timeout(timeout, response)
                 .map(move |ended| ended.unwrap_or_else(expired))
                 .boxed()
@@ -182,6 +186,17 @@ fn admit_earlier_attempts(mut response: Response<Body>) -> Response<Body> {
     if let Some(status) = refusal.as_ref().and_then(after_unknown_attempt) {
         let rewritten = status.into_http::<Body>().into_parts().0;
         response.headers_mut().extend(rewritten.headers);
+    }
+    response
+}
+
+/// gRPC waits for a pushback even beyond the deadline, and then reports only the timeout. A negative
+/// pushback makes it report the error at once.
+fn forbid_late_retry(mut response: Response<Body>, left: Duration) -> Response<Body> {
+    let pushback = response.headers().get(PUSHBACK);
+    let delay_ms = pushback.and_then(|it| it.to_str().ok()?.parse().ok());
+    if delay_ms.is_some_and(|ms| Duration::from_millis(ms) >= left) {
+        response.headers_mut().insert(PUSHBACK, (-1).into());
     }
     response
 }

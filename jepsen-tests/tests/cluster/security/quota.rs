@@ -163,6 +163,19 @@ async fn a_quota_refusal_has_a_retry_delay_and_no_header_bypasses_it() {
             delay.as_secs() <= 100 && (delay + began.elapsed()).as_secs() >= 100,
             "{delay:?}"
         );
+
+        // gRPC's own retries would wait beyond the deadline, and report only that.
+        for (timeout, may_retry) in [("30S", false), ("300S", true)] {
+            let (method, headers) = (
+                "huntlog.v1.EventService/Append",
+                [("grpc-timeout", timeout)],
+            );
+            let answer = call_method(&channel, method, &headers, append_request(&batch));
+            let status = answer.await.expect_err("used up");
+            let pushback = status.metadata().get("grpc-retry-pushback-ms");
+            assert_eq!(pushback.expect("it is set") != "-1", may_retry, "{timeout}");
+            assert!(status.get_details_retry_info().is_some());
+        }
     }
     assert_eq!(
         read_events(&callers.client(1, "root"), 0).await.len(),

@@ -50,12 +50,11 @@ groups:
           floor(clamp_min(max by (job, partition) (increase(huntlog_leader_changes_total[10m]))
           - sum by (job, partition) (increase(huntlog_leaders_balanced_total[10m]) or 0 * huntlog_leader_changes_total), 0))
 
-      # Every replica counts every event, and one that catches up counts them late. The leader's
-      # rate stands for the partition.
+      # Only the leader counts an event's outcome.
       - record: huntlog:events_accepted:rate1m
-        expr: max by (job, partition) (rate(huntlog_events_accepted_total[1m]) * huntlog:leads)
+        expr: sum by (job, partition) (rate(huntlog_events_committed_total[1m]))
       - record: huntlog:events_rejected:rate1m
-        expr: max by (job, partition, reason) (rate(huntlog_events_rejected_total[1m]) * on (job, instance, partition) group_left huntlog:leads)
+        expr: sum by (job, partition, reason) (rate(huntlog_events_rejected_total[1m]))
       - record: huntlog:events
         expr: max by (job, partition) (huntlog_end_offset)
       - record: huntlog:hunts

@@ -75,6 +75,7 @@ tests:
       - {series: 'huntlog_proposals_total{job="huntlog", instance="n1", result="overloaded", partition="0"}', values: 0+30000x40 1200000+0x39}
       - {series: 'huntlog_disk_free_bytes{job="huntlog", instance="n1"}', values: 2e11-1e9x40 16e10+0x39}
       - {series: 'huntlog_health{job="huntlog", instance="n1", code="disk_nearly_full"}', values: 0+0x80}
+      - {series: 'huntlog_events_committed_total{job="huntlog", instance="n1", partition="0"}', values: 0+1500000x80}
       - {series: 'huntlog_events_accepted_total{job="huntlog", instance="n1", partition="0"}', values: 0+1500000x80}
       - {series: 'huntlog_events_accepted_total{job="huntlog", instance="n2", partition="0"}', values: 0+1500000x80}
       - {series: 'huntlog_events_accepted_total{job="huntlog", instance="n3", partition="0"}', values: 0+1500000x80}

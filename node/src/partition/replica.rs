@@ -18,10 +18,11 @@ use super::read::{AppliedMark, FanOut, Tail};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
-use huntlog_raft::{AppliedEntry, ApplyObserver, LogId};
+use huntlog_raft::{AppliedEntry, ApplyObserver, LogId, NodeId};
 
 /// The applied state, the tail of the log, and the log itself.
 pub(crate) struct Replica {
+    own_id: NodeId,
     machine: Arc<RwLock<Machine>>,
     tail: Tail,
     log: PartitionLog,
@@ -59,6 +60,7 @@ pub(crate) struct Replica {
 impl Replica {
     /// Creates a replica of `log`, with nothing applied.
     pub(crate) fn new(
+        own_id: NodeId,
         machine: Arc<RwLock<Machine>>,
         log: PartitionLog,
         clock: Arc<LogClock>,
@@ -72,6 +74,7 @@ impl Replica {
         let tail = Tail::new(budgets.tails.clone(), log.id(), mark);
         let bytes_since_snapshot = budgets.snapshots.track_partition(log.id());
         Self {
+            own_id,
             machine,
             tail,
             replay_end_index: log.last().map_or(0, |id| id.index + 1),
@@ -402,8 +405,13 @@ impl ApplyObserver for Replica {
         metrics.apply_seconds.observe(took);
         if entry.index() >= self.replay_end_index {
             metrics.events_accepted.inc_by(entry.accepted);
-            for reason in machine.last_rejected() {
-                self.metrics.rejected(*reason).inc();
+            // Only the entry's leader counts outcomes, since a follower may be catching up.
+            let LogId { term, node_id, .. } = entry.log_id;
+            if node_id == self.own_id && self.log.vote().is_some_and(|vote| vote.term == term) {
+                metrics.events_committed.inc_by(entry.accepted);
+                for reason in machine.last_rejected() {
+                    self.metrics.rejected(*reason).inc();
+                }
             }
         }
         self.tail.push(entry, mark_of(machine));

@@ -145,6 +145,7 @@ impl Partition {
 
         let machine = Arc::new(RwLock::new(parts.rules.empty(parts.id)));
         let replica = Replica::new(
+            parts.node_id,
             machine.clone(),
             log,
             parts.clock.clone(),

@@ -79,7 +79,9 @@ metric_set! {
         feature_level: Level = "feature_level",
             "The active feature level, as far as the log is applied here";
         events_accepted: Counter = "events_accepted",
-            "Events applied and accepted; every replica counts them, so use huntlog:events_accepted:rate1m";
+            "Accepted events that this replica has applied, also while it catches up";
+        events_committed: Counter = "events_committed",
+            "Events accepted while this node led; the sum over the nodes counts each once";
         sessions: Level = "sessions",
             "Sessions the partition knows";
         idempotency_keys: Level = "idempotency_keys",
@@ -130,7 +132,7 @@ metric_set! {
         snapshots: Counters = "snapshots",
             "Snapshots built, installed, or not written here";
         rejected: Counters = "events_rejected",
-            "Events that the rules of their hunt refused; every replica counts them, so use huntlog:events_rejected:rate1m";
+            "Events that the rules of their hunt refused while this node led";
         matched_log_index: Family<PeerLabels, Level> = "peer_matched_log_index",
             "The last entry a peer is known to have, as reported by the leader";
         quarantined: Family<PartitionLabel, Level> = "quarantined",

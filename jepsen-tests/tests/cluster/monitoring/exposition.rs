@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use super::monitored_cluster::MonitoredCluster;
 use super::prometheus::{program, promtool, shipped};
 use crate::support::{
-    LONG_TIMERS, assert_contains, events_at, get, metric_of, open_writer, request, start_nodes,
+    HUNT, LONG_TIMERS, append, assert_contains, bring_up, client_of, events_at, get, metric_of,
+    open_hunt, open_writer, request, run, start_cluster, start_nodes, until,
 };
 
 /// All allowed labels. Each has low cardinality. Only `group` has values that an operator chooses.
@@ -236,4 +237,37 @@ async fn events_that_a_restart_replays_are_not_counted_again() {
         let counted = metric_of(cluster.node(1).spec(), "huntlog_events_accepted_total").await;
         assert_eq!(counted, 1.0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_leads_after_a_catch_up_counts_none_of_its_outcomes() {
+    let mut cluster = start_cluster(3, LONG_TIMERS).await;
+    let late = cluster.leader().await.expect("a leader") % 3 + 1;
+    cluster.node(late).kill().await.expect("killed");
+    let client = client_of(&cluster);
+    open_hunt(&client).await;
+    let events = [HUNT, "unknown"].map(|hunt| event::custom(hunt, "", "note", vec![]));
+    append(&client, events.to_vec()).await;
+    bring_up(&mut cluster, late).await;
+    let transfer = format!("leader transfer --to {late}");
+    let leads = async || (run(&cluster, &transfer).await.status == 0).then_some(());
+    until(&cluster, "the transfer", leads).await;
+
+    let mut totals = [0.0; 2];
+    for node in cluster.nodes() {
+        let metrics = get(&node.spec().admin_address(), "/metrics").await;
+        let counts = [
+            "huntlog_events_committed_total",
+            "huntlog_events_rejected_total",
+        ]
+        .map(|name| {
+            let series = metrics.lines().filter(|line| line.starts_with(name));
+            let values = series.filter_map(|line| line.rsplit_once(' ')?.1.parse::<f64>().ok());
+            values.sum::<f64>()
+        });
+        assert!(node.spec().id != late || counts == [0.0; 2], "{counts:?}");
+        totals = [totals[0] + counts[0], totals[1] + counts[1]];
+    }
+    let accepted = metric_of(cluster.node(late).spec(), "huntlog_events_accepted_total").await;
+    assert_eq!(totals, [accepted, 1.0]);
 }

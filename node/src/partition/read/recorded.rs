@@ -103,6 +103,7 @@ pub(super) mod tests {
             let clock = Arc::new(LogClock::new(NodeId(1)));
             Self {
                 replica: Arc::new(Replica::new(
+                    NodeId(1),
                     machine.clone(),
                     log.clone(),
                     clock,

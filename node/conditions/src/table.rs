@@ -365,8 +365,8 @@ conditions! {
     }
     PeerSlow = "peer_slow", Warning {
         meaning: "The round trip to a peer takes more than half of the leader's lease",
-        impact: "Commits are slow, and elections may fail or be needless.",
-        next_step: "Check the network, or set `raft.election_max_ms` to twice the round trip \
+        impact: "The leader refuses some writes with `NO_LEADER`, and elections may fail or be needless.",
+        next_step: "Check the network, or set `raft.election_max_ms` to 2.5 times the round trip \
             on all nodes.",
         command: "huntctl member list",
     }

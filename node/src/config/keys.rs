@@ -240,7 +240,7 @@ keys! {
         /// The upper bound of the election timeout, and the length of the leader's lease, during
         /// which followers grant no votes. A failover takes up to twice this time if the
         /// leader is cut off or its machine fails. If only its process dies, followers do not wait
-        /// for the lease. Use at least twice the longest round trip between nodes, measured while
+        /// for the lease. Use at least 2.5 times the longest round trip between nodes, measured while
         /// the link is busy.
         election_max_ms: u64 = Ok(200), number(RAFT_TIMER_MIN_MS, RAFT_TIMER_MAX_MS);
         /// For recovery from a digest mismatch. Log entries carry the leader's digest of its state,

@@ -4,6 +4,7 @@ import signal
 import socket
 import textwrap
 from contextlib import ExitStack, closing, suppress
+from pathlib import Path
 
 import pytest
 from nodes import Nodes, until
@@ -169,6 +170,13 @@ def test_node_of_another_cluster_gets_no_write(tmp_path):
             with pytest.raises(huntlog.Error, match="DEADLINE"):
                 client.producer().append(events.hunt_started("pier"), timeout=0.5)
         assert "python-" not in other.ctl("session", "list")
+
+
+def test_single_node_does_not_hide_a_grown_cluster(nodes: Nodes, tmp_path: Path) -> None:
+    with Nodes(tmp_path, 1) as emptied:
+        with huntlog.Client([emptied.endpoints, *nodes.addresses.values()]) as client:
+            client.producer().append(events.hunt_started("pier"))
+        assert "python-" not in emptied.ctl("session", "list")
 
 
 def test_replaced_cluster_is_refused_at_once(tmp_path):

@@ -113,13 +113,29 @@ impl Cluster {
             self.refresh_name(address, self.options.connect_timeout / 4)
                 .await;
             let response = self.status_of(address, timeout).await?;
-            // The client adopts the first cluster id that a node reports. An error here means
-            // that this node reports a different id. It is safe to ignore, because the next
-            // request to this node is refused for the same reason.
+            if !response.cluster_id.is_empty() && !has_peers(&response) {
+                let limit = self.options.connect_timeout.min(timeout / 2);
+                let others = self.addresses().into_iter().filter(|it| it != address);
+                let asked = others.map(|it| self.adopt_if_grown(it, &response.cluster_name, limit));
+                futures::future::join_all(asked).await;
+            }
+            // An error means that the client has adopted another cluster. It is safe to ignore,
+            // because the next request to this node is refused for the same reason.
             let _ = self.learn_members(address, &response);
             Ok(())
         };
         self.introduced.get_or_try_init(ask).await.map(drop)
+    }
+
+    /// Adopts the cluster at `address`, if it has this `name` and several members. A single node of
+    /// that name is then most likely its first node, which has lost its disk (I48).
+    async fn adopt_if_grown(&self, address: Arc<str>, name: &str, limit: Duration) {
+        if let Ok(Ok(status)) = tokio::time::timeout(limit, self.status_of(&address, limit)).await
+            && status.cluster_name == name
+            && has_peers(&status)
+        {
+            let _ = self.learn_members(&address, &status);
+        }
     }
 
     /// Returns the number of original partitions, which is normally known from [`Self::introduce`].
@@ -193,6 +209,10 @@ impl Cluster {
         }
         Ok(status.ready)
     }
+}
+
+pub(super) fn has_peers(status: &GetStatusResponse) -> bool {
+    status.partitions.iter().any(|it| it.members.len() > 1)
 }
 
 /// Returns the cluster's number of partitions, if the node knows it. A node without a cluster

@@ -41,7 +41,7 @@ pub(crate) struct Cluster {
     pub(crate) options: ClientOptions,
     this: Weak<Self>,
     started: Instant,
-    /// The cluster's id, adopted from the first response that contains an id.
+    /// The cluster's id, which the client adopts once (see [`Self::introduce`]).
     id: OnceLock<String>,
     /// Set once a node has responded to the client's first request, which asks for the
     /// cluster's id.

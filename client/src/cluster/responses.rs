@@ -41,8 +41,8 @@ impl Cluster {
             code: Code::FailedPrecondition,
             reason: ErrorReason::WrongCluster.into(),
             message: format!(
-                "{address} belongs to cluster {named}, but this client uses cluster {own}, that \
-                 of the first node to respond; correct the endpoints"
+                "{address} belongs to cluster {named}, but this client uses cluster {own}; \
+                 correct the endpoints"
             ),
             ..transport_refusal("")
         }))

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Cluster;
+use super::members::has_peers;
 use crate::backoff::Backoff;
 use crate::error::Refusal;
 use crate::limits;
@@ -139,7 +140,8 @@ impl Cluster {
         let agreeing = nodes.values().filter(|node| node.status.cluster_id == *id);
         let mut members = status.partitions.iter().flat_map(|it| &it.members);
         let is_suspect = |address: &str| requests.keys().any(|(_, it)| **it == *address);
-        2 * agreeing.count() > nodes.len() || members.any(|it| is_suspect(&it.client_address))
+        2 * agreeing.count() > nodes.len()
+            || has_peers(status) && members.any(|it| is_suspect(&it.client_address))
     }
 
     /// Records the start of a query. Returns `None` if none is needed any more.

@@ -57,6 +57,10 @@ def pool_named_by(hunt: str) -> str | None:
     return found[1] if found else None
 
 
+def _has_peers(status: admin.GetStatusResponse) -> bool:
+    return any(len(it.members) > 1 for it in status.partitions)
+
+
 class Backoff:
     """The pauses between the attempts of one call, and the timeout of the next attempt."""
 
@@ -342,7 +346,7 @@ class Cluster:
                     if self.closed:
                         raise Error("the client is closed", "CLOSED")
                     if not node.is_connected():
-                        await self._reconnect(node)
+                        await self._reconnect(node, timeout)
         except Error as error:
             if error.transient and (problem := node.name.problem()):
                 error.message += f"; {problem}"
@@ -377,18 +381,37 @@ class Cluster:
             if connecting := self._explore([leader]):
                 await asyncio.wait(connecting, timeout=limits.WATCH_AFTER)
 
-    async def _reconnect(self, node: Node) -> None:
+    async def _reconnect(self, node: Node, timeout: float) -> None:
         self._retire(node)
         connection = Connection(self.config, node.address, node.name)
         # With the id, a cluster that was restored from this one says so.
         known = {_ID_HEADER: self.id} if self.id else {}
         try:
-            self._learn(node, await connection.status(known | _RECEIPTS))
+            status = await connection.status(known | _RECEIPTS)
+            if not self.id and status.cluster_id and not _has_peers(status):
+                others = (it for it in self._nodes.values() if it is not node)
+                asked = (self._adopt_if_grown(it, status.cluster_name) for it in others)
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(min(timeout, limits.ATTEMPT_TIMEOUT[0]) / 2):
+                        await asyncio.gather(*asked)
+            self._learn(node, status)
         except BaseException:
             await connection.aclose()
             raise
         connection.headers[_ID_HEADER] = self.id
         node.connection = connection
+
+    async def _adopt_if_grown(self, node: Node, name: str) -> None:
+        """Adopts the node's cluster, if it has this name and several members.
+
+        A single node of that name is then most likely its first node, which has lost its disk.
+        """
+        with suppress(Error, grpc.aio.AioRpcError):
+            await node.name.wait()
+            async with aclosing(Connection(self.config, node.address, node.name)) as spare:
+                status = await spare.status()
+            if status.cluster_name == name and _has_peers(status):
+                self.id = self.id or status.cluster_id
 
     @asynccontextmanager
     async def limit(
@@ -427,7 +450,7 @@ class Cluster:
     def _learn(self, node: Node, status: admin.GetStatusResponse) -> None:
         if not status.cluster_id:
             raise Error(f"{node.address} has not joined a cluster", "STARTING", transient=True)
-        # The first response decides the cluster, so that a wrong endpoint never gets a write.
+        # The cluster is chosen once, so that a wrong endpoint never gets a write.
         self.id = self.id or status.cluster_id
         if status.cluster_id != self.id:
             message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"

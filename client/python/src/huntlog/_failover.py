@@ -120,7 +120,7 @@ class Failover:
         self._cluster_ids[node.address] = status.cluster_id
         agreeing = list(self._cluster_ids.values()).count(status.cluster_id)
         members = {member.client_address for it in status.partitions for member in it.members}
-        if members & suspects or 2 * agreeing > len(self._cluster._nodes):
+        if (len(members) > 1 and members & suspects) or 2 * agreeing > len(self._cluster._nodes):
             self._cluster.id = self._cluster.id or status.cluster_id
 
     def _leave_outdated(self, leaders: list[admin.PartitionLeader]) -> None:

@@ -647,6 +647,9 @@ pub const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// of them sends a hello in that time, which arrives unless the node's IP address has changed.
 pub(crate) const FORMER_PEERS_WAIT: Duration =
     CLOCK_EXCHANGE_INTERVAL.saturating_add(Duration::from_millis(500));
+/// Pause after the address of a first node has refused a greeting. Its next owner would raise an
+/// alert for a steady series of refusals.
+pub(crate) const REFUSED_GREETING_PAUSE: Duration = Duration::from_secs(3600);
 /// Time for which a reading of a peer's clock is valid.
 pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
 /// Maximum difference between an entry's time stamp and the voters' median clock. A node

@@ -242,6 +242,8 @@ bugs! {
     SegmentOrderTakenForAge "segment-order-taken-for-age" => "I47",
     /// An emptied node that has formed a cluster by itself ignores the hellos of its former peers.
     FormerPeersIgnored "former-peers-ignored" => "I48",
+    /// Nobody greets the address of a cluster's first node once that node is removed.
+    RemovedFirstNodeForgotten "removed-first-node-forgotten" => "I48",
     /// A node that has repeated an append of unknown outcome reports a later refusal as not applied.
     RefusalHidesUnknown "refusal-hides-unknown" => "I10",
     /// A leader that does not know the other clocks continues from the log's last stamp.

@@ -277,6 +277,18 @@ impl NodeIdentity {
         )
     }
 
+    pub(super) fn first_nodes(&self) -> Vec<peer::MemberNode> {
+        self.adoption().unwrap_or_default().first_nodes
+    }
+
+    /// Stores the other nodes that have listed only themselves as initial members. Blocks.
+    pub(crate) fn keep_first_nodes(
+        &self,
+        nodes: Vec<peer::MemberNode>,
+    ) -> Result<(), IdentityFault> {
+        self.update(|adoption| adoption.first_nodes = nodes)
+    }
+
     fn update(&self, change: impl FnOnce(&mut peer::AdoptRequest)) -> Result<(), IdentityFault> {
         let _writing = self.writing.lock();
         let mut adoption = self.adoption()?;

@@ -28,6 +28,7 @@ mod upgrade;
 
 pub(crate) use bootstrap::adoption::take_adoption;
 pub(crate) use bootstrap::error::FormationError;
+pub(crate) use bootstrap::first_nodes::greet_first_nodes;
 pub(crate) use bootstrap::formation::{finish_forming, finish_restoring, form};
 pub(crate) use bootstrap::init::{InitError, Initialized};
 pub(crate) use bootstrap::stale_directory::{StaleDirectory, refuse_stale_directory};

@@ -47,12 +47,7 @@ pub(super) async fn probe_peer(
     let request = peer::HelloRequest {
         to_node_id,
         to_node_uuid: to_node_uuid.to_owned(),
-        protocol_version: PROTOCOL_VERSION,
-        cluster_name: own.cluster_name.clone(),
-        cluster_id: own.cluster_id.clone(),
-        node_id: own.node_id.0,
-        node_uuid: own.node_uuid.clone(),
-        ..peer::HelloRequest::default()
+        ..hello_from(own)
     };
     let response = response_in_time(client.hello(request)).await;
     let is_wrong_node = match &response {
@@ -67,6 +62,18 @@ pub(super) async fn probe_peer(
         peers.reconnect(address);
     }
     response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
+}
+
+/// Returns a hello that names no recipient.
+pub(super) fn hello_from(own: &LocalIdentity) -> peer::HelloRequest {
+    peer::HelloRequest {
+        protocol_version: PROTOCOL_VERSION,
+        cluster_name: own.cluster_name.clone(),
+        cluster_id: own.cluster_id.clone(),
+        node_id: own.node_id.0,
+        node_uuid: own.node_uuid.clone(),
+        ..peer::HelloRequest::default()
+    }
 }
 
 /// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.

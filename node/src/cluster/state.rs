@@ -1,6 +1,7 @@
 //! A node's view of its cluster: its own identity and its peers. Also validates the headers of
 //! the peers' messages.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use huntlog_machine::release_of;
@@ -19,6 +20,8 @@ use crate::telemetry::{Health, Metrics};
 
 /// The facts about this node that placement needs, besides its identity.
 pub(crate) struct OwnNode {
+    /// This node's peer address in `cluster.initial_members`, if that lists no other node.
+    pub sole_address: Option<String>,
     pub zone: String,
     pub pools: Vec<String>,
     pub retention: peer::Retention,
@@ -40,6 +43,8 @@ pub(crate) struct ClusterState {
     forming: tokio::sync::Mutex<()>,
     memory: Arc<PeerMemory>,
     liveness: Liveness,
+    /// The nodes that are known to have listed only themselves as initial members, by id.
+    first_nodes: Mutex<BTreeMap<u64, peer::MemberNode>>,
     own: OwnNode,
 }
 
@@ -52,7 +57,18 @@ impl ClusterState {
         partitions: Arc<Partitions>,
         own: OwnNode,
     ) -> Self {
+        let itself = own
+            .sole_address
+            .clone()
+            .map(|peer_address| peer::MemberNode {
+                node_id: identity.local().node_id.0,
+                node_uuid: identity.local().node_uuid,
+                peer_address,
+                ..peer::MemberNode::default()
+            });
+        let first_nodes = identity.first_nodes().into_iter().chain(itself);
         Self {
+            first_nodes: Mutex::new(first_nodes.map(|it| (it.node_id, it)).collect()),
             own,
             identity,
             peers,
@@ -73,6 +89,18 @@ impl ClusterState {
     /// Returns what the other nodes have reported in their hellos.
     pub(crate) fn liveness(&self) -> &Liveness {
         &self.liveness
+    }
+
+    pub(crate) fn first_nodes(&self) -> Vec<peer::MemberNode> {
+        self.first_nodes.lock().values().cloned().collect()
+    }
+
+    /// Adds the first nodes that a member has named.
+    pub(super) fn note_first_nodes(&self, named: &[peer::MemberNode]) {
+        let mut known = self.first_nodes.lock();
+        for node in named {
+            known.entry(node.node_id).or_insert_with(|| node.clone());
+        }
     }
 
     /// Returns a watch that changes whenever the node has become a member of a cluster.
@@ -120,7 +148,10 @@ impl ClusterState {
             true => !self.identity.is_restored(),
             false => self.identity.is_alone() && !planted!(FormerPeersIgnored),
         };
-        let meant = asker.cluster_id != own.cluster_id
+        // The address of a removed node may be another cluster's by now.
+        let address = asker.to_first_node_address.as_str();
+        let meant = (address.is_empty() || self.own.sole_address.as_deref() == Some(address))
+            && asker.cluster_id != own.cluster_id
             && asker.cluster_name == own.cluster_name
             && !asker.cluster_id.is_empty()
             && asker.to_node_id == own.node_id.0

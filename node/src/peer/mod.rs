@@ -415,6 +415,7 @@ impl PeerServer {
             node_uuid: own.node_uuid,
             clock_unix_ms: wall_clock_ms(),
             remembered,
+            first_nodes: self.state.first_nodes(),
             members: known
                 .iter()
                 .map(|(id, node)| member_to_proto(*id, node))

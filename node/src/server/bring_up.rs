@@ -20,9 +20,10 @@ use super::watchers::{
 };
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, found_partition, measure_disk, pace_heartbeats,
-    probe_clocks_on_demand, probe_members, reconcile_members, refuse_stale_directory,
-    remember_peers, test_calls_to_leaders, watch_placement, write_first_members,
+    follow_members, follow_pools, form, found_partition, greet_first_nodes, measure_disk,
+    pace_heartbeats, probe_clocks_on_demand, probe_members, reconcile_members,
+    refuse_stale_directory, remember_peers, test_calls_to_leaders, watch_placement,
+    write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
@@ -50,6 +51,10 @@ impl BringUp {
         let was_formed = self.changer.state().identity().formed();
         let (mut tasks, initial) = (Tasks::default(), initial_members(&self.config));
         tasks.spawn(watch_names(self.changer.state().clone(), initial));
+        // This must not wait for the log's replay: after a power cut, an empty node starts faster.
+        if !planted!(RemovedFirstNodeForgotten) {
+            tasks.spawn(greet_first_nodes(self.changer.state().clone()));
+        }
         self.join_cluster().await?;
         let clock = Arc::new(LogClock::new(NodeId(self.config.node.id)));
         let budgets = Budgets::new(self.context.read_pool().clone());

@@ -51,7 +51,7 @@ async fn refuse_for_good(identity: &Arc<NodeIdentity>, mismatch: UuidMismatch) -
 /// Logs the ways out, and returns the error that ends the node.
 pub(super) fn refusal(identity: &NodeIdentity, mismatch: UuidMismatch) -> FormationError {
     tracing::error!(
-        "a former peer has called this node, so its data directory stays refused; move the directory away, and replace the node by one with a new id and without cluster.initial_members. If this node has acknowledged events on it, `huntlog-node restore --from` recovers them as a separate cluster"
+        "a former peer has called this node, so its data directory stays refused; move the directory away, and replace the node by one with a new id and without cluster.initial_members. If this node has acknowledged events on it, `huntlog-node restore --from` recovers them as a separate cluster. To start an unrelated cluster at this address, choose another cluster.name"
     );
     let own = identity.local();
     FormationError::Replaced {

@@ -270,6 +270,10 @@ fn own_node(
     security: Arc<Security>,
 ) -> OwnNode {
     OwnNode {
+        sole_address: match &config.cluster.initial_members[..] {
+            [only] => Some(only.peer_address.to_string()),
+            _ => None,
+        },
         zone: config.node.zone.clone(),
         pools: config.node.pools.clone(),
         retention: huntlog_proto::peer::Retention {

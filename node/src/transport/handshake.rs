@@ -124,7 +124,7 @@ impl SecureDialer {
         let refuse = |why: &dyn ToString| {
             let why = why.to_string();
             self.security.warn_of_dial(&uri, &why);
-            Err(io::Error::other(why))
+            Err(io::Error::new(io::ErrorKind::InvalidData, why))
         };
         let (stream, chain) = match connecting.await {
             Ok(connected) => connected,

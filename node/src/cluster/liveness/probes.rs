@@ -52,6 +52,7 @@ pub(crate) async fn probe_members(
                     let asked = tokio::time::Instant::now();
                     let response = probe_member(&own, peers, *id, node).await.ok()?;
                     cluster.liveness().note_hello(&response, asked);
+                    cluster.note_first_nodes(&response.first_nodes);
                     let pools = response.pools.iter().map(|it| Pool {
                         name: it.name.clone(),
                         first: it.first_partition,

@@ -157,11 +157,12 @@ fn is_heeded(nodes: &Nodes, hello: &peer::HelloRequest) -> bool {
 async fn only_a_former_peer_stops_a_single_node() {
     plant_named_bug();
     let mut nodes = Nodes::start(1).await;
-    let strangers: [fn(&mut peer::HelloRequest); 4] = [
+    let strangers: [fn(&mut peer::HelloRequest); 5] = [
         |hello| hello.cluster_name = "other".to_owned(),
         |hello| hello.cluster_id.clear(),
         |hello| hello.to_node_id = 3,
         |hello| hello.to_node_uuid.clear(),
+        |hello| hello.to_first_node_address = "elsewhere:7651".to_owned(),
     ];
     for change in strangers {
         let mut hello = former_peers_hello();
@@ -196,5 +197,34 @@ async fn no_hello_stops_a_node_that_has_had_a_peer() {
         identity.keep_members(&members).expect("written");
         assert!(!is_heeded(&nodes, &former_peers_hello()));
     }
+    nodes.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_first_node_is_stopped_when_it_returns_empty() {
+    plant_named_bug();
+    let (first, second) = (NodeId(1), NodeId(2));
+    let mut nodes = Nodes::start(1).await;
+    let former = nodes.cluster_state(first).first_nodes();
+    nodes.stop(first).await;
+    std::fs::remove_dir_all(nodes.dir.path().join("node1/data")).expect("removed");
+
+    // The rest of the cluster has no member 1, and knows the node only from its identity file.
+    nodes.adjust = |config| config.cluster.initial_members.retain(|it| it.id == 2);
+    nodes.start_node(second, 2).await;
+    nodes.ready(second).await;
+    let identity = nodes.cluster_state(second).identity().clone();
+    identity.keep_first_nodes(former).expect("written");
+    drop(identity);
+    nodes.stop(second).await;
+    nodes.start_node(second, 2).await;
+
+    nodes.adjust = |_| {};
+    nodes.start_node(first, 1).await;
+    let mut mismatches = nodes.cluster_state(first).uuid_mismatch();
+    let greeted = tokio::time::timeout(TIMEOUT, mismatches.wait_for(Option::is_some));
+    assert!(greeted.await.is_ok(), "I48: a second cluster goes on");
+    let error = nodes.failure(first).await.to_string();
+    assert!(error.contains("it was emptied"), "{error}");
     nodes.stop_all().await;
 }

@@ -81,6 +81,8 @@ async fn greet(cluster: &ClusterState, node: &peer::MemberNode) -> Result<(), St
 fn is_refusal(status: &Status) -> bool {
     let causes = std::iter::successors(status.source(), |&cause| cause.source());
     let mut errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
-    status.code() == Code::Unauthenticated
-        || errors.any(|it| it.kind() == io::ErrorKind::InvalidData)
+    matches!(
+        status.code(),
+        Code::Unauthenticated | Code::PermissionDenied
+    ) || errors.any(|it| it.kind() == io::ErrorKind::InvalidData)
 }

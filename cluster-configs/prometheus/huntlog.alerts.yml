@@ -379,7 +379,7 @@ groups:
           severity: warning
         annotations:
           summary: "The round trip to a peer takes more than half of the leader's lease"
-          description: "Commits are slow, and elections may fail or be needless. Check the network, or set `raft.election_max_ms` to twice the round trip on all nodes."
+          description: "The leader refuses some writes with `NO_LEADER`, and elections may fail or be needless. Check the network, or set `raft.election_max_ms` to 2.5 times the round trip on all nodes."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#peer_slow
       - alert: HuntlogReplicaLagging

@@ -46,7 +46,7 @@ pub(super) async fn probe_peer(
     .await
 }
 
-/// Sends `request`, with the identities of both nodes added.
+/// Sends `request`, with the recipient added.
 async fn greet(
     own: &LocalIdentity,
     peers: &Peers,
@@ -65,11 +65,6 @@ async fn greet(
     let request = peer::HelloRequest {
         to_node_id,
         to_node_uuid: to_node_uuid.to_owned(),
-        protocol_version: PROTOCOL_VERSION,
-        cluster_name: own.cluster_name.clone(),
-        cluster_id: own.cluster_id.clone(),
-        node_id: own.node_id.0,
-        node_uuid: own.node_uuid.clone(),
         ..request
     };
     let response = response_in_time(client.hello(request)).await;
@@ -85,6 +80,18 @@ async fn greet(
         peers.reconnect(address);
     }
     response.map_err(|status| tonic::Status::new(status.code(), describe_failure(address, &status)))
+}
+
+/// Returns a hello that names no recipient.
+pub(super) fn hello_from(own: &LocalIdentity) -> peer::HelloRequest {
+    peer::HelloRequest {
+        protocol_version: PROTOCOL_VERSION,
+        cluster_name: own.cluster_name.clone(),
+        cluster_id: own.cluster_id.clone(),
+        node_id: own.node_id.0,
+        node_uuid: own.node_uuid.clone(),
+        ..peer::HelloRequest::default()
+    }
 }
 
 /// Waits up to [`limits::HELLO_TIMEOUT`] for the response to `call`.
@@ -122,7 +129,7 @@ pub(super) async fn probe_member(
     id: NodeId,
     node: &MemberNode,
 ) -> Result<peer::HelloResponse, String> {
-    greet_member(own, peers, id, node, peer::HelloRequest::default()).await
+    greet_member(own, peers, id, node, hello_from(own)).await
 }
 
 /// Does the same as [`probe_member`], with further fields in the `request`.

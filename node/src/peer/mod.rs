@@ -418,6 +418,7 @@ impl PeerServer {
             cluster_id: own.cluster_id,
             node_uuid: own.node_uuid,
             remembered,
+            first_nodes: self.state.first_nodes(),
             members: known
                 .iter()
                 .map(|(id, node)| member_to_proto(*id, node))

@@ -276,6 +276,10 @@ fn own_node(
     let clock = LogClock::new(NodeId(config.node.id), platform.clone(), record);
     OwnNode {
         clock: Arc::new(clock),
+        sole_address: match &config.cluster.initial_members[..] {
+            [only] => Some(only.peer_address.to_string()),
+            _ => None,
+        },
         zone: config.node.zone.clone(),
         pools: config.node.pools.clone(),
         retention: huntlog_proto::peer::Retention {

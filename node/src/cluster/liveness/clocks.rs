@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use huntlog_proto::peer;
 
-use crate::cluster::probe::greet_member;
+use crate::cluster::probe::{greet_member, hello_from};
 use crate::cluster::state::ClusterState;
 
 /// Asks the members for their clocks whenever a stamp waits for them. The regular round can be a
@@ -26,7 +26,7 @@ impl ClusterState {
         let questions = others.map(async |(id, node)| {
             let request = peer::HelloRequest {
                 accept_until_ms,
-                ..peer::HelloRequest::default()
+                ..hello_from(&own)
             };
             let asked = clock.moment();
             if let Ok(response) = greet_member(&own, self.peers(), *id, node, request).await {

@@ -77,6 +77,18 @@ def test_each_way_a_handler_can_end(nodes, client, group, new_hunt):
     assert sorted(announcements(client, [hunt, elsewhere])) == sorted(expected)
 
 
+def test_the_stored_reason_has_only_the_type_of_an_exception(nodes, client, group, hunt, caplog):
+    name = group([hunt], ["ada"], "--max-deliveries", "1", "--on-exhausted", "park")
+
+    def handler(delivery):
+        raise KeyError("Ada Lovelace")
+
+    with running(client.worker(name), handler):
+        settled(nodes, name)
+    assert [it["reason"] for it in nodes.query("group", "parked", "list", name)] == ["KeyError"]
+    assert "Ada Lovelace" in caplog.text
+
+
 def test_timed_out_handler_keeps_its_key_until_it_ends(nodes, client, group, hunt):
     name, order, other_ran = group([hunt], ["slow"]), [], threading.Event()
 

@@ -33,7 +33,7 @@ pub(super) async fn call_on_thread(
         Ok(result) => result,
         Err(error) => Err(error
             .try_into_panic()
-            .map_or_else(NotDone::retry, |panic| NotDone::of_panic(&*panic))),
+            .map_or_else(NotDone::retry, |_| NotDone::panicked())),
     };
     Ok(result?)
 }

@@ -1,6 +1,5 @@
 //! A handler's input and results, and running one.
 
-use std::any::Any;
 use std::fmt::Display;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -51,6 +50,8 @@ impl Done {
 
 /// The result of a handler that has not succeeded. If a delivery of several events fails, they are
 /// delivered again one by one, and only then is a failure counted.
+///
+/// A reason is written to the cluster's log, where no erasure removes it. Give a fixed text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
     /// The attempt has failed. The key waits for the next one; other keys go on.
@@ -80,13 +81,9 @@ impl NotDone {
         }
     }
 
-    pub(super) fn of_panic(panic: &(dyn Any + Send)) -> Self {
-        let message = panic.downcast_ref::<String>().map(String::as_str);
-        let message = message.or(panic.downcast_ref::<&str>().copied());
-        Self::retry(format_args!(
-            "the handler panicked: {}",
-            message.unwrap_or("without a message")
-        ))
+    /// The panic's message can have personal text, so it is left to the panic hook.
+    pub(super) fn panicked() -> Self {
+        Self::retry("the handler panicked")
     }
 }
 
@@ -154,7 +151,7 @@ pub(super) async fn handle(
     let timeout = shared.handler_timeout;
     let done = match tokio::time::timeout(timeout, handled).await {
         Ok(Ok(result)) => result?,
-        Ok(Err(panic)) => return Err(NotDone::of_panic(&*panic).into()),
+        Ok(Err(_)) => return Err(NotDone::panicked().into()),
         Err(_) => {
             return Err(
                 NotDone::retry(format_args!("the handler took longer than {timeout:?}")).into(),

@@ -1,6 +1,6 @@
 //! A command as the handler of one delivery: starting it, reading its output, and judging its end.
 
-use std::io::Write;
+use std::io::Write as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -53,8 +53,6 @@ struct Ended {
     status: Option<ExitStatus>,
     /// Its standard output; `None` if that did not end.
     printed: Option<Vec<u8>>,
-    /// The end of its standard error.
-    complaint: Vec<u8>,
 }
 
 impl Handler {
@@ -118,10 +116,15 @@ impl Handler {
             (child.stdin.take(), child.stdout.take(), child.stderr.take());
         // A command need not read its input.
         let write = async { stdin?.write_all(input.as_bytes()).await.ok() };
-        let (mut printed, mut complaint, mut is_whole) = (Vec::new(), Vec::new(), false);
-        let read_output = read_tail(stdout, &mut printed, OUTPUT_BYTES_MAX + 1, std::io::sink());
+        let (mut printed, mut is_whole) = (Vec::new(), false);
+        let read_output = read_chunks(stdout, |chunk| {
+            // One byte above the limit shows that the output is too long.
+            let room = OUTPUT_BYTES_MAX + 1 - printed.len();
+            printed.extend_from_slice(&chunk[..chunk.len().min(room)]);
+        });
         let read_output = read_output.map(|read| is_whole = read.is_ok());
-        let read_errors = read_tail(stderr, &mut complaint, 2 * limits::REASON_BYTES, Stderr);
+        // A closed terminal is no reason to fail the command.
+        let read_errors = read_chunks(stderr, |chunk| _ = Stderr.write_all(chunk));
 
         let status = {
             let mut reads =
@@ -153,7 +156,6 @@ impl Handler {
         Ended {
             status,
             printed: is_whole.then_some(printed),
-            complaint,
         }
     }
 
@@ -171,13 +173,10 @@ impl Handler {
         None
     }
 
+    /// The reason of a failure quotes none of the command's output. That can be personal text, and
+    /// no erasure removes a reason from the log.
     fn judge(&self, ended: Ended) -> Result<Done, HandlerError> {
-        let complaint = String::from_utf8_lossy(&ended.complaint);
-        let reason = |how: &str| match complaint.trim() {
-            "" => how.to_owned(),
-            complaint => format!("{how}: {complaint}"),
-        };
-        let retry = |how: &str| Err(NotDone::retry(reason(how)).into());
+        let retry = |how: &str| Err(NotDone::retry(how).into());
         let Some(status) = ended.status else {
             return retry(&format!("it ran longer than {:?}", self.timeout));
         };
@@ -197,31 +196,29 @@ impl Handler {
             }
             (0, Some(printed)) => parse_events(&printed)
                 .map(Done::appending)
-                .or_else(|fault| retry(&format!("its output is not valid event JSON: {fault}"))),
+                .or_else(|fault| {
+                    output::print_message(&format!("the output of a command: {fault}"));
+                    retry("its output is not valid event JSON")
+                }),
             (UNAVAILABLE, _) => Err(HandlerError::Unavailable {
-                reason: reason(&how),
+                reason: how,
                 delay: None,
             }),
-            (PARK, _) => Err(NotDone::Park(reason(&how)).into()),
+            (PARK, _) => Err(NotDone::Park(how).into()),
             _ => retry(&how),
         }
     }
 }
 
-/// Copies a pipe, if there is one, to `copy` until it ends, and keeps the last `bytes_max` bytes.
-async fn read_tail(
+/// Passes what a pipe has to `take`, until the pipe ends.
+async fn read_chunks(
     pipe: Option<impl AsyncRead + Unpin>,
-    kept: &mut Vec<u8>,
-    bytes_max: usize,
-    mut copy: impl Write,
+    mut take: impl FnMut(&[u8]),
 ) -> std::io::Result<()> {
     let Some(mut pipe) = pipe else { return Ok(()) };
     let mut buffer = vec![0; 16 << 10];
     while let read @ 1.. = pipe.read(&mut buffer).await? {
-        // A closed terminal is no reason to fail the command.
-        let _ = copy.write_all(&buffer[..read]);
-        kept.extend_from_slice(&buffer[..read]);
-        kept.drain(..kept.len().saturating_sub(bytes_max));
+        take(&buffer[..read]);
     }
     Ok(())
 }

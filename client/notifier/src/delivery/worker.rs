@@ -328,13 +328,14 @@ impl Worker {
             );
             self.stop();
         }
+        let stored = without_quote(&reason).to_owned();
         match verdict {
             Verdict::Wait(delay) => HandlerError::Unavailable {
-                reason,
+                reason: stored,
                 delay: Some(delay),
             },
             Verdict::Retry(delay) => HandlerError::NotDone(NotDone::Retry {
-                reason,
+                reason: stored,
                 delay: Some(delay),
             }),
             Verdict::Park => {
@@ -343,14 +344,14 @@ impl Worker {
                     endpoint,
                     id, reason, "an event keeps failing, and is parked"
                 );
-                NotDone::Park(reason).into()
+                NotDone::Park(stored).into()
             }
         }
     }
 }
 
-/// Removes the start of the response from a reason. It can repeat one player's event, and an erasure
-/// of that player does not reach the reasons of other keys.
+/// Removes the start of the response from a reason. It can repeat a player's event, and no erasure
+/// removes a reason from the log.
 fn without_quote(reason: &str) -> &str {
     let status = reason
         .split_once(':')
@@ -363,7 +364,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_of_an_open_circuit_quotes_no_response() {
+    fn a_stored_reason_quotes_no_response() {
         assert_eq!(without_quote("HTTP 500: bad name: Ada"), "HTTP 500");
         let refused = "cannot connect: refused";
         assert_eq!(without_quote(refused), refused);

@@ -164,7 +164,8 @@ class AsyncWorker:
                 await self._append(partition, receipt, output)
             return pb.Settlement(outcome=pb.SETTLEMENT_OUTCOME_DONE)
         except Exception as error:
-            failure = error if isinstance(error, NotDone) else Retry(repr(error))
+            # An exception's text can be personal, and no erasure removes a reason from the log.
+            failure = error if isinstance(error, NotDone) else Retry(type(error).__name__)
             trace = None if failure is error else error
             place = f"{self._group} at {partition}:{receipt.first_offset}"
             log.warning("%s, attempt %d: %r", place, receipt.attempt, failure, exc_info=trace)

@@ -22,7 +22,7 @@ pub(super) fn work(stage: &Stage, script: &str, flags: &str) -> Child {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commands_exit_status_settles_its_delivery() {
-    let stage = Stage::start(1, 1, "--max-deliveries 1").await;
+    let stage = Stage::start(1, 1, "--max-deliveries 1 --on-rejected done").await;
     stage.append(&HUNTS, "one").await;
     for (name, text) in [
         ("plain", "exit"),
@@ -59,27 +59,21 @@ async fn a_commands_exit_status_settles_its_delivery() {
     stage.reaches(5, |it| it.held_keys.into()).await;
     stage.lags(5).await;
     let keys = stage.order("keys g").await;
-    let tail = format!("exit status 1: {:085}...{:097}", 0, 7);
     for (place, reason) in [
         "exit status 75",
-        "killed by signal 9: connecting",
-        &tail,
-        "it ran longer than 2s: connecting",
+        "killed by signal 9",
+        "exit status 1",
+        "it ran longer than 2s",
         "its output is not valid event JSON",
     ]
     .into_iter()
     .enumerate()
     {
-        assert!(
-            keys[place]["reason"]
-                .as_str()
-                .is_some_and(|it| it.starts_with(reason)),
-            "{keys:#}"
-        );
+        assert_eq!(keys[place]["reason"], reason, "{keys:#}");
     }
     assert_eq!(
         stage.order("parked list g").await[0]["reason"],
-        "exit status 65: never"
+        "exit status 65"
     );
     assert_eq!(
         fs::read_to_string(stage.cluster.dir().join("environment")).expect("written"),
@@ -91,6 +85,7 @@ async fn a_commands_exit_status_settles_its_delivery() {
         output,
         "rejected: REJECT_REASON_HUNT_UNKNOWN",
         "it is down",
+        "the output of a command: ",
         "working for group g as worker-"
     );
     assert_eq!(stage.order("get g").await["rejected_effects"], 1);
@@ -207,10 +202,7 @@ async fn a_single_unavailable_key_is_reported_and_blocks_no_other() {
     stage.append(&HUNTS[1..], "two").await;
     stage.lags(1).await;
     let key = &stage.order("keys g").await[0];
-    assert_eq!(
-        key["reason"],
-        "unavailable on w: exit status 69: its webhook is down"
-    );
+    assert_eq!(key["reason"], "unavailable on w: exit status 69");
     assert!(key["attempts"] == 0 && key["held"] == false, "{key}");
     stage.order("skip g h0").await;
     stage.lags(0).await;

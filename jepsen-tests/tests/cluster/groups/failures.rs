@@ -144,10 +144,9 @@ async fn a_failing_key_backs_off_while_others_continue() {
             "I20"
         );
     }
-    assert!(
-        stage.order("keys g").await[0]["reason"]
-            .as_str()
-            .is_some_and(|it| it.contains("panicked"))
+    assert_eq!(
+        stage.order("keys g").await[0]["reason"],
+        "the handler panicked"
     );
     let elsewhere = HUNTS
         .iter()

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::sink::Sink;
 use super::{PORT, Stage};
+use crate::support::assert_contains;
 
 fn custom(player: &str, word: &str) -> Event {
     event::custom("pier", player, word, "")
@@ -180,10 +181,10 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
             ..Default::default()
         };
         let parked = stage.client.list_parked(request).await.expect("listed");
-        let reason = &parked.events[0].reason;
-        assert!(
-            reason.starts_with(&format!("HTTP {status}: mode {status} /[masked] ...")),
-            "{reason}"
+        assert_eq!(parked.events[0].reason, format!("HTTP {status}"));
+        assert_contains!(
+            notifier.log(),
+            &format!("HTTP {status}: mode {status} /[masked] ...")
         );
     }
     sink.set_mode("picky", "200");

@@ -37,6 +37,14 @@ def test_an_unregistered_player_is_erased_in_the_hunt_and_its_track(client):
     assert [producer.append(it)[0].rejection for it in fixes] == ["player_erased"] * 3
 
 
+def test_only_an_id_that_some_event_has_is_erased(client):
+    client.producer().append(events.custom(SHARDS[1], "fix", "secret", player="ada"))
+    with pytest.raises(huntlog.NotApplied, match="NOT_FOUND"):
+        client.erase_player("pier", "adda")
+    assert not list(client.read(kinds="player_erased"))
+    assert client.erase_player("pier", "ada") == SHARDS
+
+
 def test_an_interrupted_deletion_names_the_rest_and_a_repeat_finishes_it(node, client, intercept):
     producer = client.producer()
     for hunt in ("pier", SHARDS[1]):

@@ -27,20 +27,24 @@ pub enum ErasureError {
 }
 
 impl Client {
-    /// Erases a player, who need not be registered, in a hunt and its tracks. Returns the ids of
-    /// the tracks' shards. It cannot be undone, and is safe to repeat.
+    /// Erases a player in a hunt and its tracks. Returns the ids of the tracks' shards.
+    /// It cannot be undone, and is safe to repeat.
     ///
     /// # Errors
-    /// NOT_FOUND if the hunt has never existed; those of [`Self::shards_of`] and
-    /// [`Self::append_keyed`].
+    /// NOT_FOUND if the player is not registered and no event has the id; those of
+    /// [`Self::shards_of`] and [`Self::append_keyed`].
     pub async fn erase_player(
         &self,
         hunt: &str,
         player: &str,
     ) -> Result<Vec<String>, ErasureError> {
+        let shards = self.shards_of(hunt).await?;
+        self.check_player(hunt, &shards, player).await?;
         let erased = Kind::PlayerErased(v1::PlayerErased {});
-        self.erase(hunt, |id| vec![event::of_kind(id, player, erased.clone())])
-            .await
+        self.erase(hunt, shards, |id| {
+            vec![event::of_kind(id, player, erased.clone())]
+        })
+        .await
     }
 
     /// Deletes a draft, finished or cancelled hunt, and its tracks in any state. Returns the ids of
@@ -53,7 +57,7 @@ impl Client {
             true => vec![event::hunt_deleted(id)],
             false => vec![event::hunt_cancelled(id, ""), event::hunt_deleted(id)],
         };
-        self.erase(hunt, events).await
+        self.erase(hunt, self.shards_of(hunt).await?, events).await
     }
 
     /// Returns the ids of the existing shards of all tracks of `hunt`, which itself need not exist.
@@ -81,14 +85,52 @@ impl Client {
         Ok(shards)
     }
 
+    /// Refuses a misspelt id, whose erasure would succeed and erase nobody.
+    async fn check_player(
+        &self,
+        hunt: &str,
+        shards: &[String],
+        player: &str,
+    ) -> Result<(), CallError> {
+        let mut client = self.clone();
+        client.consistency = None;
+        let request = v1::GetPlayerRequest {
+            hunt: hunt.to_owned(),
+            player: player.to_owned(),
+            ..Default::default()
+        };
+        match client.player(request).await {
+            Err(CallError::Refused(it)) if it.reason == v1::ErrorReason::NotFound => {}
+            registered => return registered.map(drop),
+        }
+        // A custom event can name a player who is not registered.
+        for id in [hunt].into_iter().chain(shards.iter().map(String::as_str)) {
+            let request = v1::ReadRequest {
+                filter: Some(v1::Filter {
+                    hunts: vec![id.to_owned()],
+                    players: vec![player.to_owned()],
+                    ..Default::default()
+                }),
+                max_events: 1,
+                ..Default::default()
+            };
+            if client.read(request).or_earliest().next().await?.is_some() {
+                return Ok(());
+            }
+        }
+        Err(not_found(format!(
+            "no event of hunt {hunt:?} or its tracks has the player {player:?}"
+        )))
+    }
+
     /// Appends to the hunt first, so that its refusal leaves the tracks alone. A check beforehand
     /// would race with the hunt's start or reopening.
     async fn erase(
         &self,
         hunt: &str,
+        shards: Vec<String>,
         events: impl Fn(&str) -> Vec<v1::Event>,
     ) -> Result<Vec<String>, ErasureError> {
-        let shards = self.shards_of(hunt).await?;
         let all = [vec![hunt.to_owned()], shards.clone()].concat();
         for (done, id) in all.iter().enumerate() {
             if let Err(cause) = self.append_erasure(id, events(id)).await {

@@ -52,7 +52,7 @@ async fn an_erased_player_has_no_texts_in_any_track_and_the_export_replays() {
     let steps = "
         player erase pier ada => 2 give --yes
         player erase peir ada --yes => 3 NOT_FOUND
-        player erase pier adda --yes => 0 player adda: NOT REGISTERED
+        player erase pier adda --yes => 3 or its tracks has the player
     ";
     transcript(&cluster, steps).await;
     let (before, _) = run_text(&cluster, "event export --player ada").await;
@@ -90,6 +90,17 @@ async fn an_erased_player_has_no_texts_in_any_track_and_the_export_replays() {
     let board = run(&cluster, "hunt scoreboard copy").await.done();
     assert_eq!(board["rows"][0]["player"], "ada");
     assert_eq!(board["rows"][0]["points"], 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_player_whom_only_a_track_names_is_erased() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let client = play(&cluster).await;
+    let fix = event::custom(SHARDS[2], "guest", "fix", "whereabouts");
+    offsets_of(&append(&client, vec![fix]).await);
+    run(&cluster, "player erase pier guest --yes").await.done();
+    let (text, _) = run_text(&cluster, "event export").await;
+    assert!(!text.contains("whereabouts"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

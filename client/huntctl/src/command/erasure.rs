@@ -67,7 +67,7 @@ async fn describe(
         // The name would stay in the log of a job.
         Some(_) if yes => "registered".to_owned(),
         Some(it) => format!("named {:?}", it.display_name),
-        None => "NOT REGISTERED; check the id".to_owned(),
+        None => "not registered".to_owned(),
     };
     Ok(format!(
         "this erases a player's names, wrong answers and payloads, {scope}\nplayer {player}: {name}"

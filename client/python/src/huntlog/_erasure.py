@@ -6,14 +6,20 @@ from collections.abc import Callable
 from . import _keyed
 from ._cluster import Cluster
 from .errors import Error, NotApplied
+from .reader import AsyncReader
 from .track import shards_of
 from .v1.event_pb2 import Event
-from .v1.event_service_pb2 import Batch
+from .v1.event_service_pb2 import Batch, Filter, ReadRequest
+from .v1.hunt_service_pb2 import GetPlayerRequest, GetPlayerResponse
 
 
-async def erase(cluster: Cluster, hunt: str, events: Callable[[str], list[Event]]) -> list[str]:
+async def erase(
+    cluster: Cluster, hunt: str, events: Callable[[str], list[Event]], player: str | None = None
+) -> list[str]:
     """Appends to the hunt first, so that its refusal leaves the tracks alone."""
     hunts = [hunt, *await shards_of(cluster, hunt)]
+    if player is not None:
+        await _check_player(cluster, hunts, player)
     for done, current in enumerate(hunts):
         try:
             await _append(cluster, current, events(current))
@@ -24,6 +30,23 @@ async def erase(cluster: Cluster, hunt: str, events: Callable[[str], list[Event]
             error.message = f"not finished in {left}: {cause.message}; repeat the call to finish"
             raise error from None
     return hunts[1:]
+
+
+async def _check_player(cluster: Cluster, hunts: list[str], player: str) -> None:
+    """Refuses a misspelt id, whose erasure would succeed and erase nobody."""
+    request = GetPlayerRequest(hunt=hunts[0], player=player)
+    try:
+        await cluster.call("HuntService/GetPlayer", request, GetPlayerResponse)
+        return
+    except Error as error:
+        if error.reason != "NOT_FOUND":
+            raise
+    # A custom event can name a player who is not registered.
+    filter, read = Filter(hunts=hunts, players=[player]), ReadRequest(max_events=1)
+    async with await AsyncReader._open(cluster, filter, "earliest", read) as events:
+        if await anext(events, None) is None:
+            message = f"no event of hunt {hunts[0]!r} or its tracks has the player {player!r}"
+            raise NotApplied(message, "NOT_FOUND")
 
 
 async def _append(cluster: Cluster, hunt: str, events: list[Event]) -> None:

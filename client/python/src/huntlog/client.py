@@ -144,9 +144,13 @@ class AsyncClient:
     async def erase_player(self, hunt: str, player: str) -> list[str]:
         """Erases a player for good, in a hunt and its tracks. Returns the tracks' shards.
 
-        The player need not be registered. After an `Error`, a repeat finishes what is left.
+        An id that no event has is NOT_FOUND. After an `Error`, a repeat finishes what is left.
         """
-        return await erase(self._cluster, hunt, lambda it: [event(it, "player_erased", player)])
+
+        def events(it: str) -> list[Event]:
+            return [event(it, "player_erased", player)]
+
+        return await erase(self._cluster, hunt, events, player)
 
     @_loop.threadsafe
     async def delete_hunt(self, hunt: str) -> list[str]:

@@ -231,10 +231,13 @@ pub(crate) enum PlayerCommand {
         #[arg(long, default_value = "")]
         name: String,
         /// Keep the player off the scoreboard and from the public.
-        #[arg(long)]
+        #[arg(long, group = "visibility")]
         hidden: bool,
-        /// Let a tester play this long before the start, such as 48h.
-        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+        /// Let a player with --early-by compete, and take treasures before the start.
+        #[arg(long, group = "visibility")]
+        visible: bool,
+        /// Let a tester play this long before the start, such as 48h. Needs --hidden or --visible.
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION", requires = "visibility")]
         early_by: Option<Duration>,
     },
     /// Take a player off the scoreboard and out of all statistics.

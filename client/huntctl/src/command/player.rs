@@ -35,11 +35,9 @@ pub(crate) async fn run(
             player,
             name,
             hidden,
+            visible: _,
             early_by,
         } => {
-            if early_by.is_some() && !hidden {
-                output::warn(&["without --hidden, a tester is on the scoreboard and can take treasures before the start".to_owned()]);
-            }
             let early_by = early_by
                 .map(TryInto::try_into)
                 .transpose()

@@ -88,6 +88,12 @@ pub(crate) const LEVEL_REPEATED_ERASURES: u32 = 12;
 /// Adds the effects of corrections: locked clues, revoked solves and wins, and reassessed players.
 pub(crate) const LEVEL_CORRECTION_EFFECTS: u32 = 12;
 
+/// Adds the comparison of answers in which signs count.
+pub(crate) const LEVEL_SIGNS: u32 = 13;
+
+/// Lets a finished hunt accept `Custom` events.
+pub(crate) const LEVEL_LATE_CUSTOM: u32 = 13;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

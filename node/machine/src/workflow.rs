@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use crate::codec::{DecodeError, Reader};
+use crate::level::LEVEL_LATE_CUSTOM;
 use crate::numbered::numbered_enum;
 use crate::{EventType, RejectReason};
 
@@ -60,7 +61,8 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// Position reports, chat (`Custom`) and announcements are useful before the start, so
 /// they are accepted in any state until the hunt is over. Corrections are accepted after the
 /// finish too, which is when most mistakes come to light, and from feature level 8 on so is a
-/// disqualification. A tester plays in OPEN as in RUNNING.
+/// disqualification. From level 13 on so is `Custom`, since a handler can be behind at the finish.
+/// A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
 const TABLE: [(EventType, [Step; 6]); 36] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
@@ -77,7 +79,7 @@ const TABLE: [(EventType, [Step; 6]); 36] = [
     (EventType::ClueAttempted,      [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
     (EventType::TreasureClaimed,    [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
     (EventType::HintTaken,          [IDLE,          IDLE,          Stay,          IDLE,          OVER,    OVER]),
-    (EventType::Custom,             [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
+    (EventType::Custom,             [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::Announced,          [Stay,          Stay,          Stay,          Stay,          OVER,    OVER]),
     (EventType::AnswersChanged,     [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
     (EventType::ClueChanged,        [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
@@ -131,6 +133,15 @@ pub(crate) fn step(state: HuntState, kind: EventType) -> Step {
     row[usize::from(state.number()) - 1]
 }
 
+/// Accepts or rejects a `Custom` event by the state of its hunt, at feature level `level`.
+pub(crate) fn check_custom(state: HuntState, level: u32) -> Result<(), RejectReason> {
+    match step(state, EventType::Custom) {
+        Step::Refuse(reason) => Err(reason),
+        _ if state == Finished && level < LEVEL_LATE_CUSTOM => Err(RejectReason::HuntOver),
+        _ => Ok(()),
+    }
+}
+
 /// Returns the scheduled event that a hunt in this state waits for, and the field of the hunt's
 /// definition that gives its due time. That field may be unset.
 pub(crate) fn awaited(state: HuntState) -> Option<(Clock, EventType)> {
@@ -180,11 +191,12 @@ mod tests {
     fn only_a_reopening_leaves_a_terminal_state() {
         for state in [Finished, Cancelled] {
             for kind in EventType::ALL {
-                // Only the organisers' decisions are accepted there.
+                // Only the organisers' decisions and custom events are accepted there.
                 let is_ruling =
                     kind >= EventType::AnswersChanged || kind == EventType::PlayerDisqualified;
+                let may_stay = is_ruling || (state, kind) == (Finished, EventType::Custom);
                 let step = step(state, kind);
-                let is_kept = matches!(step, Step::Refuse(_)) || (is_ruling && step == Stay);
+                let is_kept = matches!(step, Step::Refuse(_)) || (may_stay && step == Stay);
                 assert_eq!(
                     !is_kept,
                     (state, kind) == (Finished, EventType::HuntReopened)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
-use huntlog_machine::groups::{Control, GroupChange, GroupCommand, Key, KeyOrder};
+use huntlog_machine::groups::{Control, GroupChange, GroupCommand, Key, KeyOrder, Policy};
 use huntlog_machine::{CommandResult, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
@@ -26,7 +26,7 @@ use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
 use crate::transport::handlers;
-use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position};
+use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, RequestedPolicy};
 
 pub(crate) struct GroupApi {
     context: Arc<NodeContext>,
@@ -118,8 +118,8 @@ impl GroupApi {
         if caller.identity.hunts.is_everything() {
             return Ok(unchecked);
         }
-        if let GroupRequest::Create(policy, _) | GroupRequest::Update(policy) = &order.request {
-            caller.check_group(policy, "policy.filter")?;
+        if let GroupRequest::Create(asked, _) | GroupRequest::Update(asked) = &order.request {
+            caller.check_group(&asked.policy, "policy.filter")?;
         }
         if let Some((hunt, _)) = order.request.target() {
             caller.check_hunt(hunt, "hunt")?;
@@ -190,6 +190,22 @@ impl GroupApi {
         })
     }
 
+    /// Completes the settings of a request by those that `group` has in the partition.
+    async fn policy_of(
+        &self,
+        asked: RequestedPolicy,
+        partition: PartitionId,
+        group: &str,
+        call: &Call,
+    ) -> Result<Policy, ApiError> {
+        let (view, _) = read_view(&self.context, partition, None, call).await?;
+        let mut policy = asked.policy;
+        if let Some(existing) = view.group(group).filter(|_| asked.keeps_on_rejected) {
+            policy.on_rejected = existing.policy.on_rejected;
+        }
+        Ok(policy)
+    }
+
     async fn change_here(
         &self,
         partition: &Arc<Partition>,
@@ -201,18 +217,20 @@ impl GroupApi {
         let mut estimated = false;
         let change = match order.request.clone() {
             // A reset must not do this, because it could pass events that the group still needs.
-            GroupRequest::Create(policy, Position::Beginning) => {
-                read_view(&self.context, id, None, call).await?;
+            GroupRequest::Create(asked, Position::Beginning) => {
+                let policy = self.policy_of(asked, id, &group, call).await?;
                 let skipped = unreachable_offsets(partition).await?;
                 estimated = !skipped.is_empty();
                 let start = Some(skipped.end);
                 GroupChange::Create { policy, start }
             }
-            GroupRequest::Create(policy, start) => GroupChange::Create {
-                policy,
+            GroupRequest::Create(asked, start) => GroupChange::Create {
+                policy: self.policy_of(asked, id, &group, call).await?,
                 start: self.look_up(partition, start, call).await?,
             },
-            GroupRequest::Update(policy) => GroupChange::Update(policy),
+            GroupRequest::Update(asked) => {
+                GroupChange::Update(self.policy_of(asked, id, &group, call).await?)
+            }
             GroupRequest::Delete => GroupChange::Delete,
             GroupRequest::Control { request, control } => {
                 self.check_target(partition, order, call).await?;

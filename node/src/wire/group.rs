@@ -29,8 +29,8 @@ pub(crate) enum Position {
 /// A change of a group, before a leader has looked up its position.
 #[derive(Debug, Clone)]
 pub(crate) enum GroupRequest {
-    Create(Policy, Position),
-    Update(Policy),
+    Create(RequestedPolicy, Position),
+    Update(RequestedPolicy),
     Delete,
     Reset {
         request: u64,
@@ -64,6 +64,14 @@ impl GroupRequest {
     }
 }
 
+/// The settings of a request that creates or updates a group.
+#[derive(Debug, Clone)]
+pub(crate) struct RequestedPolicy {
+    pub(crate) policy: Policy,
+    /// Whether the request leaves `on_rejected` unset, so that an existing group keeps its own.
+    pub(crate) keeps_on_rejected: bool,
+}
+
 /// A checked change of a group, with the partitions that it concerns.
 #[derive(Debug, Clone)]
 pub(crate) struct GroupOrder {
@@ -78,6 +86,14 @@ pub(crate) fn group_name(group: &str) -> Result<(), InvalidRequest> {
     let mut faults = Faults::default();
     faults.name(group, limits::GROUP_NAME_BYTES_MAX, "group");
     faults.finish(())
+}
+
+fn requested_policy(policy: Option<v1::GroupPolicy>, faults: &mut Faults) -> RequestedPolicy {
+    let policy = policy.unwrap_or_default();
+    RequestedPolicy {
+        keeps_on_rejected: policy.on_rejected() == v1::OnRejected::Unspecified,
+        policy: policy_from_proto(policy, faults),
+    }
 }
 
 fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
@@ -104,7 +120,8 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
     let on_rejected = match v1::OnRejected::try_from(policy.on_rejected) {
         Ok(v1::OnRejected::Retry) => OnRejected::Retry,
         Ok(v1::OnRejected::Park) => OnRejected::Park,
-        Ok(_) => OnRejected::Done,
+        Ok(v1::OnRejected::Done) => OnRejected::Done,
+        Ok(v1::OnRejected::Unspecified) => default.on_rejected,
         Err(_) => {
             faults.add("policy.on_rejected", "must be DONE, RETRY or PARK");
             default.on_rejected
@@ -270,7 +287,7 @@ pub(crate) fn create_order(
     layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     let mut faults = Faults::default();
-    let policy = policy_from_proto(asked.policy.unwrap_or_default(), &mut faults);
+    let policy = requested_policy(asked.policy, &mut faults);
     let request = GroupRequest::Create(
         policy,
         position_from_proto(asked.start, "start", &mut faults),
@@ -283,7 +300,7 @@ pub(crate) fn update_order(
     layout: &Layout,
 ) -> Result<GroupOrder, InvalidRequest> {
     let mut faults = Faults::default();
-    let policy = policy_from_proto(asked.policy.unwrap_or_default(), &mut faults);
+    let policy = requested_policy(asked.policy, &mut faults);
     order(
         asked.group,
         asked.partitions,

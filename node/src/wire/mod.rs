@@ -41,8 +41,8 @@ pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
 pub(crate) use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
 pub(crate) use group::{
-    GroupOrder, GroupRequest, Position, control_order, create_order, delete_order, gap_to_proto,
-    group_name, key_status_to_proto, parked_to_proto, policy_to_proto, update_order,
+    GroupOrder, GroupRequest, Position, RequestedPolicy, control_order, create_order, delete_order,
+    gap_to_proto, group_name, key_status_to_proto, parked_to_proto, policy_to_proto, update_order,
     workers_to_proto,
 };
 pub(crate) use ids::{find_hunt, find_player, is_settled, settle_filter, settled_batch_command};

@@ -157,7 +157,7 @@ Its exit status:
   75  retry, after the group's backoff
   69  unavailable: the attempt is not counted, and the key waits
   65  park the event
-Any other end is a retry. The reason has the kind of end, and the end of standard error.
+Any other end is a retry. The stored reason has the kind of end, and none of the output.
 
 Processes that the command leaves behind are killed once its output has ended, after 5 s at most.
 With --append, the attempt has failed if standard output is still open by then.
@@ -281,7 +281,7 @@ pub(crate) struct PolicyArguments {
     /// The action when an event's last attempt fails [new groups: hold].
     #[arg(long, value_enum)]
     pub on_exhausted: Option<OnExhausted>,
-    /// The action when a hunt's rules reject an effect of a delivery [new groups: done].
+    /// The action when a hunt's rules reject an effect of a delivery [new groups: park].
     #[arg(long, value_enum)]
     pub on_rejected: Option<OnRejected>,
     /// The most deliveries that one worker has in flight [new groups: 256].

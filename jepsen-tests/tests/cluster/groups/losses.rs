@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use huntlog_client::{Done, NotDone, event};
+use huntlog_client::{Done, NotDone, event, proto};
 use huntlog_jepsen::Cluster;
 
 use super::commands::work;
@@ -113,4 +113,52 @@ async fn a_rejected_effect_is_retried_or_parked_and_no_other_is_appended_twice()
         "{parked}"
     );
     assert_eq!(stage.count_effects().await, 2 * HUNTS.len(), "I19");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_is_behind_at_the_finish_logs_every_badge() {
+    let stage = Stage::start(1, 1, "--type custom").await;
+    stage.append_events([event::hunt_started("h0")]).await;
+    stage.append(&["h0"; 20], "solve").await;
+    stage.append_events([event::hunt_finished("h0")]).await;
+    let badge = r#"echo '{"hunt":"h0","custom":{"type":"badge"}}'"#;
+    let _worker = work(&stage, badge, "--append");
+    stage.lags(0).await;
+    assert_eq!(stage.count_effects().await, 20);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_parks_an_event_whose_output_is_rejected() {
+    let stage = Stage::start(1, 1, "").await;
+    stage.append(&["h0"], "solve").await;
+    let mut worker = stage.worker("w");
+    worker.next().await.append_to("nowhere");
+    stage.lags(0).await;
+    assert_eq!(stage.order("get g").await["parked_events"], 1);
+}
+
+/// Groups of earlier releases have `done` without having asked for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_without_on_rejected_keeps_that_of_an_existing_group() {
+    let stage = Stage::start(1, 1, "--on-rejected done").await;
+    assert_eq!(stage.order("create g --player p").await["changed"], 0);
+    let policy = proto::GroupPolicy {
+        filter: Some(proto::Filter {
+            players: vec!["p".to_owned()],
+            ..Default::default()
+        }),
+        key_batch: 2,
+        ..Default::default()
+    };
+    let request = proto::UpdateGroupRequest {
+        group: "g".to_owned(),
+        policy: Some(policy),
+        partitions: Vec::new(),
+    };
+    stage.client.update_group(request).await.expect("updated");
+    let policy = &stage.order("get g").await["policy"];
+    assert!(
+        policy["on_rejected"] == "done" && policy["key_batch"] == 2,
+        "{policy}"
+    );
 }

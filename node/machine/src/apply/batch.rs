@@ -305,7 +305,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 let hunt = self.view.hunts.at(slot);
                 hunt.check_not_erased(event.player, EventType::Custom)?;
             }
-            return touched.custom.map_err(Rejection::from);
+            return Ok(touched.check_custom(self.view.level)?);
         }
 
         // The record lists rejected events too, because a what-if may accept them.
@@ -331,7 +331,10 @@ impl<'e> ApplyContext<'_, 'e> {
     fn accept_without_decoding(&mut self, hunts: &[usize], count: u32) -> bool {
         let &[index] = hunts else { return false };
         let touched = &mut self.hunts[index];
-        if !self.has_only_custom_events || touched.has_erased || touched.custom.is_err() {
+        if !self.has_only_custom_events
+            || touched.has_erased
+            || touched.check_custom(self.view.level).is_err()
+        {
             return false;
         }
         self.view.end_offset += u64::from(count);

@@ -9,7 +9,7 @@ use crate::codec::event::KindRef;
 use crate::groups::{Ack, Decision, GroupChange, GroupCommand, Groups, Stale};
 use crate::hunt::{Hunt, UnlockedNames};
 use crate::level::LEVEL_GROUP_CONTROLS;
-use crate::workflow::{self, Step};
+use crate::workflow;
 use crate::{CommandResult, EventType, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
@@ -101,9 +101,7 @@ impl<'e> ApplyContext<'_, 'e> {
             let hunt = match (copy, event.kind) {
                 (Some(hunt), KindRef::Custom { .. }) => {
                     hunt.check_not_erased(event.player, EventType::Custom)?;
-                    if let Step::Refuse(reason) = workflow::step(hunt.state, EventType::Custom) {
-                        return Err(reason);
-                    }
+                    workflow::check_custom(hunt.state, view.level)?;
                     hunt
                 }
                 (Some(hunt), _) => {

@@ -23,7 +23,7 @@ use crate::record::RecordWriter;
 use crate::record::changes::Judged;
 use crate::sessions::{KeyTable, KeyWindow, Opening, SessionIndex, SessionTable};
 use crate::topics::TopicSet;
-use crate::workflow::{self, Step};
+use crate::workflow::{self, HuntState};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
 
 const VALIDATED: &str = "the entry is validated before it is applied";
@@ -88,8 +88,8 @@ pub(crate) struct TouchedHunt {
     /// The revision after the latest event; written back to the hunt at the end of the
     /// entry.
     revision: u64,
-    /// The outcome of a `Custom` event, unless its player is erased.
-    custom: Result<(), RejectReason>,
+    /// The hunt's state, or why it has none.
+    state: Result<HuntState, RejectReason>,
     has_erased: bool,
     is_deleted: bool,
     changed: bool,
@@ -102,7 +102,7 @@ impl TouchedHunt {
         Self {
             slot: None,
             revision: 0,
-            custom: Err(RejectReason::HuntUnknown),
+            state: Err(RejectReason::HuntUnknown),
             has_erased: false,
             is_deleted: false,
             changed: false,
@@ -113,11 +113,15 @@ impl TouchedHunt {
     fn follow(&mut self, slot: u32, hunt: &Hunt) {
         self.slot = Some(slot);
         (self.has_erased, self.is_deleted) = (!hunt.erased.offsets.is_empty(), hunt.is_deleted);
-        self.custom = match workflow::step(hunt.state, EventType::Custom) {
-            _ if hunt.is_deleted => Err(RejectReason::HuntDeleted),
-            Step::Refuse(reason) => Err(reason),
-            Step::Stay | Step::To(_) => Ok(()),
+        self.state = match hunt.is_deleted {
+            true => Err(RejectReason::HuntDeleted),
+            false => Ok(hunt.state),
         };
+    }
+
+    /// Returns the outcome of a `Custom` event, unless its player is erased.
+    fn check_custom(&self, level: u32) -> Result<(), RejectReason> {
+        workflow::check_custom(self.state?, level)
     }
 }
 
@@ -235,7 +239,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 touched.follow(slot, hunt);
             } else if let Some(deleted) = hunts.deleted.get(*id) {
                 (touched.revision, touched.is_deleted) = (deleted.revision, true);
-                touched.custom = Err(RejectReason::HuntDeleted);
+                touched.state = Err(RejectReason::HuntDeleted);
             }
             self.scratch.record.base_revision(touched.revision);
             self.hunts.push(touched);

@@ -103,7 +103,7 @@ impl Default for Policy {
                 jitter_percent: 20,
             },
             on_exhausted: OnExhausted::HoldKey,
-            on_rejected: OnRejected::Done,
+            on_rejected: OnRejected::Park,
             max_in_flight: 256,
             key_batch: 1,
         }

@@ -421,9 +421,12 @@ fn snapshot_limits_match_the_machines_limits() {
 #[test]
 fn a_group_that_filters_on_a_ruling_needs_the_level_of_rulings() {
     use huntlog_machine::EventType;
-    use huntlog_machine::groups::{GroupChange, Policy};
+    use huntlog_machine::groups::{GroupChange, OnRejected, Policy};
     for (kind, level) in [(EventType::Custom, 5), (EventType::ClueCredited, 6)] {
-        let mut policy = Policy::default();
+        let mut policy = Policy {
+            on_rejected: OnRejected::Done,
+            ..Policy::default()
+        };
         policy.filter.types.push(kind);
         let command = encode_group_command(&GroupCommand {
             group: "g".to_owned(),

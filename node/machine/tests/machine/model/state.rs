@@ -270,9 +270,10 @@ impl Model {
         // Changes of the state of an existing hunt.
         let hunt = self.hunts.get_mut(&event.hunt).ok_or("HUNT_UNKNOWN")?;
         let is_disqualification = matches!(event.kind, EventKind::PlayerDisqualified { .. });
-        if hunt.state == Cancelled
-            || (hunt.state == Finished && !(is_disqualification && self.is_level_8))
-        {
+        let is_custom = matches!(event.kind, EventKind::Custom { .. });
+        let may_be_late =
+            (is_disqualification && self.is_level_8) || (is_custom && self.level >= 13);
+        if hunt.state == Cancelled || (hunt.state == Finished && !may_be_late) {
             return Err("HUNT_OVER");
         }
         let next = match (&event.kind, hunt.state) {

@@ -181,8 +181,8 @@ impl Model {
             .position(|player| player.id == event.player);
         match &event.kind {
             EventKind::Ruling(ruling) => self.rule(who, &ruling.clue, &ruling.kind, offset),
-            _ if self.time_ms >= 60_000 => refuse("HUNT_OVER"),
             EventKind::Custom { .. } => Ok(Vec::new()),
+            _ if self.time_ms >= 60_000 => refuse("HUNT_OVER"),
             EventKind::PlayerRegistered { .. } if who.is_some() => refuse("PLAYER_EXISTS"),
             EventKind::PlayerRegistered { .. } => {
                 self.players.push(Player {

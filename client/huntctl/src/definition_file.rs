@@ -126,24 +126,9 @@ impl DefinitionFile {
             let path = format!("clues[{index}].unlock_after");
             self.describe(&path, "the hunt ends before that")
         });
-        let numbers = (self.definition().clues.iter().enumerate()).filter_map(|(index, clue)| {
-            let answer = (clue.answers.iter()).position(|it| has_sign_or_fraction(it))?;
-            let why = r#"punctuation is ignored, so 35 equals -3.5; set match = "exact""#;
-            let path = format!("clues[{index}].answers[{answer}]");
-            (clue.r#match() != proto::AnswerMatch::Exact).then(|| self.describe(&path, why))
-        });
-        let of_clues = (late.chain(numbers)).take(huntlog_validation::limits::FAULTS_MAX);
-        started.into_iter().chain(of_clues).collect()
+        let late = late.take(huntlog_validation::limits::FAULTS_MAX);
+        started.into_iter().chain(late).collect()
     }
-}
-
-/// Whether an answer has a number whose value changes if only its digits are kept.
-fn has_sign_or_fraction(answer: &str) -> bool {
-    let text = format!(" {}", answer.replace('−', "-"));
-    text.as_bytes().windows(3).any(|it| {
-        let is_mark = matches!(it, [b' ', b'-' | b'.', _] | [b'0'..=b'9', b'.' | b',', _]);
-        is_mark && it[2].is_ascii_digit()
-    })
 }
 
 /// Runs `append`, which sends the definition of `file`. If that is refused, the faults are told with
@@ -207,26 +192,6 @@ mod tests {
         let json = "{\"clues\": [\n{\"id\": \"a\",\n\"answers\": [\"?\"]}]}";
         assert!(messages(json).starts_with("f: line 3: clue `a`: answers[0]: an answer needs"));
         assert!(messages("title\u{a0}= 't'").contains("U+00A0"));
-    }
-
-    #[test]
-    fn a_signed_or_decimal_answer_with_normal_matching_gets_a_warning() {
-        let clue = |answer: &str, rest: &str| {
-            messages(&format!(
-                "[[clues]]\nid = 'c'\nanswers = ['a', '{answer}']\n{rest}"
-            ))
-        };
-        for answer in ["-3.5", "−5", "2,8 km", ".5"] {
-            let warning = clue(answer, "");
-            assert!(
-                warning.contains("line 3: clue `c`: answers[1]: punctuation"),
-                "{warning}"
-            );
-            assert_eq!(clue(answer, "match = 'exact'"), "");
-        }
-        for answer in ["35", "R-42", "No. 5"] {
-            assert_eq!(clue(answer, ""), "");
-        }
     }
 
     #[test]

@@ -35,7 +35,7 @@ async fn round_trip(cluster: &Cluster, hunt: &str, flags: &str) -> String {
 async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
     let cluster = Cluster::start_partitioned(1, 3).await.expect("a cluster");
     let definition = hunt_of([
-        clue("a", "x1", 5),
+        clue("a", "=x1", 5),
         clue("-b", "two", 2),
         clue("c", "three", 2),
     ]);
@@ -56,7 +56,7 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
     events.extend([
         event::clue_attempted("h", "@bo", "-b", "two"),
         event::clue_attempted("h", "@bo", "c", "three"),
-        event::clue_attempted("h", "out", "a", "x1"),
+        event::clue_attempted("h", "out", "a", "=x1"),
         event::clue_attempted("h", "Ada", "a", like_a_row),
         event::clue_attempted("h", "ada", "a", "=X1"),
         event::player_disqualified("h", "out", ""),

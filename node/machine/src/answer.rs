@@ -8,8 +8,9 @@ use unicode_normalization::UnicodeNormalization as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::id::is_ignorable;
-use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_RANKS};
+use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_RANKS, LEVEL_SIGNS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
+use crate::signs::keep_signs;
 use crate::unicode_17;
 
 /// A rule for comparing answers.
@@ -32,15 +33,28 @@ pub enum AnswerRule {
     CaseFolding,
     /// Comparison byte by byte. It is the rule of single clues, never of a hunt.
     Exact,
+    /// As [`Self::CaseFolding`], but the signs that tell answers apart count too: -5 is not 5,
+    /// 3.14 is not 31.4, and C# is not C++.
+    Signs,
 }
 
 impl AnswerRule {
+    /// Returns the rule that a new hunt gets by default at feature level `level`.
+    #[must_use]
+    pub fn newest(level: u32) -> Self {
+        match level >= LEVEL_SIGNS {
+            true => Self::Signs,
+            false => Self::CaseFolding,
+        }
+    }
+
     #[must_use]
     pub fn number(self) -> u32 {
         match self {
             Self::UpperCase => 1,
             Self::CaseFolding => 2,
             Self::Exact => 3,
+            Self::Signs => 4,
         }
     }
 
@@ -49,6 +63,7 @@ impl AnswerRule {
         match number {
             1 => Some(Self::UpperCase),
             2 => Some(Self::CaseFolding),
+            4 => Some(Self::Signs),
             _ => None,
         }
     }
@@ -60,6 +75,7 @@ impl AnswerRule {
             Self::UpperCase => FIRST_LEVEL,
             Self::CaseFolding => LEVEL_CASE_FOLDING,
             Self::Exact => LEVEL_RANKS,
+            Self::Signs => LEVEL_SIGNS,
         }
     }
 
@@ -69,6 +85,7 @@ impl AnswerRule {
         match self {
             Self::CaseFolding if is_folded(answer) => fold(answer),
             Self::Exact => answer.to_owned(),
+            Self::Signs if may_have_signs(answer) => fold_with_signs(answer),
             _ => normalise(answer),
         }
     }
@@ -85,6 +102,7 @@ impl AnswerRule {
         match self {
             Self::CaseFolding if is_folded(answer) => fold(answer).into(),
             Self::Exact => answer.into(),
+            Self::Signs if may_have_signs(answer) => fold_with_signs(answer).into(),
             _ => logged.into(),
         }
     }
@@ -97,8 +115,25 @@ fn is_folded(answer: &str) -> bool {
     !answer.is_ascii() && answer.len() <= FOLDED_ANSWER_BYTES_MAX
 }
 
+/// Returns whether [`AnswerRule::Signs`] applies to an answer, by the same reasons as [`is_folded`].
+fn may_have_signs(answer: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b' ';
+    answer.len() <= FOLDED_ANSWER_BYTES_MAX && !answer.bytes().all(is_plain)
+}
+
 /// Returns the normal form by [`AnswerRule::CaseFolding`].
 fn fold(answer: &str) -> String {
+    fold_case(answer, false)
+}
+
+/// Returns the normal form by [`AnswerRule::Signs`].
+fn fold_with_signs(answer: &str) -> String {
+    keep_signs(&fold_case(answer, true))
+}
+
+/// Folds the letters, digits and marks of an answer. Its other visible characters stay if
+/// `keeps_others` is set.
+fn fold_case(answer: &str, keeps_others: bool) -> String {
     let decomposed: String = answer.nfkd().collect();
     let folded = UniCase::unicode(decomposed).to_folded_case();
     let mut letter = None;
@@ -114,7 +149,7 @@ fn fold(answer: &str) -> String {
                 character.general_category() != GeneralCategory::EnclosingMark
                     && (character, letter) != ('\u{307}', Some('i'))
             }
-            _ => false,
+            _ => keeps_others,
         })
         .nfc()
         // Convert ASCII letters to upper case, to agree with `AnswerRule::UpperCase`.

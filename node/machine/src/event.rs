@@ -136,6 +136,7 @@ impl EventKind {
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::HuntCreated(definition) => definition.level(),
+            Self::Ruling(ruling) => ruling.kind.level(),
             Self::PlayerRegistered { hidden: true, .. }
             | Self::PlayerRegistered {
                 early_by_ms: 1.., ..

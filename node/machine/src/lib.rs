@@ -15,7 +15,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `event`, `ruling`, `definition`, `answer` | the input from clients |
+//! | `event`, `ruling`, `definition`, `answer`, `signs` | the input from clients |
 //! | `codec` | the encodings of entries and commands |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
@@ -68,6 +68,7 @@ pub mod record;
 mod reject;
 mod ruling;
 mod sessions;
+mod signs;
 mod snapshot;
 mod topics;
 mod unicode_17;

@@ -130,6 +130,17 @@ pub struct Claim {
 }
 
 impl RulingKind {
+    /// Returns the lowest feature level at which a log may hold the ruling.
+    pub(crate) fn level(&self) -> u32 {
+        let level = self.event_type().level();
+        match self {
+            Self::DefinitionReplaced(definition) | Self::DefinitionAmended { definition, .. } => {
+                level.max(definition.level())
+            }
+            _ => level,
+        }
+    }
+
     /// Returns the kind without its content.
     #[must_use]
     pub(crate) fn event_type(&self) -> EventType {

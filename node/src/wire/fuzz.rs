@@ -70,7 +70,7 @@ prop_compose! {
         starts_at in time(),
         ends_at in time(),
         max_players in 0..3_u32,
-        answer_rule in 0..4_u32,
+        answer_rule in 0..6_u32,
     ) -> v1::HuntDefinition {
         let treasures = treasures.into_iter().map(|(id, limit, requires)| v1::Treasure {
             id,

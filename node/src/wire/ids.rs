@@ -5,8 +5,8 @@
 //! another form and must still be found, so an id is left unchanged if it exists exactly as the
 //! client sent it.
 //!
-//! Texts and definitions have size limits. A hunt whose answers come in plain text gets the
-//! newest rule for comparing answers.
+//! Texts and definitions have size limits. A new hunt whose answers come in plain text gets the
+//! newest rule for comparing answers that the feature level allows.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use huntlog_machine::{
 };
 use huntlog_proto::v1;
 use huntlog_validation::settle::{
-    check_hashed_size, gets_case_folding, settle_definition, settle_id,
+    check_hashed_size, leaves_rule_open, settle_definition, settle_id,
 };
 use v1::event::Kind;
 
@@ -95,13 +95,14 @@ pub(crate) fn settled_batch_command(
     view: &View,
     is_key_used: bool,
 ) -> Result<NamedCommand, InvalidRequest> {
-    name_rule_for_new_letters(&mut requested);
     let session = view.session(&requested.session);
     let is_repeated = is_key_used
         || session.is_some_and(|it| (1..=it.last_sequence).contains(&requested.sequence));
     let mut settled = requested.clone();
     let mut faults = Faults::default();
     settle_batch_ids(&mut settled, view, &mut faults);
+    name_rule_for_new_letters(&mut requested);
+    name_rule_for_new_letters(&mut settled);
     if is_repeated {
         faults = Faults::default();
     }
@@ -116,9 +117,9 @@ pub(crate) fn settled_batch_command(
     named(settled, command.with_acks(&acks))
 }
 
-/// Names case folding in each definition that would get it, and has an answer in which only that
-/// rule finds a letter. The batch as the client sent it is converted too, by the first rule unless
-/// it names another, and would be refused for that answer.
+/// Names case folding in each definition that leaves its rule open, and has an answer in which the
+/// first rule finds no letter. Such a definition is converted by the first rule, and would be
+/// refused for that answer. It occurs in the batch as the client sent it, and in a repeated creation.
 fn name_rule_for_new_letters(batch: &mut v1::Batch) {
     for event in batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX) {
         if let Some(
@@ -127,7 +128,7 @@ fn name_rule_for_new_letters(batch: &mut v1::Batch) {
             | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }),
         ) = &mut event.kind
             && let Some(definition) = definition
-            && gets_case_folding(definition)
+            && leaves_rule_open(definition)
             && (definition.clues.iter().flat_map(|clue| &clue.answers))
                 .any(|answer| AnswerRule::UpperCase.normalise(answer).is_empty())
         {
@@ -164,6 +165,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
     }
     let mut redefined = BTreeSet::new();
     let has_answers = batch.events.iter().any(has_plain_answers);
+    let newest = AnswerRule::newest(view.level());
     let mut earlier = EarlierDefinitions::default();
     let events = batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX);
     for (position, event) in events.enumerate() {
@@ -181,6 +183,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
             .as_ref()
             .and_then(ruling_field)
             .unwrap_or_default();
+        let is_replaced = matches!(event.kind, Some(Kind::DefinitionReplaced(_)));
         match &mut event.kind {
             // Only a new hunt is checked. If the id is used, the machine refuses to create
             // it again, or the request is a retry.
@@ -188,7 +191,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                 check_new_id(&event.hunt, is_hunt, format_args!("{path}.hunt"), faults);
                 if let Some(definition) = &mut created.definition {
                     let path = format!("{path}.hunt_created.definition");
-                    settle_definition(definition, &path, faults);
+                    settle_definition(definition, newest, &path, faults);
                 }
             }
             // Player ids in custom events are not checked: an unregistered id may predate
@@ -226,7 +229,12 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     );
                 }
                 if let Some(definition) = definition {
-                    settle_definition(definition, &format!("{path}.{field}.definition"), faults);
+                    // A hunt keeps its rule. Only the first rule, which comes with hashes, ends
+                    // when plain answers replace those before any play.
+                    let kept = hunt.map(Hunt::answer_rule);
+                    let kept = kept.filter(|it| !(is_replaced && *it == AnswerRule::UpperCase));
+                    let path = format!("{path}.{field}.definition");
+                    settle_definition(definition, kept.unwrap_or(newest), &path, faults);
                 }
             }
             Some(kind) if ruling_field(kind).is_some() => {

@@ -392,3 +392,64 @@ fn an_answer_needs_a_letter_under_its_hunts_answer_rule() {
         "{results:?}"
     );
 }
+
+/// Applies `event` as the next batch, and returns the rule that its hunt has then.
+fn rule_after(replica: &mut Replica, event: v1::Event) -> AnswerRule {
+    let (hunt, view) = (event.hunt.clone(), replica.machine.view());
+    let sequence = view.session("s").expect("opened").last_sequence + 1;
+    let named = settle(replica, batch(sequence, vec![event])).expect("valid");
+    let end = replica.machine.view().end_offset();
+    result_of(replica, &named);
+    let view = replica.machine.view();
+    assert_eq!(view.end_offset(), end + 1, "the event is accepted");
+    view.hunt(&hunt).expect("created").answer_rule()
+}
+
+#[test]
+fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
+    use AnswerRule::{CaseFolding, Signs, UpperCase};
+    let mut hashed = definition("c");
+    hashed.clues[0].answers.clear();
+    hashed.clues[0].answer_hashes = vec![vec![7; 32].into()];
+    let replaced = |hunt| {
+        let definition = Some(definition("c"));
+        event_in(
+            hunt,
+            "",
+            Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }),
+        )
+    };
+    let amended = |hunt| {
+        let amended = v1::DefinitionAmended {
+            definition: Some(definition("c")),
+            ..Default::default()
+        };
+        event_in(hunt, "", Kind::DefinitionAmended(amended))
+    };
+
+    let mut replica = replica_at(12);
+    assert_eq!(rule_after(&mut replica, created("old", "c")), CaseFolding);
+    replica.apply([&encode_raise_level(13)]);
+    let retry = settle(&replica, batch(1, vec![created("old", "c")])).expect("valid");
+    let result = result_of(&mut replica, &retry);
+    assert!(
+        matches!(result, CommandResult::Batch(BatchResult::Duplicate(_))),
+        "{result:?}"
+    );
+
+    for (step, (event, rule)) in [
+        (replaced("old"), CaseFolding),
+        (amended("old"), CaseFolding),
+        (created("new", "c"), Signs),
+        (replaced("new"), Signs),
+        (amended("new"), Signs),
+        (defined("hashed", hashed), UpperCase),
+        (amended("hashed"), UpperCase),
+        (replaced("hashed"), Signs),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        assert_eq!(rule_after(&mut replica, event), rule, "step {step}");
+    }
+}

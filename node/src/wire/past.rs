@@ -209,7 +209,12 @@ pub(crate) fn changed_definition(
             if whole.answer_rule == 0 {
                 whole.answer_rule = definition.answer_rule.number();
             }
-            settle_definition(&mut whole, "definition", &mut faults);
+            settle_definition(
+                &mut whole,
+                definition.answer_rule,
+                "definition",
+                &mut faults,
+            );
             // Under the hunt's own salts, equal answers have equal hashes.
             for clue in whole
                 .clues

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use huntlog_machine::{AnswerRule, HuntDefinition, composed};
+use huntlog_machine::{AnswerRule, HuntDefinition, LATEST_LEVEL, composed};
 use huntlog_proto::v1;
 
 use crate::definition::{answered_bytes, definition_from_proto};
@@ -17,7 +17,8 @@ use crate::limits;
 /// Returns every fault, with the path of its field.
 pub fn check_definition(mut definition: v1::HuntDefinition) -> Result<(), InvalidRequest> {
     let (mut faults, path) = (Faults::default(), "definition");
-    settle_definition(&mut definition, path, &mut faults);
+    let rule = AnswerRule::newest(LATEST_LEVEL);
+    settle_definition(&mut definition, rule, path, &mut faults);
     let definition = definition_from_proto("", definition, format_args!("{path}"), &mut faults);
     check_hashed_size(&definition, path, &mut faults);
     faults.finish(())
@@ -38,14 +39,20 @@ pub fn check_hashed_size(
 }
 
 /// If a definition names no answer rule, any hashes in it were computed with the first rule. So it
-/// gets case folding only if there are no hashes.
-pub fn gets_case_folding(definition: &v1::HuntDefinition) -> bool {
+/// gets another rule only if there are no hashes.
+pub fn leaves_rule_open(definition: &v1::HuntDefinition) -> bool {
     let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
     definition.answer_rule == 0 && !definition.clues.iter().any(hashed)
 }
 
-/// Checks the ids and texts of a definition, composes its ids, and chooses its rule for answers.
-pub fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults: &mut Faults) {
+/// Checks the ids and texts of a definition, composes its ids, and gives it `rule` if it leaves
+/// the rule for answers open.
+pub fn settle_definition(
+    definition: &mut v1::HuntDefinition,
+    rule: AnswerRule,
+    path: &str,
+    faults: &mut Faults,
+) {
     check_texts(definition, path, faults);
     let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
         settle_id(id, |_| false);
@@ -75,8 +82,8 @@ pub fn settle_definition(definition: &mut v1::HuntDefinition, path: &str, faults
     for id in required.flatten() {
         settle_id(id, |_| false);
     }
-    if gets_case_folding(definition) {
-        definition.answer_rule = AnswerRule::CaseFolding.number();
+    if leaves_rule_open(definition) {
+        definition.answer_rule = rule.number();
     }
 }
 

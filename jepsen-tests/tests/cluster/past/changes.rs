@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{Played, rows_of};
 use crate::support::{append, assert_contains, run, run_text, transcript};
 
-const FIRST: &str = "starts_at = 2126-01-01T00:00:00Z\nmax_players = 2\n\
+const FIRST: &str = "answer_rule = 2\nstarts_at = 2126-01-01T00:00:00Z\nmax_players = 2\n\
     [[clues]]\nid = 'c'\nanswers = ['-3.5']\npoints = 5\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -58,7 +58,7 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
         }
     }
     out.put_varint(definition.max_players.into());
-    if definition.level() >= LEVEL_RULINGS {
+    if definition.level_of_fields() >= LEVEL_RULINGS {
         put_extension(out, definition);
     }
     // The default rule is omitted, so that the encoding matches that of releases with only one
@@ -85,7 +85,7 @@ fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
             put_strings(out, &required.of);
         });
     }
-    if definition.level() >= LEVEL_RANKS {
+    if definition.level_of_fields() >= LEVEL_RANKS {
         out.put_u8(EXTENDED);
         out.put_flag(definition.allow_negative_points);
         for clue in &definition.clues {
@@ -129,7 +129,7 @@ fn read_extension(
         }
     }
     // An empty extension is refused, so that each definition has only one encoding.
-    match definition.level() == level {
+    match definition.level_of_fields() == level {
         true => Ok(()),
         false => Err(DecodeError::Contradiction { what }),
     }

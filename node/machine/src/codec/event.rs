@@ -203,7 +203,7 @@ impl KindRef<'_> {
     pub(crate) fn validate(&self) -> Result<u32, DecodeError> {
         Ok(match self {
             Self::HuntCreated(definition) => definition.decode()?.level(),
-            Self::Ruling(ruling) => ruling.decode().map(|_| ruling.event_type.level())?,
+            Self::Ruling(ruling) => ruling.decode()?.kind.level(),
             Self::PlayerRegistered { hidden: true, .. }
             | Self::PlayerRegistered {
                 early_by_ms: 1.., ..

@@ -8,7 +8,7 @@ pub(crate) use faults::DefinitionFault;
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
+use crate::{AnswerRule, FIRST_LEVEL, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HuntDefinition {
@@ -39,6 +39,11 @@ impl HuntDefinition {
     /// Returns the lowest feature level at which a log may hold the definition.
     #[must_use]
     pub fn level(&self) -> u32 {
+        self.level_of_fields().max(self.answer_rule.level())
+    }
+
+    /// Returns the feature level of the newest field that is set, which decides the encoding.
+    pub(crate) fn level_of_fields(&self) -> u32 {
         if self.allow_negative_points || self.clues.iter().any(|clue| clue.is_exact) {
             return LEVEL_RANKS;
         }
@@ -52,7 +57,7 @@ impl HuntDefinition {
             || self.clues.iter().any(is_extended)
         {
             true => LEVEL_RULINGS,
-            false => self.answer_rule.level(),
+            false => FIRST_LEVEL,
         }
     }
 }

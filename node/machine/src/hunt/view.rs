@@ -138,6 +138,11 @@ impl Hunt {
         Some((clue.answer_rule(definition.answer_rule), &clue.answer_salt))
     }
 
+    #[must_use]
+    pub fn answer_rule(&self) -> AnswerRule {
+        self.rules.definition.answer_rule
+    }
+
     /// Returns the estimated memory of the hunt, as if it shared nothing. Looks at every player.
     #[must_use]
     pub(crate) fn size_bytes(&self) -> u64 {

@@ -2,8 +2,9 @@
 
 use crate::support::{Replica, attempt, batch, clue, create, event, register};
 use huntlog_machine::{
-    AnswerRule, ApplyError, Batch, BatchResult, CommandResult, EventKind, HuntDefinition, Refusal,
-    answer_hash, encode_batch, encode_raise_level, encode_settled_batch,
+    AnswerRule, ApplyError, Batch, BatchResult, CommandResult, EncodedCommand, EventKind,
+    HuntDefinition, Refusal, Ruling, RulingKind, answer_hash, encode_batch, encode_raise_level,
+    encode_settled_batch,
 };
 
 fn definition(rule: AnswerRule) -> HuntDefinition {
@@ -111,6 +112,38 @@ fn the_case_folding_rule_needs_its_level() {
             matches!(refused, Err(ApplyError::AboveLevel { need: 3, .. })),
             "{refused:?}"
         );
+    }
+}
+
+/// The previous release cannot decode the rule, whatever else the definition has.
+#[test]
+fn every_event_with_the_rule_of_signs_needs_level_13() {
+    let plain = definition(AnswerRule::Signs);
+    let (mut with_time, mut with_negative_points) = (plain.clone(), plain.clone());
+    with_time.time_per_solve_ms = 1;
+    with_negative_points.allow_negative_points = true;
+    let ruling = |kind| {
+        let ruling = Ruling {
+            clue: String::new(),
+            reason: String::new(),
+            of_amendment: false,
+            kind,
+        };
+        event("h", "", EventKind::Ruling(Box::new(ruling)))
+    };
+    for definition in [plain, with_time, with_negative_points] {
+        for event in [
+            create("h", definition.clone()),
+            ruling(RulingKind::DefinitionReplaced(definition.clone().into())),
+            ruling(RulingKind::DefinitionAmended {
+                definition: definition.into(),
+                started_ms: None,
+            }),
+        ] {
+            let command = encode_batch(&batch("s", 1, 1, vec![event]));
+            let decoded = EncodedCommand::decode(command.bytes().to_vec().into()).expect("sound");
+            assert_eq!((command.level(), decoded.level()), (13, 13));
+        }
     }
 }
 

@@ -64,7 +64,7 @@ prop_compose! {
         treasures in vec(any_treasure(), 0..3),
         (starts_at, ends_at) in (option::of(any_timestamp()), option::of(any_timestamp())),
         max_players: u32,
-        answer_rule in prop::sample::select(vec![AnswerRule::UpperCase, AnswerRule::CaseFolding]),
+        answer_rule in prop::sample::select(vec![AnswerRule::UpperCase, AnswerRule::CaseFolding, AnswerRule::Signs]),
         (freeze_at, time_per_solve_ms) in (option::of(any_timestamp()), 0..2_u64),
         allow_negative_points in prop::bool::weighted(0.2),
     ) -> HuntDefinition {

@@ -59,6 +59,91 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
+    // The right answer, a wrong attempt and a right one.
+    let cases = [
+        ("-5", "5", "−5"),
+        ("5", "-5", "5."),
+        ("3.14", "31.4", "3,14"),
+        ("15", "1.5", "15!"),
+        ("1/2", "12", "½"),
+        ("C++", "C#", "c++"),
+        ("honey bees", "honey", "Honey-Bees"),
+    ];
+    let played = Played::start(1, "").await;
+    let clues = cases.iter().enumerate().map(|(clue, (answer, ..))| {
+        format!("[[clues]]\nid = 'c{clue}'\nanswers = ['{answer}']\npoints = 1\n")
+    });
+    played.file("signs.toml", &String::from_iter(clues));
+    let steps = "
+        hunt create s --file signs.toml
+        hunt start s
+        player register s ann
+        player register s bob
+    ";
+    transcript(&played.cluster, steps).await;
+    let attempts = cases
+        .iter()
+        .enumerate()
+        .flat_map(|(clue, (_, wrong, right))| {
+            [("ann", wrong), ("bob", right)]
+                .map(|(player, text)| event::clue_attempted("s", player, &format!("c{clue}"), text))
+        });
+    append(&played.client, attempts.collect()).await;
+    let board = async || rows_of(&run(&played.cluster, "hunt scoreboard s").await.done());
+    assert_eq!(board().await, "bob=7 ann=0");
+
+    for (change, rows) in [
+        ("--accept c2=314", "bob=7 ann=0"),
+        ("--accept c2=31,4", "bob=7 ann=1"),
+        ("--file signs.toml", "bob=7 ann=0"),
+    ] {
+        let words = format!("hunt amend s --yes {change}");
+        run(&played.cluster, &words).await.done();
+        assert_eq!(board().await, rows, "{change}");
+    }
+    let changed = r#"event append {"hunt":"s","answers_changed":{"clue":"c1","add":["-5"]}}"#;
+    run(&played.cluster, changed).await.done();
+    append(
+        &played.client,
+        vec![event::clue_attempted("s", "ann", "c1", "- 5")],
+    )
+    .await;
+    assert_eq!(board().await, "bob=7 ann=1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_head_start_needs_a_choice_between_hidden_and_visible() {
+    let played = Played::start(1, "").await;
+    let steps = "
+        player register h cy --early-by 1h => 2 --hidden
+        player register h cy --early-by 1h --hidden --visible => 2 cannot be used with
+        player register h cy --early-by 1h --visible => quiet
+        player register h tester --early-by 1h --hidden => quiet
+    ";
+    transcript(&played.cluster, steps).await;
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=0 cy=0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replay_guesses_at_no_team_and_an_erasure_removes_its_name() {
+    let played = Played::start(1, "").await;
+    played.file(
+        "owls.csv",
+        "2024-05-01T10:00Z,Owls,p,x,y\n2024-05-01T11:00Z,owls,q,z,y",
+    );
+    let steps = "
+        replay owls.csv --hunt r --no-header => 2 one team or two
+        replay owls.csv --hunt r --no-header --exact-names
+        player erase r team-001 --yes
+    ";
+    transcript(&played.cluster, steps).await;
+    let all =
+        played.table("hunt scoreboard r").await + &played.table("event export --hunt r").await;
+    assert!(all.contains("owls") && !all.contains("Owls"), "{all}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn players_are_disqualified_after_the_finish_reinstated_and_listed() {
     let played = Played::start(1, "").await;
     run(&played.cluster, "hunt finish h").await.done();
@@ -117,10 +202,10 @@ async fn a_replayed_hunt_uses_the_timestamps_of_its_file() {
     .await
     .done_saying("sorted by time");
     for (at, rows) in [
-        ("2024-04-01T00:00Z", "late=0 early=0"),
-        ("2024-05-01T10:00Z", "early=1 late=0"),
-        ("+2d", "early=1 late=1"),
-        ("2030-01-01T00:00Z", "late=2 early=1"),
+        ("2024-04-01T00:00Z", "team-001=0 team-002=0"),
+        ("2024-05-01T10:00Z", "team-002=1 team-001=0"),
+        ("+2d", "team-002=1 team-001=1"),
+        ("2030-01-01T00:00Z", "team-001=2 team-002=1"),
     ] {
         let words = format!("hunt scoreboard r --clock occurred --at {at}");
         assert_eq!(
@@ -141,16 +226,16 @@ async fn a_replayed_hunt_uses_the_timestamps_of_its_file() {
         )
     });
     let wanted = [
-        "2024-05-01T09:00:00Z late=0 early=0",
-        "2024-05-02T09:00:00Z early=1 late=0",
-        "2024-05-03T09:00:00Z early=1 late=1",
-        "2024-05-03T10:00:00Z late=2 early=1",
+        "2024-05-01T09:00:00Z team-001=0 team-002=0",
+        "2024-05-02T09:00:00Z team-002=1 team-001=0",
+        "2024-05-03T09:00:00Z team-002=1 team-001=1",
+        "2024-05-03T10:00:00Z team-001=2 team-002=1",
     ];
     assert_eq!(Vec::from_iter(frames), wanted);
 
     let early = proto::Event {
         occurred_at: Some(prost_types::Timestamp::default()),
-        ..event::clue_attempted("r", "early", "two", "no")
+        ..event::clue_attempted("r", "team-002", "two", "no")
     };
     append(&played.client, vec![early]).await;
     run(&played.cluster, "hunt get r --clock occurred --at +1h")

@@ -54,6 +54,9 @@ pub(crate) struct Layout {
     /// Keep names apart that differ only in case, spacing or invisible characters.
     #[arg(long)]
     exact_names: bool,
+    /// Take names that differ only in case, spacing or invisible characters for one name.
+    #[arg(long, conflicts_with = "exact_names")]
+    merge_names: bool,
     /// Skip and report rows with an unusable field, such as an unknown verdict or too long a guess.
     #[arg(long)]
     skip_bad_rows: bool,
@@ -100,7 +103,7 @@ pub(super) struct Recording {
     pub puzzles: Vec<Puzzle>,
     /// The guesses, in the order of their times.
     pub guesses: Vec<Guess>,
-    /// SHA-256 of the file's bytes, and of its layout if one is given.
+    /// SHA-256 of the file's bytes, of its layout if one is given, and of the teams' ids.
     pub digest: [u8; 32],
     /// Everything that was not taken as it stands in the file.
     pub notes: Vec<String>,
@@ -174,6 +177,10 @@ impl Recording {
                 ..guess
             });
         }
+        if !layout.merge_names {
+            teams.check_unambiguous()?;
+            puzzles.check_unambiguous()?;
+        }
         let what = "the points differ from those of the puzzle's first solve, which are taken";
         notes.extend(note(&differing, what));
         let mut digest = Sha256::new_with_prefix(bytes);
@@ -184,7 +191,12 @@ impl Recording {
         if layout.columns.is_some() && !points.is_empty() {
             digest.update(format!("{points:?}"));
         }
-        let mut teams = teams.finish(&mut notes);
+        // An export has ids of its own.
+        let mut teams = match is_export {
+            true => teams.finish(&mut notes),
+            false => teams.finish_opaque(&mut notes),
+        };
+        teams.iter().for_each(|team| digest.update(&team.id));
         let mut puzzles = with_answers(puzzles.finish(&mut notes), &guesses, &mut notes);
         for (team, name) in team_names.into_iter().filter(|_| is_export) {
             teams[team].name = name;
@@ -370,19 +382,26 @@ fn with_answers(puzzles: Vec<Named>, guesses: &[Guess], notes: &mut Vec<String>)
         points: 1,
     };
     let mut puzzles = Vec::from_iter(puzzles.into_iter().map(puzzle));
-    let form = |guess: &Guess| (guess.puzzle, AnswerRule::CaseFolding.normalise(&guess.text));
+    // The cluster's feature level decides between these rules, so the verdicts must hold by both.
+    let forms = |guess: &Guess| {
+        [AnswerRule::CaseFolding, AnswerRule::Signs]
+            .map(|rule| (guess.puzzle, rule.number(), rule.normalise(&guess.text)))
+    };
     let mut right_forms = HashSet::new();
     for guess in guesses.iter().filter(|guess| guess.right) {
         puzzles[guess.puzzle].answers.insert(guess.text.clone());
-        right_forms.insert(form(guess));
+        right_forms.extend(forms(guess));
     }
     for guess in guesses {
         let puzzle = &mut puzzles[guess.puzzle];
         let why = match guess.right {
             _ if puzzle.is_exact => continue,
-            true if form(guess).1.is_empty() => "is right and has no letter or digit",
+            true if forms(guess).iter().any(|it| it.2.is_empty()) => {
+                "is right and has no letter or digit"
+            }
             false
-                if !puzzle.answers.contains(&guess.text) && right_forms.contains(&form(guess)) =>
+                if !puzzle.answers.contains(&guess.text)
+                    && forms(guess).iter().any(|it| right_forms.contains(it)) =>
             {
                 "is wrong and differs from a right answer only in case or signs"
             }

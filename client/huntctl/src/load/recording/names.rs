@@ -47,6 +47,8 @@ pub(super) struct Names {
     by_spelling: HashMap<String, usize>,
     /// The same, by [`form`].
     by_form: HashMap<String, usize>,
+    /// The first two spellings that were taken for one name.
+    merged: Option<[String; 2]>,
     notes: Vec<String>,
 }
 
@@ -83,13 +85,35 @@ impl Names {
             false => *self.by_form.entry(form).or_insert(next),
         };
         match self.names.get(number) {
-            Some(name) => self.notes.push(format!(
-                "{what} {spelling:?} is taken for {name:?}; --exact-names keeps them apart"
-            )),
+            Some(name) => {
+                (self.notes).push(format!("{what} {spelling:?} is taken for {name:?}"));
+                (self.merged).get_or_insert_with(|| [name.clone(), spelling.to_owned()]);
+            }
             None => self.names.push(spelling.to_owned()),
         }
         self.by_spelling.insert(spelling.to_owned(), number);
         number
+    }
+
+    /// Fails if two spellings were taken for one name, since the file does not show that they are.
+    pub(super) fn check_unambiguous(&self) -> Result<(), String> {
+        let Some([one, other]) = &self.merged else {
+            return Ok(());
+        };
+        Err(format!(
+            "{one:?} and {other:?} may be one {} or two; give --merge-names or --exact-names",
+            self.what
+        ))
+    }
+
+    /// Gives each name an id that does not reveal it, since an erasure leaves ids in place.
+    pub(super) fn finish_opaque(mut self, notes: &mut Vec<String>) -> Vec<Named> {
+        notes.append(&mut self.notes);
+        let named = (1..).zip(self.names).map(|(number, name)| Named {
+            id: format!("{}-{number:03}", self.what),
+            name,
+        });
+        named.collect()
     }
 
     /// Gives each name an id: what can be seen of it, or else a number. Adds every change to `notes`.

@@ -35,8 +35,8 @@ fn sent(recording: &Recording) -> Vec<String> {
 #[test]
 fn every_dialect_gives_the_same_guesses() {
     let wanted = [
-        "2024-07-01T08:00:00Z Sea Dogs Dock rope false",
-        "2024-07-01T08:05:00Z Sea Dogs Dock knot true",
+        "2024-07-01T08:00:00Z team-001 Dock rope false",
+        "2024-07-01T08:05:00Z team-001 Dock knot true",
     ];
     let header = "time,team,puzzle,guess,verdict";
     let (first, second) = (
@@ -90,7 +90,7 @@ fn every_dialect_gives_the_same_guesses() {
         ),
         (
             plain.replacen("Sea Dogs,Dock,k", "SEA  dogs\u{200b},dock,k", 1),
-            "",
+            "--merge-names",
             "team \"SEA  dogs\\u{200b}\" is taken for \"Sea Dogs\"",
         ),
         (local.clone(), "--timezone Europe/Berlin", ""),
@@ -182,20 +182,21 @@ fn a_newest_first_file_is_reversed_including_equal_timestamps() {
 }
 
 #[test]
-fn an_invalid_team_name_gets_a_derived_id_and_a_note() {
-    let teams = [
+fn an_invalid_puzzle_name_gets_a_derived_id_and_a_note() {
+    let puzzles = [
         "a",
         &"x".repeat(200),
-        "team-2",
+        "puzzle-2",
         "We \u{2764}\u{fe0f} it",
         "e\u{301}",
         "\u{e9}",
     ];
-    let rows = teams.map(|team| format!("2024-07-01T10:00Z,{team},p,g,N\n"));
-    let recording = parse_with(&rows.concat(), "--no-header").expect("valid");
-    let ids = recording.teams.iter().map(|it| &it.id);
-    assert!(ids.eq(["a", "team-2'", "team-2", "We \u{2764} it", "\u{e9}"]));
-    assert_eq!(names(&recording.teams), teams[..5]);
+    let rows = puzzles.map(|puzzle| format!("2024-07-01T10:00Z,t,{puzzle},g,N\n"));
+    let recording = parse_with(&rows.concat(), "--no-header --merge-names").expect("valid");
+    let named = Vec::from_iter(recording.puzzles.into_iter().map(|it| it.named));
+    let ids = named.iter().map(|it| &it.id);
+    assert!(ids.eq(["a", "puzzle-2'", "puzzle-2", "We \u{2764} it", "\u{e9}"]));
+    assert_eq!(names(&named), puzzles[..5]);
     assert_eq!(recording.notes.len(), 4, "{:?}", recording.notes);
 }
 
@@ -214,7 +215,14 @@ fn spellings_that_share_a_solve_are_different_names() {
         "gulls,q,y,Y",
         "owls,p,x,Y",
     ];
-    let recording = parse_rows(&rows, "").expect("valid");
+    let refused = parse_rows(&rows, "").expect_err("ambiguous");
+    assert!(
+        refused.starts_with(r#""Gulls" and "gulls" may be one team"#),
+        "{refused}"
+    );
+    let refused = parse_rows(&["t,P,x,Y", "u,p,x,Y"], "").expect_err("ambiguous");
+    assert!(refused.contains("one puzzle or two"), "{refused}");
+    let recording = parse_rows(&rows, "--merge-names").expect("valid");
     assert_eq!(names(&recording.teams), ["Owls", "owls", "Gulls"]);
     assert!(recording.notes[0].contains("stay apart"));
     let exact = parse_rows(&rows, "--exact-names").expect("valid");
@@ -227,7 +235,22 @@ fn spellings_that_share_a_solve_are_different_names() {
 #[test]
 fn teams_that_look_the_same_get_different_ids() {
     let recording = parse_rows(&["a\u{200b},p,x,Y", "a,p,x,Y"], "").expect("valid");
-    assert!(recording.teams.iter().map(|it| &it.id).eq(["team-1", "a"]));
+    assert!(
+        recording
+            .teams
+            .iter()
+            .map(|it| &it.id)
+            .eq(["team-001", "team-002"])
+    );
+}
+
+#[test]
+fn a_puzzle_is_exact_if_either_default_rule_would_change_a_verdict() {
+    for (wrong, right, is_exact) in [("-5", "5", true), (".5", "0.5", true), ("6", "5", false)] {
+        let rows = [format!("t,p,{wrong},N"), format!("t,p,{right},Y")];
+        let recording = parse_rows(&[&rows[0], &rows[1]], "").expect("valid");
+        assert_eq!(recording.puzzles[0].is_exact, is_exact, "{wrong}");
+    }
 }
 
 #[test]
@@ -246,7 +269,7 @@ fn bad_rows_are_skipped_and_reported_only_on_request() {
         "{error}"
     );
     let recording = parse_rows(&rows, "--skip-bad-rows").expect("valid");
-    assert_eq!(sent(&recording), ["2024-07-01T10:00:00Z t p d true"]);
+    assert_eq!(sent(&recording), ["2024-07-01T10:00:00Z team-001 p d true"]);
     let notes = [
         "line 1 and 1 other: skipped, verdict \"ratelimited\"",
         "line 2: skipped, verdict \"partial\"",
@@ -506,8 +529,8 @@ fn a_files_own_verdicts_get_their_meaning_from_flags() {
     assert_eq!(
         sent(&recording),
         [
-            "2024-07-01T08:00:00Z Gulls Dock rope false",
-            "2024-07-01T08:00:00Z Gulls Dock knot true"
+            "2024-07-01T08:00:00Z team-001 Dock rope false",
+            "2024-07-01T08:00:00Z team-001 Dock knot true"
         ]
     );
     assert!(recording.notes.concat().contains("skipped by --verdict"));

@@ -63,7 +63,7 @@ async fn an_open_hunt_is_postponed_and_a_running_one_amended_whole_or_not_at_all
     let before = run(&played.cluster, "hunt get d").await.done();
     let steps = "
         hunt amend d --yes --file mixed.toml => 3 max_players: the hunt has started
-        hunt amend d --yes --file broken.toml => 3 line 7
+        hunt amend d --yes --file broken.toml => 3 line 8
         hunt amend d --yes --file typo.toml => 3 clues[c] (removed): players have solved it
     ";
     transcript(&played.cluster, steps).await;

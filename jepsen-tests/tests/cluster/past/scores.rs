@@ -4,7 +4,7 @@ use huntlog_client::{event, proto};
 use serde_json::{Value, json};
 
 use super::{Played, rows_of};
-use crate::support::{append, assert_contains, run, run_text, transcript};
+use crate::support::{append, assert_contains, on_fixture, run, run_text, start_nodes, transcript};
 
 impl Played {
     async fn table(&self, words: &str) -> String {
@@ -110,6 +110,33 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
     )
     .await;
     assert_eq!(board().await, "bob=7 ann=1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_hunts_get_the_rule_of_signs_once_the_upgrade_is_finalized() {
+    let mut cluster = on_fixture(12);
+    start_nodes(&mut cluster).await;
+    let clues = "clues = [{ id = 'c', answers = ['-5'] }]";
+    for (name, rule) in [("open.toml", ""), ("signs.toml", "answer_rule = 4\n")] {
+        std::fs::write(cluster.dir().join(name), format!("{rule}{clues}")).expect("written");
+    }
+    let steps = "
+        hunt create kept --file open.toml
+        hunt create moved --file open.toml
+        hunt start kept
+        hunt start moved
+        hunt create new --file signs.toml => 3 needs feature level 13
+        hunt amend moved --yes --file signs.toml => 3 needs feature level 13
+        cluster finalize
+        hunt create new --file open.toml
+        hunt amend kept --yes --file open.toml
+        hunt amend moved --yes --file signs.toml
+    ";
+    transcript(&cluster, steps).await;
+    for (hunt, rule) in [("kept", 2), ("moved", 4), ("new", 4)] {
+        let found = run(&cluster, &format!("hunt get {hunt}")).await.done();
+        assert_eq!(found["definition"]["answer_rule"], rule, "{hunt}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

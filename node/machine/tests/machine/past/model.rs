@@ -70,6 +70,7 @@ struct Model {
     frozen: Option<Box<Model>>,
     is_level_8: bool,
     is_level_12: bool,
+    is_level_13: bool,
     /// The clue, treasure or finish of each rank that was given.
     ranked: Vec<String>,
 }
@@ -181,8 +182,9 @@ impl Model {
             .position(|player| player.id == event.player);
         match &event.kind {
             EventKind::Ruling(ruling) => self.rule(who, &ruling.clue, &ruling.kind, offset),
-            EventKind::Custom { .. } => Ok(Vec::new()),
+            EventKind::Custom { .. } if self.is_level_13 => Ok(Vec::new()),
             _ if self.time_ms >= 60_000 => refuse("HUNT_OVER"),
+            EventKind::Custom { .. } => Ok(Vec::new()),
             EventKind::PlayerRegistered { .. } if who.is_some() => refuse("PLAYER_EXISTS"),
             EventKind::PlayerRegistered { .. } => {
                 self.players.push(Player {
@@ -453,6 +455,7 @@ fn run(level: u32, entries: Entries) -> Vec<String> {
         players: PLAYERS[..4].iter().map(player).collect(),
         is_level_8: level >= 8,
         is_level_12: level >= 12,
+        is_level_13: level >= 13,
         ..Model::default()
     };
     let mut all = Vec::new();

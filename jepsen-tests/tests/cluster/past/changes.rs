@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{Played, rows_of};
 use crate::support::{append, assert_contains, run, run_text, transcript};
 
-const FIRST: &str = "starts_at = 2126-01-01T00:00:00Z\nmax_players = 2\n\
+const FIRST: &str = "answer_rule = 2\nstarts_at = 2126-01-01T00:00:00Z\nmax_players = 2\n\
     [[clues]]\nid = 'c'\nanswers = ['-3.5']\npoints = 5\n";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -63,7 +63,7 @@ async fn an_open_hunt_is_postponed_and_a_running_one_amended_whole_or_not_at_all
     let before = run(&played.cluster, "hunt get d").await.done();
     let steps = "
         hunt amend d --yes --file mixed.toml => 3 max_players: the hunt has started
-        hunt amend d --yes --file broken.toml => 3 line 7
+        hunt amend d --yes --file broken.toml => 3 line 8
         hunt amend d --yes --file typo.toml => 3 clues[c] (removed): players have solved it
     ";
     transcript(&played.cluster, steps).await;

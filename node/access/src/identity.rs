@@ -11,7 +11,7 @@ use serde::Deserialize;
 use crate::methods::{AMEND, Permission, Role, Rule, Scopes};
 
 /// The name of callers that use neither TLS nor a token, where a node admits them. They have
-/// every right, unless the access file has an identity of this name.
+/// every right on a node without an access file, and otherwise the roles that it gives to this name.
 pub const LOCAL: &str = "local";
 
 /// A named caller with its rights.
@@ -203,6 +203,15 @@ impl Identity {
             roles: Role::ALL.into(),
             lifecycle: true,
             answers: true,
+            ..Self::default()
+        }
+    }
+
+    /// Returns an identity that may only ask for the cluster's status.
+    #[must_use]
+    pub fn without_roles(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
             ..Self::default()
         }
     }

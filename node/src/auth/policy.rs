@@ -66,9 +66,14 @@ impl Policy {
     pub(super) fn identify(&self, proof: &Proof) -> Result<Arc<Identity>, Unauthenticated> {
         static UNRESTRICTED: LazyLock<Arc<Identity>> =
             LazyLock::new(|| Identity::unrestricted(LOCAL).into());
+        static WITHOUT_ROLES: LazyLock<Arc<Identity>> =
+            LazyLock::new(|| Identity::without_roles(LOCAL).into());
         let named = |name| self.access.identities().get(name);
         let identity = match proof {
-            Proof::Plain => named(LOCAL).unwrap_or(&UNRESTRICTED),
+            // An access file has at least one identity.
+            Proof::Plain if self.access.identities().is_empty() => &UNRESTRICTED,
+            // Nodes without TLS ask each other for their status, which needs no role.
+            Proof::Plain => named(LOCAL).unwrap_or(&WITHOUT_ROLES),
             Proof::Token(hash) => self
                 .access
                 .holder_of(hash)
@@ -86,16 +91,15 @@ impl Policy {
             }
             // A node's certificate grants no access role. A leader uses it on the client port only
             // to ask a joining node for its status.
-            Proof::Certificate(node @ Holder::Node(_), _) => &Arc::new(Identity {
-                name: node.to_string(),
-                ..Identity::default()
-            }),
+            Proof::Certificate(node @ Holder::Node(_), _) => {
+                &Arc::new(Identity::without_roles(&node.to_string()))
+            }
         };
         check_expiry(identity).map(|()| identity.clone())
     }
 
     /// Returns the identity of a caller that another node may have admitted. Returns `None` if this
-    /// node has no access file, or if the caller is `local` and the file does not limit that.
+    /// node has no access file, or if the caller is `local` and the file does not list that.
     pub(crate) fn find_forwarded(
         &self,
         name: &str,

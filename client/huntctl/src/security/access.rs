@@ -86,8 +86,8 @@ fn judge_call(access: &Access, name: &str, call: &CheckArguments) -> Vec<Ruling>
     let (identity, standing) = match access.identities().get(name) {
         Some(identity) => (&**identity, "is in the file"),
         None if name == LOCAL => (
-            &Identity::unrestricted(LOCAL),
-            "is not in the file, so it has all permissions on a node that accepts connections without TLS",
+            &Identity::without_roles(LOCAL),
+            "is not in the file, so it has no role",
         ),
         None => {
             return vec![Err(

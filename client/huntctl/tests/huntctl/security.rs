@@ -250,7 +250,7 @@ fn access_check_names_the_rule_that_decides() {
         ("a --hunt x1 --session t", 3, "nothing in `sessions`"),
         ("old", 3, "expired on 2001"),
         ("b", 3, "not in the file"),
-        ("local --method AddMember", 0, "all permissions"),
+        ("local --method AddMember", 3, "has no role"),
     ] {
         home.expect(&format!("access check rules --as {call}"), code, words);
     }

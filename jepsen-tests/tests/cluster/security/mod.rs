@@ -2,6 +2,7 @@
 
 mod admin_port;
 mod amendments;
+mod anonymous;
 mod audit;
 pub(crate) mod callers;
 mod connections;

@@ -162,7 +162,9 @@ async fn tls_is_turned_on_and_off_under_heavy_load() {
     let mut cluster = Cluster::start(3).await.expect("a cluster");
     let mut client = long_timeout_client(&cluster, None);
     let mut load = PacedLoad::start(&cluster, &client, HEAVY).await;
-    let tls = Some(cluster.secure("").tls(Some("root")));
+    let local = "[[identity]]\nname = 'local'\nroles = ['producer', 'reader', 'operator']\n\
+                 lifecycle = true\nanswers = true\n";
+    let tls = Some(cluster.secure(local).tls(Some("root")));
     for (mode, old, new, refusal) in [
         ("required", None, tls.clone(), "requires TLS"),
         ("off", tls, None, "speaks no TLS"),

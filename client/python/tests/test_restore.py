@@ -25,7 +25,8 @@ def test_clients_are_told_the_cut(tmp_path):
         node.ctl("backup", "backup")
         producer.append(step)
         subscription = old.subscribe(start="beginning")
-        kept, lost = (next(subscription) and subscription.cursor_with_cluster_id for _ in range(2))
+        kept, lost = (next(subscription) and subscription.cursor for _ in range(2))
+        assert subscription.cursor_with_cluster_id == lost
 
         node.kill(1)
         shutil.rmtree(tmp_path / "data1")
@@ -40,6 +41,7 @@ def test_clients_are_told_the_cut(tmp_path):
         with huntlog.Client(node.endpoints, timeout=30) as new:
             new.producer().append(step, step)
             assert [it.offset for it in new.read(start=kept)] == [1, 2]
+            assert [it.offset for it in new.read(start="0:2")] == [2]
             assert forked(new.read, start=lost).cuts[0].offset == 1
             with pytest.raises(huntlog.Error, match="WRONG_CLUSTER"):
                 new.read(start="0:1@other")

@@ -40,8 +40,6 @@ pub struct SubscriptionAll {
     /// The rest of the last page, and its partition.
     buffer: VecDeque<CommittedEvent>,
     buffered: usize,
-    /// The id for the cursors, if the first one had an id.
-    cluster_id: Option<String>,
 }
 
 /// A partition, its subscription, and its next page.
@@ -156,10 +154,6 @@ impl SubscriptionAll {
             offsets,
             buffer: VecDeque::new(),
             buffered: 0,
-            cluster_id: match from {
-                StartAll::Cursor(cursor) => cursor.cluster_id().and(cluster.id()).map(Into::into),
-                StartAll::Beginning | StartAll::End => None,
-            },
         })
     }
 
@@ -227,15 +221,15 @@ impl SubscriptionAll {
     }
 
     /// Returns the position after the events returned so far, from which another subscription
-    /// with the same filter continues without a gap or a duplicate. It has the cluster's id if
-    /// the subscription began at a cursor with an id. It gets longer when a pool is added.
+    /// with the same filter continues without a gap or a duplicate. It has the cluster's id, so
+    /// that a restore is detected. It gets longer when a pool is added.
     #[must_use]
     pub fn cursor(&self) -> VectorCursor {
         let mut offsets = self.offsets.clone();
         if let Some(event) = self.buffer.front() {
             offsets[self.buffered] = event.offset;
         }
-        match &self.cluster_id {
+        match self.cluster.id() {
             Some(id) => VectorCursor::from(offsets).with_cluster_id(id),
             None => offsets.into(),
         }

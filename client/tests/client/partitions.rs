@@ -254,7 +254,10 @@ async fn reads_find_their_partitions_and_a_cursor_resumes_after_every_event() {
         .subscribe_all(StartAll::End, None)
         .await
         .expect("starts");
-    assert_eq!(end.cursor().to_string(), "0:1,1:3,2:2");
+    assert_eq!(
+        end.cursor().to_string(),
+        format!("0:1,1:3,2:2@{}", "c".repeat(32))
+    );
     for parts in [2, 4] {
         let wrong = client
             .subscribe_all(StartAll::Cursor(vec![0; parts].into()), None)

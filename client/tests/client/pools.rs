@@ -152,10 +152,10 @@ async fn subscribe_all_picks_up_a_pool_and_a_shorter_cursor_covers_it() {
             all.next().await.expect("an event").event,
             Some(message("pier", 2))
         );
-        assert_eq!(all.cursor().to_string(), "0:2,1:1");
+        assert_eq!(all.cursor().offsets(), [2, 1]);
 
         let resumed = client.subscribe_all(StartAll::Cursor(before), filter).await;
-        assert_eq!(resumed.expect("starts").cursor().to_string(), "0:1,1:0");
+        assert_eq!(resumed.expect("starts").cursor().offsets(), [1, 0]);
         assert!(
             peers
                 .state()

@@ -97,11 +97,11 @@ async fn every_read_command_works_without_a_quorum_and_says_when_it_stops_early(
     run("group create g").await.done();
     run("event read")
         .await
-        .done_saying("continue with --from 100");
+        .done_saying("continue with --from 0:100@");
     run("event read --limit 0").await.done_quietly();
     run("event tail --from 5 --limit 2")
         .await
-        .done_saying("continue with --from 7");
+        .done_saying("continue with --from 0:7@");
     run("hunt scoreboard h --limit 2")
         .await
         .done_saying("2 of 3 rows");

@@ -44,8 +44,7 @@ pub(crate) enum EventCommand {
         /// the earliest that the cluster still has.
         #[arg(long, value_parser = parse_position)]
         from: Option<Position>,
-        /// Print the position to continue from as 0:123@CLUSTER. --from takes that form, and
-        /// refuses it if a restore has lost events before it.
+        /// Has no effect: the position to continue from always has the cluster's id.
         #[arg(long)]
         with_cluster_id: bool,
         /// The maximum number of events to read; 0 means all.
@@ -74,7 +73,7 @@ pub(crate) enum EventCommand {
         /// the end of the log.
         #[arg(long, value_parser = parse_position)]
         from: Option<Position>,
-        /// Print the position to continue from as 0:123@CLUSTER, as `event read` does.
+        /// Has no effect: the position to continue from always has the cluster's id.
         #[arg(long)]
         with_cluster_id: bool,
         /// Stop after this many events.

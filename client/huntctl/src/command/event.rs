@@ -53,11 +53,11 @@ pub(crate) async fn run(
         }
         EventCommand::Read {
             from,
-            with_cluster_id,
+            with_cluster_id: _,
             limit,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from, with_cluster_id).await?;
+            let selection = Selection::resolve(client, filter, from).await?;
             read(client, format, limit, &selection).await
         }
         EventCommand::Export {
@@ -65,12 +65,12 @@ pub(crate) async fn run(
             from,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from, false).await?;
+            let selection = Selection::resolve(client, filter, from).await?;
             export::events(client, format, &selection).await
         }
         EventCommand::Tail {
             from,
-            with_cluster_id,
+            with_cluster_id: _,
             limit,
             filter,
         } => {
@@ -78,7 +78,7 @@ pub(crate) async fn run(
                 None if client.is_stale() => Some(own_end(client).await?),
                 from => from,
             };
-            let selection = Selection::resolve(client, filter, from, with_cluster_id).await?;
+            let selection = Selection::resolve(client, filter, from).await?;
             tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
         }
     }
@@ -95,7 +95,7 @@ async fn own_end(client: &Client) -> Result<Position, Failure> {
 async fn tail(
     client: &Client,
     format: Format,
-    mut selection: Selection,
+    selection: Selection,
     limit: u64,
 ) -> Result<(), Failure> {
     let count = selection.count;
@@ -138,7 +138,6 @@ async fn tail(
             StartAll::Cursor(offsets.into())
         }
     };
-    let cluster_id = client.cluster_id().await?;
     let mut subscription = client
         .subscribe_all(start, Some(selection.filter.clone()))
         .await?;
@@ -164,16 +163,8 @@ async fn tail(
         true => ended.is_ok() && limit > 0,
         false => !matches!(ended, Err(Failure::Io { .. })),
     };
-    // A cluster that refuses or is gone may have been restored, which reuses offsets. Only a
-    // position with the cluster's id is checked for that.
-    if matches!(
-        ended,
-        Err(Failure::NodeRefused(..) | Failure::Unavailable(_))
-    ) {
-        selection.cluster_id = Some(cluster_id).filter(|id| !id.is_empty());
-    }
     if has_position {
-        let from = selection.position(subscription.cursor().offsets().to_vec());
+        let from = subscription.cursor();
         output::print_message(&format!("continue with --from {from}"));
     }
     ended

@@ -24,8 +24,7 @@ pub(super) struct Selection {
     pub(super) can_grow: bool,
     /// The partition of each of the filter's hunts.
     located: Vec<u32>,
-    /// The id that printed positions carry, if any.
-    pub(super) cluster_id: Option<String>,
+    cluster_id: String,
 }
 
 impl Selection {
@@ -34,7 +33,6 @@ impl Selection {
         client: &Client,
         arguments: FilterArguments,
         mut from: Option<Position>,
-        mut with_cluster_id: bool,
     ) -> Result<Self, Failure> {
         let chosen = arguments.partition;
         let filter = parse_filter(arguments)?;
@@ -75,12 +73,7 @@ impl Selection {
         }
         if let Some(Position::Cursor(cursor)) = &from {
             client.check_cursor(cursor).await?;
-            with_cluster_id |= cursor.cluster_id().is_some();
         }
-        let cluster_id = match with_cluster_id {
-            true => Some(client.cluster_id().await?),
-            false => None,
-        };
         Ok(Self {
             filter,
             located,
@@ -88,7 +81,7 @@ impl Selection {
             partitions,
             count,
             can_grow,
-            cluster_id,
+            cluster_id: client.cluster_id().await?,
         })
     }
 
@@ -107,15 +100,10 @@ impl Selection {
         (0..self.count).map(offset).collect()
     }
 
-    /// Formats the next offset of each partition for --from.
-    pub(super) fn position(&self, offsets: Vec<u64>) -> String {
-        match (&self.cluster_id, &self.partitions[..]) {
-            (Some(id), _) => VectorCursor::from(offsets).with_cluster_id(id).to_string(),
-            (None, [partition]) if offsets.len() <= self.count as usize => {
-                offsets[*partition as usize].to_string()
-            }
-            (None, _) => VectorCursor::from(offsets).to_string(),
-        }
+    /// Formats the next offset of each partition for --from. A restore reuses offsets, and the
+    /// cluster's id reveals that.
+    pub(super) fn position(&self, offsets: Vec<u64>) -> VectorCursor {
+        VectorCursor::from(offsets).with_cluster_id(&self.cluster_id)
     }
 
     pub(super) fn first_offset(&self, partition: u32) -> Option<u64> {

@@ -101,13 +101,10 @@ class Reader(_Closing):
 
     @property
     def cursor(self) -> str:
-        """The position after the last event returned, like "0:12,1:7". Pass it as `start`."""
+        """The position after the last event returned, like "0:12,1:7@ID". Pass it as `start`."""
         return self._async.cursor
 
-    @property
-    def cursor_with_cluster_id(self) -> str:
-        """The cursor as in "0:12,1:7@ID". Only this form can be checked after a restore."""
-        return self._async.cursor_with_cluster_id
+    cursor_with_cluster_id = cursor
 
     @property
     def end_offsets(self) -> dict[int, int]:

@@ -230,13 +230,11 @@ class AsyncReader:
 
     @property
     def cursor(self) -> str:
-        """The position after the last event returned, like "0:12,1:7". Pass it as `start`."""
-        return ",".join(f"{partition}:{offset}" for partition, offset in self._offsets.items())
+        """The position after the last event returned, like "0:12,1:7@ID". Pass it as `start`."""
+        offsets = ",".join(f"{partition}:{offset}" for partition, offset in self._offsets.items())
+        return f"{offsets}@{self._cluster.id}"
 
-    @property
-    def cursor_with_cluster_id(self) -> str:
-        """The cursor as in "0:12,1:7@ID". Only this form can be checked after a restore."""
-        return f"{self.cursor}@{self._cluster.id}"
+    cursor_with_cluster_id = cursor
 
     def close(self) -> None:
         """Ends the iteration, also one that another thread or task is waiting in."""

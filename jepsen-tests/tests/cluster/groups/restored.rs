@@ -49,6 +49,37 @@ async fn tail_across_a_restore_offers_no_position_that_skips_events() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_position_that_was_printed_before_a_restore_is_refused_after_it() {
+    let mut stage = Stage::start(1, 1, "").await;
+    let endpoints = stage.cluster.endpoints();
+    let backup = stage.cluster.dir().join("backup");
+    back_up(&stage.cluster, &backup, &[]).await.done();
+    stage.append(&HUNTS, "lost").await;
+    let mut positions = Vec::new();
+    for verb in ["read", "tail", "tail --hunt h0"] {
+        let line = format!("event {verb} --from 0 --type custom --limit 1");
+        let printed = ask(&endpoints, &line).await.error;
+        positions.push(
+            printed
+                .split_whitespace()
+                .last()
+                .expect("a position")
+                .to_owned(),
+        );
+    }
+
+    restore_backup(&mut stage).await;
+    // With this event, the positions' offset exists again.
+    let event = json!({"hunt": "h0", "custom": {"type": "new"}});
+    let appended = ask(&endpoints, &format!("event append {event}")).await;
+    appended.done();
+    for position in positions {
+        let read = ask(&endpoints, &format!("event read --from {position}")).await;
+        read.refused("HISTORY_FORKED");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_groups_show_every_cut_until_all_are_resumed() {
     let mut stage = Stage::start(1, 2, "").await;
     stage.order("create other").await;

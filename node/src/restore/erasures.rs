@@ -1,21 +1,53 @@
-//! The erasures and deletions after a cut, which a restore undoes.
+//! The erasures and deletions after a cut, which a restore repeats or undoes.
 
 use std::collections::BTreeSet;
 
+use huntlog_machine::{Event, EventKind, Ruling, RulingKind, View};
 use serde::{Deserialize, Serialize};
 
 use super::candidate::{Candidate, Search};
 use super::traces::Traces;
 use super::{PartitionPlan, Plan, Replay, RestoreError, Source};
 
-/// Maximum number of erasures that a plan lists for one partition.
-const LISTED_MAX: usize = 10_000;
-
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Erasure {
     pub hunt: String,
     /// Empty for the deletion of the hunt.
     pub player: String,
+}
+
+impl Erasure {
+    /// Returns the events that repeat the erasure. A hunt may still be running at the cut, and then
+    /// has to be cancelled before its deletion. The rules reject what is not needed.
+    pub(super) fn events(&self) -> impl Iterator<Item = Event> {
+        let ruling = |kind| {
+            EventKind::Ruling(Box::new(Ruling {
+                clue: String::new(),
+                reason: String::new(),
+                of_amendment: false,
+                kind,
+            }))
+        };
+        let reason = String::new();
+        let kinds = match self.player.is_empty() {
+            true => vec![
+                EventKind::HuntCancelled { reason },
+                ruling(RulingKind::HuntDeleted),
+            ],
+            false => vec![ruling(RulingKind::PlayerErased)],
+        };
+        kinds.into_iter().map(|kind| Event {
+            hunt: self.hunt.clone(),
+            player: self.player.clone(),
+            occurred_at: None,
+            kind,
+        })
+    }
+
+    /// Returns whether `view` still shows the hunt, or the player's texts.
+    pub(super) fn is_missing_in(&self, view: &View) -> bool {
+        (view.hunt(&self.hunt)).is_some_and(|hunt| !hunt.is_erased(&self.player))
+    }
 }
 
 impl PartitionPlan {
@@ -38,14 +70,11 @@ impl PartitionPlan {
         all.sort_unstable_by_key(|&(hunt, player)| (!player.is_empty(), hunt, player));
         all.dedup();
 
-        self.undone_erasure_count = self.undone_erasure_count.max(all.len());
-        let listed = all
-            .into_iter()
-            .take(LISTED_MAX)
-            .map(|(hunt, player)| Erasure {
-                hunt: hunt.to_owned(),
-                player: player.to_owned(),
-            });
+        self.undone_erasure_count = all.len();
+        let listed = all.into_iter().map(|(hunt, player)| Erasure {
+            hunt: hunt.to_owned(),
+            player: player.to_owned(),
+        });
         self.undone_erasures = listed.collect();
     }
 
@@ -58,6 +87,14 @@ impl PartitionPlan {
 }
 
 impl Plan {
+    /// Has the restore repeat the erasures that its cuts would undo.
+    pub(crate) fn repeat_erasures(&mut self) {
+        for planned in &mut self.partitions {
+            planned.repeated_erasures = std::mem::take(&mut planned.undone_erasures);
+            planned.undone_erasure_count = 0;
+        }
+    }
+
     /// Lists the erasures of a source that is not restored from. Blocks.
     ///
     /// # Errors

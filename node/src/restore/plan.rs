@@ -58,10 +58,12 @@ pub struct PartitionPlan {
     pub overdue_hunt_count: usize,
     /// The first of those hunts.
     pub overdue_hunts: Vec<String>,
-    /// The number of erasures and deletions that the sources have after the cut.
-    pub undone_erasure_count: usize,
-    /// The first of those.
+    /// The erasures and deletions that the sources have after the cut, if the restore repeats them.
+    #[serde(default)]
+    pub repeated_erasures: Vec<Erasure>,
+    /// The same, if it does not.
     pub undone_erasures: Vec<Erasure>,
+    pub undone_erasure_count: usize,
     /// The number of kept events whose texts are gone, because the source is newer than such an erasure.
     #[serde(default)]
     pub blanked_events: u64,

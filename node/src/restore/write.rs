@@ -2,17 +2,19 @@
 
 use bytes::Bytes;
 use huntlog_machine::{
-    Cut, EntryBuilder, Fork, LATEST_LEVEL, Machine, PoolCommand, encode_backup_time, encode_fork,
-    encode_partitions, encode_pool_command, encode_raise_level, release_of,
+    Batch, Cut, EncodedCommand, EntryBuilder, Fork, LATEST_LEVEL, Machine, PoolCommand,
+    encode_backup_time, encode_batch, encode_fork, encode_open_session, encode_partitions,
+    encode_pool_command, encode_raise_level, release_of,
 };
 use huntlog_raft::{LogId, NodeId, PartitionId, SnapshotDescription, restored};
 use huntlog_storage::{LogEntry, PartitionLog, Storage};
 
 use super::candidate::describe;
 use super::source::{SourceLog, apply};
-use super::{PartitionPlan, Plan, Replay, RestoreError, Source, now_us};
+use super::{Erasure, PartitionPlan, Plan, Replay, RestoreError, Source, now_us};
 use crate::cluster::{mint, mint_member};
 use crate::config::Config;
+use crate::limits;
 
 /// Writes `sources` through the cuts of `plan` into the empty `target`, for the node of `config`.
 /// No node may start on the directory unless this succeeds. Blocks.
@@ -98,6 +100,52 @@ impl Writer<'_> {
             .map_err(|error| RestoreError::Write(error.into()))
     }
 
+    /// Appends `command` as an entry of its own, after the `cut`. Returns its log index.
+    fn append_command(
+        &mut self,
+        cut: LogId,
+        time_ms: u64,
+        command: &EncodedCommand,
+    ) -> Result<u64, RestoreError> {
+        let mut entry = EntryBuilder::new(time_ms, self.machine.view().digest());
+        entry.push(command);
+        let id = restored::next_id(cut, self.last().unwrap_or(cut));
+        let payload = entry.finish();
+        self.append(vec![LogEntry { id, payload }])?;
+        Ok(id.index)
+    }
+
+    /// Appends the plan's erasures in a new `session`.
+    fn repeat_erasures(
+        &mut self,
+        cut: LogId,
+        planned: &PartitionPlan,
+        session: String,
+    ) -> Result<(), RestoreError> {
+        let (erasures, time_ms) = (&planned.repeated_erasures, planned.cut_time_ms);
+        let opened = self.append_command(cut, time_ms, &encode_open_session(&session, &[]))?;
+        let epoch = self.machine.view().token_at(opened);
+        for (sequence, part) in (1..).zip(erasures.chunks(limits::BATCH_EVENTS_MAX / 2)) {
+            let batch = Batch {
+                session: session.clone(),
+                epoch,
+                sequence,
+                expected: Vec::new(),
+                events: part.iter().flat_map(Erasure::events).collect(),
+            };
+            self.append_command(cut, time_ms, &encode_batch(&batch))?;
+        }
+        match erasures
+            .iter()
+            .find(|it| it.is_missing_in(self.machine.view()))
+        {
+            None => Ok(()),
+            Some(Erasure { hunt, .. }) => Err(RestoreError::Incomplete(format!(
+                "an erasure in the hunt {hunt:?} cannot be repeated, because the partition's sessions or the hunt's players are at their limit; remove the directory, restore with --undo-erasures, and run the commands that it lists"
+            ))),
+        }
+    }
+
     /// Takes a snapshot. Only a placed restore has written `members` before it.
     fn take_snapshot(&mut self, members: Option<&LogEntry>) -> Result<(), RestoreError> {
         let (view, last) = (
@@ -118,7 +166,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Ends the log with the latest feature level and the fork.
+    /// Ends the log with the latest feature level, the fork and the repeated erasures.
     fn fork(
         mut self,
         plan: &Plan,
@@ -161,14 +209,13 @@ impl Writer<'_> {
             }
             commands.extend(plan.sets_backup_time.then(|| encode_backup_time(false)));
         }
-        let mut last = cut;
         for command in commands {
-            let mut entry = EntryBuilder::new(planned.cut_time_ms, self.machine.view().digest());
-            entry.push(&command);
-            last = restored::next_id(cut, last);
-            let payload = entry.finish();
-            self.append(vec![LogEntry { id: last, payload }])?;
+            self.append_command(cut, planned.cut_time_ms, &command)?;
         }
+        if !planned.repeated_erasures.is_empty() {
+            self.repeat_erasures(cut, planned, format!("restore/{now_us}"))?;
+        }
+        let mut last = self.last().expect("the fork was applied");
         let members = plan.placement.as_ref().map(|it| {
             let (voters, nodes) = it.members_of(planned.partition);
             let founder = *voters.first().expect("every partition is placed");

@@ -1,4 +1,4 @@
-//! Erased texts leave the backups, and a restore lists the erasures that it undoes.
+//! Erased texts leave the backups, and a restore repeats the erasures that it knows.
 
 use std::fs;
 use std::path::Path;
@@ -10,9 +10,11 @@ use huntlog_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use super::stored::{RETENTION, delete_history};
-use super::{back_up, dry_run, flip, node_command, now, restore_from, source_of, text, verify};
+use super::{
+    back_up, dry_run, flip, node_command, now, restore_from, restored, source_of, text, verify,
+};
 use crate::support::{
-    append, assert_contains, created, long_timeout_client, offsets_of, prepare, start_cluster,
+    append, assert_contains, created, long_timeout_client, offsets_of, prepare, run, start_cluster,
 };
 
 const NAME: &str = "Marker Name";
@@ -44,8 +46,8 @@ async fn erase(cluster: &Cluster) {
 #[track_caller]
 fn assert_lists_both(plan: &Value) {
     let both = json!([{"hunt": "trial", "player": ""}, {"hunt": "pier", "player": "o'hara"}]);
-    assert_eq!(plan["partitions"][0]["undone_erasures"], both);
-    assert_eq!(plan["partitions"][0]["undone_erasure_count"], 2);
+    assert_eq!(plan["partitions"][0]["repeated_erasures"], both);
+    assert_eq!(plan["partitions"][0]["undone_erasure_count"], 0);
 }
 
 fn has_name(path: &Path) -> bool {
@@ -72,6 +74,43 @@ async fn erased_texts_age_out_of_an_idle_clusters_generations() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_repeats_the_erasures_after_its_cut_unless_told_otherwise() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let (client, dir) = (long_timeout_client(&cluster), cluster.dir().join("backup"));
+    let running = vec![
+        created("quay"),
+        event::hunt_started("quay"),
+        event::player_registered("quay", "bo", NAME),
+    ];
+    offsets_of(&append(&client, running).await);
+    let time = register(&cluster).await;
+    back_up(&cluster, &dir, &[]).await.done();
+    erase(&cluster).await;
+    let later = vec![
+        event::hunt_finished("quay"),
+        event::hunt_deleted("quay"),
+        created("unborn"),
+        event::hunt_deleted("unborn"),
+    ];
+    offsets_of(&append(&client, later).await);
+    back_up(&cluster, &dir, &[]).await.done();
+
+    for (flags, hunts, is_named) in [(&[][..], 1, false), (&["--undo-erasures"], 3, true)] {
+        let (new, _) = restored(1, &[&dir], &[&["--to-time", &time], flags].concat()).await;
+        for line in ["hunt scoreboard pier", "event read"] {
+            let shown = run(&new, line).await;
+            assert_eq!(
+                (shown.status, shown.text().contains(NAME)),
+                (0, is_named),
+                "{line}"
+            );
+        }
+        let listed = run(&new, "hunt list").await.done();
+        assert_eq!(listed.as_array().map(Vec::len), Some(hunts), "{listed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_lists_the_erasures_that_any_source_has_after_the_cut() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let [old, new] = ["old", "new"].map(|it| cluster.dir().join(it));
@@ -82,11 +121,11 @@ async fn a_restore_lists_the_erasures_that_any_source_has_after_the_cut() {
     back_up(&cluster, &new, &[]).await.done();
 
     let whole = verify(&new).await.done();
-    assert_eq!(whole["partitions"][0]["undone_erasure_count"], 0);
+    assert_eq!(whole["partitions"][0]["repeated_erasures"], json!([]));
     let plan = dry_run(&[&old, &new], &["--to-time", &time]).await.done();
     assert_eq!(source_of(&plan, 0), old);
     assert_lists_both(&plan);
-    let flags = ["--from", text(&new), "--to-time", &time];
+    let flags = ["--from", text(&new), "--to-time", &time, "--undo-erasures"];
     let table = node_command(&[&["restore", "--dry-run"], &flags[..]].concat()).await;
     assert_contains!(
         table.text(),
@@ -160,7 +199,7 @@ async fn an_undone_deletion_takes_the_generation_with_its_texts_and_lists_its_er
     let plan = dry_run(&[&dir], &["--to-time", &time]).await.done();
     assert_eq!(plan["partitions"][0]["source"], whole);
     let both = json!([{"hunt": "pier", "player": ""}, {"hunt": "pier", "player": "o'hara"}]);
-    assert_eq!(plan["partitions"][0]["undone_erasures"], both);
+    assert_eq!(plan["partitions"][0]["repeated_erasures"], both);
     let plan = dry_run(&[blanked], &["--to-time", &time]).await.done();
     assert_eq!(plan["partitions"][0]["blanked_events"], 1);
     assert_contains!(plan["partitions"][0]["left_out"].to_string(), "ERASED");

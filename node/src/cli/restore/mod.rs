@@ -43,6 +43,10 @@ pub struct RestoreArgs {
     /// other events are lost.
     #[arg(long)]
     pub accept_loss: bool,
+    /// Bring back the players and hunts that were erased after the cut. By default, the restore
+    /// repeats every erasure that the sources have.
+    #[arg(long)]
+    pub undo_erasures: bool,
     /// Only verify the source, by replaying it to its digests, and print the plan.
     #[arg(long)]
     pub dry_run: bool,
@@ -65,7 +69,7 @@ pub struct RestoreArgs {
     )]
     pub replicas: u32,
     /// Restore only partition 0 and this node's share, by a file of --write-plan.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["to_time", "accept_loss"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["to_time", "accept_loss", "undo_erasures"])]
     pub plan: Option<PathBuf>,
     /// Format of the plan.
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
@@ -247,6 +251,9 @@ impl RestoreArgs {
             };
             let (sources, mut plan) = inputs.plan(goal, replay)?;
             inputs.search_newer(&sources, &mut plan, replay);
+            if !self.undo_erasures {
+                plan.repeat_erasures();
+            }
             return Ok((sources, plan));
         };
         let sources = inputs.sources_of(&plan.parent_cluster_id)?;

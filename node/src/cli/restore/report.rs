@@ -176,12 +176,18 @@ pub(super) fn write_plan(out: &mut impl Write, plan: &Plan) -> io::Result<()> {
 fn erasure_notes(plan: &Plan) -> Vec<String> {
     let quoted = |id: &str| format!("'{}'", id.replace('\'', r"'\''"));
     let mut notes = Vec::new();
-    for it in (plan.partitions.iter()).filter(|it| it.undone_erasure_count > 0) {
+    for it in &plan.partitions {
         let (partition, count) = (it.partition, it.undone_erasure_count);
-        notes.push(format!(
-            "Erasures undone in partition {partition}: {count}. Repeat them; {} are listed:",
-            it.undone_erasures.len()
-        ));
+        if let repeated @ 1.. = it.repeated_erasures.len() {
+            notes.push(format!(
+                "Erasures after the cut of partition {partition}: {repeated}. The restore repeats them, unless you pass --undo-erasures."
+            ));
+        }
+        if count > 0 {
+            notes.push(format!(
+                "Erasures undone in partition {partition}: {count}. To repeat them, run:"
+            ));
+        }
         for erasure in &it.undone_erasures {
             let hunt = quoted(&erasure.hunt);
             // Without the dashes, `--yes` can be appended.

@@ -55,6 +55,9 @@ pub const PARTITION_HEADER: &str = "huntlog-partition";
 /// has no right to see.
 pub const FILTERED_HEADER: &str = "huntlog-filtered";
 
+/// The request header by which a reader or subscriber asks for the public view. Its value is ignored.
+pub const PUBLIC_VIEW_HEADER: &str = "huntlog-public-view";
+
 /// The request header by which a reader, subscriber or worker announces that it knows pools, and so
 /// covers their partitions. Its value is ignored.
 pub const POOLS_HEADER: &str = "huntlog-knows-pools";

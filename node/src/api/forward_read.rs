@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::open_stream::OpenStream;
 use super::page_sender::Interruption;
-use crate::admission::{MessageBudget, PageQueue, PageStream, Stopped, page_queue, shrink};
+use crate::admission::{MessageBudget, PageQueue, PageStream, page_queue, shrink};
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
@@ -148,8 +148,7 @@ async fn open<Q: Clone>(
     send: impl AsyncFnOnce(Channel, Request<Q>) -> Result<Response<Streaming<Page>>, Status> + Clone,
 ) -> Result<Upstream, ApiError> {
     let pages = hop.read(call, message, async |channel, mut request| {
-        // Otherwise the holder would send a page for each frozen event that the filter matches,
-        // and the time of that page would give the event away.
+        // Only the node that reads the log can wait at a freeze, and go back after the thaw.
         if Visibility::of(&call.caller.identity).is_public() {
             add_header(request.metadata_mut(), FORWARDED_PUBLIC, "true");
         }
@@ -161,7 +160,7 @@ async fn open<Q: Clone>(
 /// Returns what the caller may see, if this node has to remove the rest. The holder can send more:
 /// its access file can differ from this node's.
 fn visibility_here<'a>(hop: &Hop, call: &'a Call) -> Option<Visibility<'a>> {
-    let visibility = Visibility::of(&call.caller.identity);
+    let visibility = Visibility::of(&call.caller.identity).after_public_view();
     (hop.rights == Rights::Here && !visibility.is_whole()).then_some(visibility)
 }
 
@@ -217,7 +216,6 @@ impl Relay {
             && let Some(page) = pages.next().await
         {
             let page = page.map_err(|status| self.hop.failure(&status))?;
-            self.ready_for(page.head.next_offset).await?;
             let permit = shrink(self.budget.reserve(&self.queue).await?, page.encoded_len());
             self.send(page, permit).await?;
             self.queue.emptied().await?;
@@ -230,8 +228,8 @@ impl Relay {
         mut pages: Upstream,
         mut request: v1::SubscribeRequest,
     ) -> Result<(), Interruption> {
-        while let Some(end) = self.follow_upstream(pages).await? {
-            self.ready_for(end).await?;
+        while self.follow_upstream(pages).await? {
+            self.queue.emptied().await?;
             // The reservation is not kept, or a holder that hangs would starve local subscribers.
             drop(self.budget.reserve(&self.queue).await?);
             self.call.deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
@@ -241,13 +239,13 @@ impl Relay {
         Ok(())
     }
 
-    /// Relays `pages` for as long as there is memory for them. Returns the end of the last page
-    /// received, whether it was queued or not; `None` if the holder has ended the stream.
-    async fn follow_upstream(&mut self, mut pages: Upstream) -> Result<Option<u64>, Interruption> {
+    /// Relays `pages` for as long as there is memory for them. Returns false if the holder has ended
+    /// the stream.
+    async fn follow_upstream(&mut self, mut pages: Upstream) -> Result<bool, Interruption> {
         let (mut largest, mut large_at, mut charge) = (0, Instant::now(), None);
         while let Some(page) = pages.next().await {
             let page = page.map_err(|status| self.hop.failure(&status))?;
-            let (bytes, end) = (page.encoded_len(), page.head.next_offset);
+            let bytes = page.encoded_len();
             if bytes > threshold!(RELAYED_SMALL_PAGE_BYTES_MAX) {
                 crossed!(RELAYED_SMALL_PAGE_BYTES_MAX);
                 large_at = Instant::now();
@@ -261,15 +259,15 @@ impl Relay {
             let try_charge = || self.budget.try_reserve_spare(WINDOW_BYTES + 2 * largest);
             charge = has_large_buffer.then(try_charge).flatten();
             let briefly = limits::RELAYED_WAIT_UNCHARGED_MAX;
-            if charge.is_none() && timeout(briefly, self.ready_for(end)).await.is_err() {
+            if charge.is_none() && timeout(briefly, self.queue.emptied()).await.is_err() {
                 charge = try_charge();
                 if charge.is_none() {
-                    return Ok(Some(end));
+                    return Ok(true);
                 }
             }
-            self.ready_for(end).await?;
+            self.queue.emptied().await?;
             let Some(permit) = self.budget.try_reserve(bytes) else {
-                return Ok(Some(end));
+                return Ok(true);
             };
             self.send(page, permit).await?;
 
@@ -277,20 +275,10 @@ impl Relay {
                 charge = None;
             } else if charge.is_none() || large_at.elapsed() > limits::RELAYED_BUFFER_UNUSED_MAX {
                 // The stream's buffer never shrinks, so reopen the stream.
-                return Ok(Some(end));
+                return Ok(true);
             }
         }
-        Ok(None)
-    }
-
-    /// Waits until a page that ends at `end` can be sent.
-    async fn ready_for(&self, end: u64) -> Result<(), Stopped> {
-        // This node's own state has to tell whether the page's events are frozen or hidden.
-        if visibility_here(&self.hop, &self.call).is_some_and(|it| it.is_public()) {
-            let mut marks = self.hop.partition.replica().tail().watch();
-            drop(marks.wait_for(|mark| mark.end_offset >= end).await);
-        }
-        self.queue.emptied().await
+        Ok(false)
     }
 
     /// Queues the events of `page` that the caller may see.
@@ -300,18 +288,14 @@ impl Relay {
         permit: OwnedSemaphorePermit,
     ) -> Result<(), Interruption> {
         if let Some(visibility) = visibility_here(&self.hop, &self.call) {
-            let replica = self.hop.partition.replica();
-            let view = visibility
-                .is_public()
-                .then(|| replica.machine().view().clone());
-            let visibility = visibility.within(view.as_ref());
             let events = page.events.take().decode();
             for event in events.map_err(|error| undecodable(&self.hop, &error))? {
+                let offset = event.offset;
+                self.wanted -= visibility.add_decoded(event, &mut page.events);
                 if self.wanted == 0 {
-                    page.head.next_offset = event.offset;
+                    page.head.next_offset = offset + 1;
                     break;
                 }
-                self.wanted -= visibility.add_decoded(event, &mut page.events);
             }
         }
         // Free the spare capacity left by decoding: the queue counts only the encoded size.

@@ -143,10 +143,12 @@ impl HuntApi {
         if is_pinned(&seen, request.view_revision, request.skip == 0) {
             self.views.keep(&seen, has_more);
         }
+        let clues = (seen.hunt.clue_stats())
+            .filter(|it| !seen.as_of.public_view || seen.hunt.is_clue_public(it.clue));
         Ok(v1::GetScoreboardResponse {
             rows: rows_to_proto(&scoreboard.rows, &seen.present),
             total: scoreboard.total,
-            clues: seen.hunt.clue_stats().map(clue_stats_to_proto).collect(),
+            clues: clues.map(clue_stats_to_proto).collect(),
             as_of: Some(seen.as_of),
         })
     }

@@ -22,6 +22,7 @@ mod kept_views;
 mod open_stream;
 mod page_sender;
 mod past;
+mod public_cursor;
 mod reading;
 mod scoreboard_history;
 mod work_stream;

@@ -7,13 +7,14 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt as _;
 use huntlog_access::Identity;
-use huntlog_machine::DecodeError;
 use huntlog_machine::committed::{CommittedEvent, Filter};
+use huntlog_machine::{DecodeError, View};
 use huntlog_proto::encoded::{Events, Page, PageHead};
 use huntlog_raft::PartitionId;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::public_cursor::PublicCursor;
 use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
 use crate::errors::ApiError;
 use crate::limits;
@@ -43,9 +44,8 @@ struct PageInProgress {
     events: Events,
     /// The number of events that the client still wants.
     wanted: u64,
-    /// The offset that a public subscriber resumes from. The reader's own can be just after a hidden
-    /// event, so this one moves only with a delivery, or to the end of the log.
-    public_offset: Option<u64>,
+    /// The position of a reader of the public view.
+    public: Option<PublicCursor>,
     damage: Option<(u64, DecodeError)>,
 }
 
@@ -53,17 +53,22 @@ impl PageInProgress {
     fn add(
         &mut self,
         visibility: Visibility<'_>,
+        view: Option<&View>,
         log_index: u64,
         committed: &CommittedEvent<'_>,
     ) -> Flow {
         if !self.topics.matches(committed) {
             return Flow::More;
         }
+        let visibility = visibility.within(view);
         match visibility.add_committed(self.partition, log_index, committed, &mut self.events) {
-            Ok(0) => {}
             Ok(added) => {
                 self.wanted -= added;
-                self.public_offset = self.public_offset.and(Some(committed.offset + 1));
+                match self.public.as_mut().zip(view) {
+                    Some((cursor, view)) if added == 0 => cursor.note_omitted(view, committed),
+                    Some((cursor, _)) => cursor.note_delivered(committed),
+                    None => {}
+                }
             }
             Err(source) => self.damage = Some((log_index, source)),
         }
@@ -103,7 +108,12 @@ impl PageSender {
     pub(super) fn new(
         identity: Arc<Identity>,
         reader: EventReader,
-        Filter { types, effects, .. }: Filter,
+        Filter {
+            hunts,
+            types,
+            effects,
+            ..
+        }: Filter,
         page_queue: PageQueue,
         max_events: u64,
         budget: MessageBudget,
@@ -111,6 +121,8 @@ impl PageSender {
     ) -> Self {
         // The progress of an indexed read would show where a player's hidden events are.
         let is_public = Visibility::of(&identity).is_public();
+        let public =
+            is_public.then(|| PublicCursor::new(identity.clone(), hunts, reader.next_offset()));
         Self {
             identity,
             reader: if is_public {
@@ -133,7 +145,7 @@ impl PageSender {
                 } else {
                     max_events
                 },
-                public_offset: None,
+                public,
                 damage: None,
             },
             head,
@@ -148,10 +160,19 @@ impl PageSender {
     pub(super) async fn read_to(&mut self, end: AppliedMark) -> Result<(), Interruption> {
         let mut step = Step::Short;
         while !self.chunk(end, step).await? && self.batch.wanted > 0 {
+            self.reveal_offset();
             self.end_step(false).await?;
             step = Step::Long;
         }
+        self.reveal_offset();
         self.flush().await
+    }
+
+    /// Declares that the stream continues an earlier one, which may have passed a freeze.
+    pub(super) fn resume(&mut self) {
+        if let Some(cursor) = &mut self.batch.public {
+            cursor.resume(&self.reader.view());
+        }
     }
 
     /// Sends all applied events, then new ones as they are applied, until the client goes
@@ -160,7 +181,6 @@ impl PageSender {
     pub(super) async fn follow(&mut self, partition: &Partition) -> Result<(), Interruption> {
         let replica = partition.replica();
         self.reader.subscribe();
-        self.reveal_offset();
         let position = replica.track_subscriber(self.reader.next_offset());
         let (mut end, mut is_idle) = (replica.tail().mark(), false);
         loop {
@@ -169,7 +189,8 @@ impl PageSender {
             while !reached {
                 reached = self.chunk(end, step).await?;
                 position.store(self.reader.next_offset(), Ordering::Relaxed);
-                if reached {
+                // Before the end of the log, the reader's offset can be just after a hidden event.
+                if reached && (is_idle || self.pages_sent == 0 || self.is_progress_due()) {
                     self.reveal_offset();
                 }
                 self.end_step(reached).await?;
@@ -203,6 +224,14 @@ impl PageSender {
 
     /// Reads the next events into the current page. Returns whether `end` was reached.
     async fn chunk(&mut self, end: AppliedMark, step: Step) -> Result<bool, Interruption> {
+        if self
+            .batch
+            .public
+            .as_ref()
+            .is_some_and(PublicCursor::has_withheld)
+        {
+            self.rewind_after_thaw(&self.reader.view()).await?;
+        }
         if self.reader.skip_to_end(end) {
             return Ok(true);
         }
@@ -214,20 +243,37 @@ impl PageSender {
             }
             Step::Long => Some(self.queue_for_scan().await?),
         };
-        let visibility = Visibility::of(&self.identity);
         // The view is taken after `end`, so it has applied every event that is read.
-        let view = visibility.is_public().then(|| self.reader.view());
-        let (batch, visibility) = (&mut self.batch, visibility.within(view.as_ref()));
+        let view = self.batch.public.is_some().then(|| self.reader.view());
+        if let Some(view) = &view {
+            self.rewind_after_thaw(view).await?;
+        }
+        let (batch, visibility) = (&mut self.batch, Visibility::of(&self.identity));
         let reached = self
             .reader
             .next_chunk(end, step, |index, event| {
-                batch.add(visibility, index, event)
+                batch.add(visibility, view.as_ref(), index, event)
             })
             .await?;
         if let Some((index, source)) = self.batch.damage.take() {
             return Err(ReadEventsError::Decode { index, source }.into());
         }
         Ok(reached)
+    }
+
+    async fn rewind_after_thaw(&mut self, view: &View) -> Result<(), Interruption> {
+        let Some(cursor) = &mut self.batch.public else {
+            return Ok(());
+        };
+        match cursor.take_thaw(view) {
+            Ok(false) => Ok(()),
+            Ok(true) => Ok(self.reader.rewind(cursor.offset()).await?),
+            Err(missed) => {
+                // The open page can have events from before the offset that the error names.
+                self.flush().await?;
+                Err(missed.into())
+            }
+        }
     }
 
     /// Waits for a place among the scans, and for room for a page. Reports progress meanwhile, or
@@ -251,8 +297,7 @@ impl PageSender {
     /// Sends the page of a step unless it is empty, so that no room stays reserved between steps.
     /// A page for the public stays open, because its end would show how many hidden events match.
     async fn end_step(&mut self, reached: bool) -> Result<(), Interruption> {
-        let may_end =
-            reached || self.batch.is_full() || !Visibility::of(&self.identity).is_public();
+        let may_end = reached || self.batch.is_full() || self.batch.public.is_none();
         if may_end && !self.batch.events.is_empty() || self.is_progress_due() {
             self.flush().await?;
         }
@@ -266,12 +311,10 @@ impl PageSender {
     async fn flush(&mut self) -> Result<(), Interruption> {
         let bytes = self.batch.events.size_bytes();
         let permit = self.permit.take().map(|permit| shrink(permit, bytes));
+        let public = self.batch.public.as_ref();
         let page = Page {
             head: PageHead {
-                next_offset: self
-                    .batch
-                    .public_offset
-                    .unwrap_or(self.reader.next_offset()),
+                next_offset: public.map_or(self.reader.next_offset(), PublicCursor::offset),
                 ..self.head.clone()
             },
             events: self.batch.events.take(),
@@ -283,8 +326,9 @@ impl PageSender {
     }
 
     fn reveal_offset(&mut self) {
-        let is_public = Visibility::of(&self.identity).is_public();
-        self.batch.public_offset = is_public.then(|| self.reader.next_offset());
+        if let Some(cursor) = &mut self.batch.public {
+            cursor.advance(&self.reader.view(), self.reader.next_offset());
+        }
     }
 
     fn is_progress_due(&self) -> bool {

@@ -228,6 +228,9 @@ pub(super) async fn start_subscribe(
         slot.budget(),
         head,
     );
+    if matches!(start, v1::subscribe_request::Start::FromOffset(_)) {
+        follower.resume();
+    }
     let followed = partition.clone();
     let send = async move { follower.follow(&followed).await };
     slot.spawn(call, Some(partition), watch, send);

@@ -72,11 +72,15 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             continue;
         }
         older_elsewhere |= has_skipped;
+        let first = *offset;
         while !is_full && let Some(mut part) = parts.message().await? {
             *offset = part.next_offset.max(*offset);
             bytes += part.encoded_len();
             page.events.append(&mut part.events);
-            let is_late = Instant::now() > deadline && part.next_offset < part.end_offset;
+            // A freeze holds the public's offset, so a further page would only repeat the scan.
+            let is_late = Instant::now() > deadline
+                && part.next_offset < part.end_offset
+                && (!is_public || *offset > first);
             is_full = page.events.len() >= size || bytes >= limits::PAGE_BYTES_MAX || is_late;
         }
     }

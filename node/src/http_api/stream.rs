@@ -24,6 +24,7 @@ use crate::transport::{MESSAGE_PREFIX_BYTES, PortService, with_prefix};
 
 pub(super) const PATH: &str = "/v1/events/stream";
 pub(super) const LAST_ID_HEADER: &str = "Last-Event-ID";
+const POSITION_FIELDS: &str = "event: position\ndata: {}\n";
 
 /// The encoded pages of a subscription. They count against its budget until they are dropped.
 type Pages = BoxStream<'static, Result<Bytes, Status>>;
@@ -62,9 +63,8 @@ fn decode(page: &Bytes) -> Result<v1::SubscribeResponse, Status> {
 
 /// Responds with a stream of server-sent events. The id of each is the cursor after it.
 pub(super) async fn stream_events(exchange: Exchange) -> Responded {
-    // Some libraries drop a message without data, and its id with it.
     let position_fields = if exchange.query.flag("positions")? {
-        "event: position\ndata: {}\n"
+        POSITION_FIELDS
     } else {
         ""
     };
@@ -82,7 +82,8 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         is_public,
     } = Selection::of(&exchange, field, from).await?;
     let mut subscriptions = Vec::<Pages>::new();
-    let mut first_fields = position_fields;
+    // Some libraries drop a message without data, and its id with it.
+    let mut first_fields = POSITION_FIELDS;
     for (partition, filter) in &filters {
         let subscribe = |offset| {
             let request = read_request(
@@ -136,7 +137,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
             Ok(chunk) => Some((chunk, Some(live))),
             Err(problem) => {
                 let (_, problem) = problem.into_json(Operation::Read);
-                Some((problem_message(&problem).into(), None))
+                Some((live.last_chunk(&problem), None))
             }
         }
     });
@@ -182,6 +183,17 @@ struct Live {
 }
 
 impl Live {
+    /// Reports why the stream ends. After a thaw, the id goes back to the first withheld event, since
+    /// an `EventSource` reconnects without looking at the problem.
+    fn last_chunk(mut self, problem: &Value) -> Bytes {
+        let number = |key: &str| problem["metadata"][key].as_str()?.parse::<u64>().ok();
+        let Some((partition, offset)) = number("partition").zip(number("thawed_from")) else {
+            return problem_message(problem).into();
+        };
+        self.cursor.offsets[partition as usize] = offset;
+        format!("id: {}\n{}", self.cursor.text(), problem_message(problem)).into()
+    }
+
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         while let Some(page) = self.pages.next().await.transpose()? {
             let _turn = self.exchange.turn_to_convert(page.len()).await?;

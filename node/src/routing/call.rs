@@ -18,7 +18,7 @@ pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The name for which a node reads a group's events from another node.
 pub(crate) const GROUPS_READER: &str = "groups";
 /// The header that asks for only the public view in the response to a forwarded read, or one by HTTP.
-pub(crate) const FORWARDED_PUBLIC: &str = "huntlog-public-view";
+pub(crate) const FORWARDED_PUBLIC: &str = huntlog_proto::PUBLIC_VIEW_HEADER;
 /// The header by which a node without the replica asks another to apply the caller's rights. Its
 /// value says whether the caller is in the sender's access file.
 pub(crate) const RELAYED: &str = "huntlog-relayed";

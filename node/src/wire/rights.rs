@@ -253,6 +253,27 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
     }
 }
 
+/// Removes the clues that are not public in `hunt`, also from lists of prerequisites.
+fn remove_locked_clues(definition: &mut Option<v1::HuntDefinition>, hunt: &Hunt) {
+    let Some(v1::HuntDefinition {
+        clues, treasures, ..
+    }) = definition
+    else {
+        return;
+    };
+    clues.retain(|clue| hunt.is_clue_public(&clue.id));
+    let keep_public = |ids: &mut Vec<String>| ids.retain(|id| hunt.is_clue_public(id));
+    for clue in clues {
+        keep_public(&mut clue.requires);
+        if let Some(count) = &mut clue.requires_count {
+            keep_public(&mut count.of);
+        }
+    }
+    for treasure in treasures {
+        keep_public(&mut treasure.requires);
+    }
+}
+
 /// The part of the hunts that an identity sees. Every event and definition on its way to a
 /// caller passes through here.
 #[derive(Debug, Clone, Copy)]
@@ -280,6 +301,12 @@ impl<'a> Visibility<'a> {
         Self { public, ..self }
     }
 
+    /// Returns what is left to apply to events that another node has reduced to the public view.
+    pub(crate) fn after_public_view(self) -> Self {
+        let public = false;
+        Self { public, ..self }
+    }
+
     /// Whether the identity sees only the public view.
     pub(crate) fn is_public(self) -> bool {
         self.public
@@ -302,6 +329,8 @@ impl<'a> Visibility<'a> {
         if self.public {
             answer.players -= hunt.hidden_player_count();
             answer.state_revision = 0;
+            answer.clues.retain(|it| hunt.is_clue_public(&it.clue));
+            remove_locked_clues(&mut answer.definition, hunt);
         }
     }
 
@@ -419,12 +448,12 @@ impl<'a> Visibility<'a> {
         else {
             return false;
         };
+        let present = self.view.and_then(|it| it.hunt(hunt));
+        let shown = present.map(|it| it.frozen().map_or(it, |frozen| &frozen.hunt));
         let is_public = || match kind {
             // Subscribers need these to remove their copies, also of a frozen or deleted hunt.
             Kind::HuntDeleted(_) => self.view.is_some_and(|it| it.is_deleted(hunt)),
             Kind::PlayerErased(_) => {
-                let present = self.view.and_then(|it| it.hunt(hunt));
-                let shown = present.map(|it| it.frozen().map_or(it, |frozen| &frozen.hunt));
                 shown.is_some_and(|it| it.player(player).is_some())
                     && self.is_disclosed(hunt, player, 0)
             }
@@ -442,12 +471,12 @@ impl<'a> Visibility<'a> {
                 committed.redacted = true;
             }
             Kind::HuntCreated(v1::HuntCreated { definition })
-            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }) => {
+            | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
+            | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }) => {
                 self.redact_definition(definition);
-                committed.redacted = !self.identity.answers;
-            }
-            Kind::DefinitionAmended(amended) => {
-                self.redact_definition(&mut amended.definition);
+                if let Some(hunt) = shown.filter(|_| self.public) {
+                    remove_locked_clues(definition, hunt);
+                }
                 committed.redacted = !self.identity.answers;
             }
             Kind::AnswersChanged(changed) if !self.identity.answers => {
@@ -490,6 +519,12 @@ impl<'a> Visibility<'a> {
         }
         if self.public {
             private_reason_of(kind).map(std::mem::take);
+            committed.effects.retain(|it| match &it.effect {
+                Some(Effect::ClueUnlocked(it)) => {
+                    shown.is_some_and(|hunt| hunt.is_clue_public(&it.clue))
+                }
+                _ => true,
+            });
             (committed.session, committed.sequence) = Default::default();
             committed.redacted = true;
         }

@@ -149,6 +149,7 @@ async fn the_documented_server_logs_each_guess_once_under_failovers_and_repeats(
     let scorers = items(&board["rows"])
         .iter()
         .filter(|row| row["points"] == 1);
-    let scorers = scorers.map(|row| text(&row["player"]));
-    assert_eq!(Vec::from_iter(scorers), ["dee"]);
+    let scorers = scorers.map(|row| &row["rank"]);
+    assert_eq!(Vec::from_iter(scorers), [1]);
+    assert!(!board.to_string().contains("dee"), "an id in {board}");
 }

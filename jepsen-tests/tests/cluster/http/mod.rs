@@ -4,6 +4,7 @@ mod appends;
 mod browsers;
 mod curl;
 mod game_server;
+mod public;
 mod reads;
 mod streams;
 

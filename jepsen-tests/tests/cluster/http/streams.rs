@@ -18,24 +18,27 @@ use crate::support::{
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Stream {
+pub(super) struct Stream {
     _curl: Child,
     lines: Lines<BufReader<ChildStdout>>,
     last_id: String,
 }
 
 impl Stream {
+    fn of(mut curl: Child) -> Self {
+        Self {
+            lines: BufReader::new(curl.stdout.take().expect("piped")).lines(),
+            _curl: curl,
+            last_id: String::new(),
+        }
+    }
+
     /// Connects until a stream begins, and reads its first id.
-    async fn open(cluster: &Cluster, curl: &Curl, query: &str) -> Self {
+    pub(super) async fn open(cluster: &Cluster, curl: &Curl, query: &str) -> Self {
         until(cluster, "a stream", async || {
             let mut command = curl.command(&format!("/v1/events/stream?{query}"));
             command.arg("--no-buffer").stdout(Stdio::piped());
-            let mut child = command.spawn().expect("curl starts");
-            let mut stream = Self {
-                lines: BufReader::new(child.stdout.take().expect("piped")).lines(),
-                _curl: child,
-                last_id: String::new(),
-            };
+            let mut stream = Self::of(command.spawn().expect("curl starts"));
             stream.message().await?;
             Some(stream)
         })
@@ -43,13 +46,13 @@ impl Stream {
     }
 
     /// Continues through the node `id` as an `EventSource` does: with the header, and the same URL.
-    async fn resume(self, cluster: &Cluster, id: u64, query: &str) -> Self {
+    pub(super) async fn resume(self, cluster: &Cluster, id: u64, query: &str) -> Self {
         let curl = Curl::of(cluster, id).with_header(&format!("Last-Event-ID: {}", self.last_id));
         Self::open(cluster, &curl, query).await
     }
 
     /// Returns the next message's data, which is null for a bare id, or `None` at the end.
-    async fn message(&mut self) -> Option<Value> {
+    pub(super) async fn message(&mut self) -> Option<Value> {
         let (mut id, mut data) = (None, Value::Null);
         loop {
             let line = self.lines.next_line().await.expect("text")?;
@@ -58,7 +61,7 @@ impl Stream {
             } else if let Some(value) = line.strip_prefix("data: ") {
                 data = serde_json::from_str(value).expect("JSON");
             } else if line.is_empty() {
-                // Only a problem has no id.
+                // Only a problem can lack an id.
                 self.last_id = id?;
                 return Some(data);
             }
@@ -66,7 +69,7 @@ impl Stream {
     }
 
     /// Returns the next `count` events, or fewer if the stream ends.
-    async fn take(&mut self, count: usize) -> Vec<Value> {
+    pub(super) async fn take(&mut self, count: usize) -> Vec<Value> {
         let mut events = Vec::new();
         let reading = async {
             while events.len() < count
@@ -209,6 +212,12 @@ async fn positions_the_public_view_and_a_failed_reconnection_change_only_streams
     let cluster = start_cluster(1, LONG_TIMERS).await;
     append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
     let curl = Curl::of(&cluster, 1);
+    // Some libraries ignore an id without data, and would reconnect without a cursor.
+    let mut command = curl.command("/v1/events/stream");
+    let child = command.arg("--no-buffer").stdout(Stdio::piped()).spawn();
+    let mut first = Stream::of(child.expect("curl starts"));
+    assert_eq!(first.message().await, Some(json!({})));
+
     let mut plain = Stream::open(&cluster, &curl, "").await;
     let mut marked = Stream::open(&cluster, &curl, "positions=true").await;
     assert_eq!(plain.message().await, Some(Value::Null));

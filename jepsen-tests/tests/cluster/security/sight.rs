@@ -1,7 +1,7 @@
 //! Redacted answers and the public view. Forwarded reads need a purged log, so their test is
 //! in `node/src/server/tests/visibility.rs`.
 
-use huntlog_client::{CallError, event};
+use huntlog_client::{CallError, Start, event};
 use huntlog_proto::v1::{self, event::Kind};
 use prost::Message;
 
@@ -356,4 +356,35 @@ async fn the_public_learns_of_the_erasure_of_what_it_has_seen_also_during_a_free
     let seen = subscribed_events(&callers.client(1, "public"), 7).await;
     let last = seen.into_iter().skip(5).filter_map(|it| it.event);
     assert_eq!(Vec::from_iter(last), [erased("ann"), deleted]);
+}
+
+#[tokio::test]
+async fn a_thaw_gives_a_subscriber_the_withheld_events_or_an_error() {
+    let callers = Callers::start(1, &[("public", "roles = ['public']")]).await;
+    let mut events = running_hunt("h");
+    events.extend([
+        event::of_kind("h", "", Kind::ScoreboardFrozen(v1::ScoreboardFrozen {})),
+        event::clue_attempted("h", "ann", "c", SOLUTION),
+    ]);
+    events.extend(running_hunt("other"));
+    callers.append_events(events).await;
+    let public = callers.client(1, "public");
+    let filter = v1::Filter {
+        hunts: vec!["h".into()],
+        ..Default::default()
+    };
+    let mut of_hunt = public.subscribe(Start::Offset(4), Some(filter));
+    let mut of_all = public.subscribe(Start::Offset(4), None);
+    assert_eq!(of_hunt.next().await.expect("the freeze").offset, 4);
+    for offset in [4, 6, 7, 8, 9] {
+        assert_eq!(of_all.next().await.expect("an event").offset, offset);
+    }
+
+    let thawed = event::of_kind("h", "", Kind::ScoreboardThawed(v1::ScoreboardThawed {}));
+    callers.append_events(vec![thawed]).await;
+    for offset in [5, 10] {
+        assert_eq!(of_hunt.next().await.expect("an event").offset, offset);
+    }
+    let error = of_all.next().await.expect_err("it has passed the solve");
+    assert!(error.to_string().contains("from offset 5"), "{error}");
 }

@@ -99,6 +99,24 @@ impl Hunt {
             && schedule.is_unlocked(rules, player, clue, time_ms)
     }
 
+    /// Returns whether spectators may know of a clue. After the start, that is so if the clue is
+    /// unlocked for everybody, or if a player who is not hidden has solved it.
+    #[must_use]
+    pub fn is_clue_public(&self, id: &str) -> bool {
+        let (rules, schedule) = (&self.rules, &self.schedule);
+        let has_started = (HuntState::Running..=HuntState::Finished).contains(&self.state)
+            || schedule.started_ms.is_some();
+        rules.clue(id).filter(|_| has_started).is_some_and(|clue| {
+            let next_timed = rules.timed().get(schedule.timed_released);
+            let is_unlocked = match rules.definition.clues[clue].unlock_after_ms {
+                Some(after_ms) => next_timed.is_none_or(|next| (after_ms, clue) < *next),
+                None => !rules.has_prerequisites(clue),
+            };
+            let (_, solves) = self.clues[clue];
+            is_unlocked || has_bit(&schedule.released, clue) || solves > 0
+        })
+    }
+
     pub(super) fn has_end_passed(&self, time_ms: u64) -> bool {
         (self.rules.definition.ends_at).is_some_and(|it| it.due_ms() <= time_ms)
     }

@@ -172,6 +172,14 @@ impl EventReader {
         self.subscription = Some(subscription);
     }
 
+    /// Goes back to `offset`. Fails as [`Self::new`] does.
+    pub(crate) async fn rewind(&mut self, offset: u64) -> Result<(), ReadEventsError> {
+        let start = Self::new(self.replica.clone(), offset, Filter::default()).await?;
+        (self.next_index, self.next_offset) = (start.next_index, offset);
+        (self.kept, self.known) = (None, Matches::default());
+        Ok(())
+    }
+
     /// Returns the end up to which a subscriber reads next.
     pub(crate) fn subscribed_end(&mut self) -> AppliedMark {
         match &mut self.subscription {

@@ -11,9 +11,13 @@ use super::*;
 
 const SECRET: &str = "windmill";
 
-/// Gives the node three identities, whose tokens are their names.
+/// Gives the node identities whose tokens are their names. `local` needs no token.
 fn add_identities(config: &mut Config) {
     let tables = [
+        (
+            "local",
+            "roles = ['producer', 'reader']\nlifecycle = true\nanswers = true",
+        ),
         ("reader", "roles = ['reader']"),
         ("scoped", "roles = ['reader']\nhunts = ['a']"),
         ("public", "roles = ['public']"),
@@ -232,7 +236,61 @@ async fn forwarded_history_shows_only_what_the_reader_may_see() {
         check(name, &events, &offsets);
     }
     check_silence(&nodes, away).await;
+    check_thaw(&nodes, away).await;
     nodes.stop_all().await;
+}
+
+/// Follows the hunt `a` as `public`, through a freeze and a thaw.
+async fn check_thaw(nodes: &Nodes, away: NodeId) {
+    let append = async |key: &str, kinds: Vec<Kind>| {
+        let events = kinds.into_iter().map(|kind| v1::Event {
+            hunt: "a".into(),
+            kind: Some(kind),
+            ..Default::default()
+        });
+        let batch = Some(v1::Batch {
+            idempotency_key: key.into(),
+            events: events.collect(),
+            ..Default::default()
+        });
+        let request = v1::AppendRequest {
+            partition: 0,
+            batch,
+        };
+        let appended = client(nodes.leader(), nodes).append(request).await;
+        appended.expect("appended");
+    };
+    let announced = Kind::Announced(v1::Announced {
+        text: "hurry".into(),
+        ..Default::default()
+    });
+    append(
+        "freeze",
+        vec![Kind::ScoreboardFrozen(Default::default()), announced],
+    )
+    .await;
+    let request = v1::SubscribeRequest {
+        start: Some(Start::FromOffset(1)),
+        filter: Some(v1::Filter {
+            hunts: vec!["a".into()],
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let request = request_by(Some("public"), request);
+    let pages = client(away, nodes).subscribe(request).await;
+    let mut pages = pages.expect("forwarded").into_inner();
+    let mut revisions_through = async |last| {
+        let mut revisions = Vec::new();
+        while revisions.last() != Some(&last) {
+            let page = pages.message().await.expect("read").expect("it goes on");
+            revisions.extend(page.events.iter().map(|it| it.revision));
+        }
+        revisions
+    };
+    assert_eq!(revisions_through(7).await, [1, 2, 3, 4, 6, 7]);
+    append("thaw", vec![Kind::ScoreboardThawed(Default::default())]).await;
+    assert_eq!(revisions_through(9).await, [8, 9]);
 }
 
 /// Subscribes as `public` to wrong answers. No page may tell when one is given.

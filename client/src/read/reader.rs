@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
-use huntlog_proto::v1;
 use huntlog_proto::v1::CommittedEvent;
+use huntlog_proto::{PUBLIC_VIEW_HEADER, v1};
+use tonic::metadata::MetadataValue;
 
 use super::cursor::Cursor;
 use super::pages::{Page, Pages};
@@ -20,6 +21,7 @@ pub struct Reader {
     end_offset: Option<u64>,
     staleness: Option<v1::Staleness>,
     skipped: Option<Skipped>,
+    is_public: bool,
     done: bool,
 }
 
@@ -43,6 +45,7 @@ impl Reader {
             end_offset: None,
             staleness: None,
             skipped: None,
+            is_public: false,
             done: false,
         }
     }
@@ -52,6 +55,13 @@ impl Reader {
     #[must_use]
     pub fn or_earliest(mut self) -> Self {
         self.pages.may_skip = self.end_offset.is_none();
+        self
+    }
+
+    /// Reads only what spectators may see.
+    #[must_use]
+    pub fn public_view(mut self) -> Self {
+        self.is_public = true;
         self
     }
 
@@ -112,11 +122,15 @@ impl Reader {
             .await?;
         // A read ends where the log ended, so a pool that is added meanwhile has nothing for it.
         self.pages.pin();
-        let request = &self.request;
+        let (request, is_public) = (&self.request, self.is_public);
         let page = self
             .pages
             .next(|attempt| {
-                let request = attempt.request_without_deadline(request.clone());
+                let mut request = attempt.request_without_deadline(request.clone());
+                if is_public {
+                    let yes = MetadataValue::from_static("true");
+                    request.metadata_mut().insert(PUBLIC_VIEW_HEADER, yes);
+                }
                 async move { attempt.events().read(request).await }
             })
             .await?;

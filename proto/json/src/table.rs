@@ -153,8 +153,14 @@ impl<'a> Table<'a> {
 
     /// Reads a boolean, which is false by default.
     pub fn flag(&mut self, key: &'static str) -> bool {
+        self.flag_or(key, false)
+    }
+
+    /// Reads a boolean, which is `default` if the key is absent.
+    pub fn flag_or(&mut self, key: &'static str, default: bool) -> bool {
         let needed = || "true or false is needed, without quotation marks".to_owned();
-        self.value(key, |value| value.as_bool().ok_or_else(needed)) == Some(true)
+        self.value(key, |value| value.as_bool().ok_or_else(needed))
+            .unwrap_or(default)
     }
 
     /// Reads a whole number.

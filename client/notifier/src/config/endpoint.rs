@@ -46,6 +46,8 @@ pub(crate) struct Endpoint {
     pub filter: Filter,
     pub ordering: KeyOrdering,
     pub answers: bool,
+    /// Whether the endpoint gets only what spectators may see.
+    pub is_public: bool,
     pub allow_private: bool,
     pub roots: Arc<RootCertStore>,
     pub timeout: Duration,
@@ -89,12 +91,14 @@ impl Endpoint {
         let roots = read_roots(&mut table, url.as_ref(), dir);
 
         let timeout = table.text("timeout", |it| parse_duration(it, limits::TIMEOUT_MAX));
-        // Chats take about one message a second.
+        // Chats take at most one message a second.
         let concurrency =
             (table.number("concurrency", 1..=1_024)).unwrap_or(if is_webhook { 32 } else { 1 });
         let (filter, retry) = (read_filter(&mut table), read_retry_policy(&mut table));
+        let answers = table.flag("answers");
         Some(Self {
-            answers: table.flag("answers"),
+            answers,
+            is_public: table.flag_or("public_view", !is_webhook && !answers),
             headers: headers.unwrap_or_default(),
             proxy: read_secret(&mut table, ["proxy", "proxy_file"], dir, parse_proxy),
             name: name?,

@@ -97,7 +97,7 @@ impl Scoreboard {
             hunts,
             view: View {
                 rows: table.number("rows", 1..=1_000).unwrap_or(100),
-                hides_ids: table.flag("hide_player_ids"),
+                hides_ids: table.flag_or("hide_player_ids", true),
             },
             connections: table.number("connections", 1..=1_000_000).unwrap_or(10_000),
             cluster: cluster.for_public(&mut table, dir),

@@ -15,24 +15,32 @@ use crate::limits;
 pub(super) struct Context {
     pub definition: proto::HuntDefinition,
     pub player: proto::Player,
+    /// Whether the line is for spectators, who get no player's id.
+    is_public: bool,
 }
 
 impl Context {
-    pub(super) async fn read(client: &Client, event: &proto::Event) -> Result<Self, CallError> {
+    pub(super) async fn read(
+        client: &Client,
+        event: &proto::Event,
+        is_public: bool,
+    ) -> Result<Self, CallError> {
+        let mut context = Self {
+            is_public,
+            ..Self::default()
+        };
         let request = proto::GetHuntRequest {
             hunt: event.hunt.clone(),
+            public_view: is_public,
             ..Default::default()
         };
         let found = client.hunt(request).await;
         // A deleted hunt's remaining events are described by their ids.
         if is_refused_as(&found, ErrorReason::NotFound) {
-            return Ok(Self::default());
+            return Ok(context);
         }
         let hunt = found?.hunt.unwrap_or_default();
-        let mut context = Self {
-            definition: hunt.definition.unwrap_or_default(),
-            player: proto::Player::default(),
-        };
+        context.definition = hunt.definition.unwrap_or_default();
         if !event.player.is_empty() {
             let request = proto::GetPlayerRequest {
                 hunt: event.hunt.clone(),
@@ -42,7 +50,12 @@ impl Context {
             let found = client.player(request).await;
             // A custom event can name a player who is not registered.
             if !is_refused_as(&found, ErrorReason::NotFound) {
-                context.player = found?.player.unwrap_or_default();
+                let found = found?;
+                context.player = found.player.unwrap_or_default();
+                // An event from before a freeze can be posted during it, and the rank is the live one.
+                if is_public && found.as_of.is_some_and(|it| it.frozen) {
+                    context.player.row = None;
+                }
             }
         }
         Ok(context)
@@ -56,7 +69,9 @@ impl Context {
         let field = |key: &str| document[kind][key].as_str().unwrap_or_default();
 
         let hidden = if self.player.hidden { " (hidden)" } else { "" };
-        let player = name(&self.player.display_name, &event.player);
+        let hides_id = self.is_public && !event.player.is_empty();
+        let id = if hides_id { "(no name)" } else { &event.player };
+        let player = name(&self.player.display_name, id);
         let who = format!("{player}{hidden}");
         let clue = self
             .definition
@@ -111,7 +126,9 @@ impl Context {
             Some(Kind::PlayerDisqualified(_)) => format!("{who} was disqualified"),
             Some(Kind::PointsAdjusted(it)) => format!("{who} got {:+} points{now}", it.delta),
             Some(Kind::PlayerErased(_)) => format!("{who} was erased"),
-            Some(Kind::PlayerRenamed(_)) if committed.erased => format!("{who} was renamed"),
+            Some(Kind::PlayerRenamed(_)) if committed.erased || hides_id => {
+                format!("{who} was renamed")
+            }
             // The name in the event may be one that a later event has replaced.
             Some(Kind::PlayerRenamed(_)) => format!("player {} is now called {who}", event.player),
             Some(Kind::PlayerVisibilityChanged(it)) if it.hidden => format!("{player} was hidden"),

@@ -170,10 +170,15 @@ impl Worker {
         }
     }
 
-    /// Reads an event again if it may have waited, since its texts can have been erased meanwhile.
-    async fn refresh(&self, committed: &mut proto::CommittedEvent) -> Result<(), CallError> {
-        if *self.reread_until.lock() <= Instant::now() {
-            return Ok(());
+    /// Returns the event as the endpoint may see it; `None` if the public view lacks it. An event that
+    /// may have waited is read again too, since its texts can have been erased meanwhile.
+    async fn refresh(
+        &self,
+        committed: proto::CommittedEvent,
+    ) -> Result<Option<proto::CommittedEvent>, CallError> {
+        let is_public = self.endpoint.is_public;
+        if !is_public && *self.reread_until.lock() <= Instant::now() {
+            return Ok(Some(committed));
         }
         let request = proto::ReadRequest {
             from_offset: committed.offset,
@@ -186,12 +191,30 @@ impl Worker {
             ..Default::default()
         };
         let mut reader = self.client.at(committed.partition).read(request);
-        while let Some(page) = reader.next_page().await? {
-            if let Some(present) = page.into_iter().find(|it| it.offset == committed.offset) {
-                *committed = present;
-            }
+        if is_public {
+            reader = reader.public_view();
         }
-        Ok(())
+        let present = reader.next().await?;
+        let present = present.filter(|it| it.offset == committed.offset);
+        Ok(present.or((!is_public).then_some(committed)))
+    }
+
+    /// Returns the message for an event, unless the endpoint may not see it.
+    async fn prepare(
+        &self,
+        id: String,
+        event: proto::CommittedEvent,
+    ) -> Result<Option<Message>, CallError> {
+        let Some(event) = self.refresh(event).await? else {
+            return Ok(None);
+        };
+        let context = match (self.endpoint.format, &event.event) {
+            (Format::CloudEvents, _) | (_, None) => chat::Context::default(),
+            (_, Some(event)) => {
+                chat::Context::read(&self.client, event, self.endpoint.is_public).await?
+            }
+        };
+        Ok(Some(compose(&self.endpoint, id, event, &context)))
     }
 
     /// Waits for the event's turn. Fails if the worker stops, or if an open circuit allows no trial.
@@ -215,21 +238,12 @@ impl Worker {
         }
     }
 
-    async fn deliver(
-        &self,
-        mut event: proto::CommittedEvent,
-        number: u32,
-    ) -> Result<(), HandlerError> {
+    async fn deliver(&self, event: proto::CommittedEvent, number: u32) -> Result<(), HandlerError> {
         let (id, began) = (id_of(&event), Instant::now());
         let permit = self.admit(&id, number).await?;
         self.note_delay(began);
-        let refreshed = self.refresh(&mut event).await;
         let committed_ns = ns_of(event.committed_at.unwrap_or_default());
-        let context = match (self.endpoint.format, &event.event) {
-            (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
-            (_, Some(event)) => chat::Context::read(&self.client, event).await,
-        };
-        let context = refreshed.and(context).map_err(|error| {
+        let message = self.prepare(id, event).await.map_err(|error| {
             let reason = format!("reading the event or its names: {error}");
             self.metrics.failed.inc();
             warn!(
@@ -241,7 +255,9 @@ impl Worker {
                 delay: None,
             }
         })?;
-        let message = compose(&self.endpoint, id, event, &context);
+        let Some(message) = message else {
+            return Ok(());
+        };
 
         let pinged = self.ping_if_needed(&message.id).await;
         let attempt = (self.breaker.lock()).start(&message.id, number, Instant::now());

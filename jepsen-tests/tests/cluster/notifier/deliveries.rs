@@ -239,6 +239,42 @@ async fn waiting_events_lose_erased_texts_and_a_deleted_hunts_events_are_deliver
     assert_eq!(chat[0]["body"]["content"], r"\[the reef\] hunt deleted");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chat_gets_only_the_public_view_by_default() {
+    let stage = Stage::start(1, 1, false).await;
+    let sink = Sink::start(&stage).await;
+    let filter = "format = 'slack'\nkinds = ['clue_attempted']";
+    let tables = [
+        sink.endpoint("players", filter),
+        sink.endpoint("judges", &format!("{filter}\nanswers = true")),
+    ];
+    stage.configure(PORT, &tables.concat());
+    stage.expect("init", 0, "is created").await;
+    let frozen = Kind::ScoreboardFrozen(proto::ScoreboardFrozen {});
+    stage
+        .append([
+            event::player_registered("pier", "ada@example.org", ""),
+            event::player_registered("pier", "bo", "Bo"),
+            event::player_registered("pier", "tester", "Tester"),
+            event::player_visibility_changed("pier", "tester", true),
+            event::clue_attempted("pier", "tester", "a", "seven"),
+            event::clue_attempted("pier", "bo", "a", "eight"),
+            event::clue_attempted("pier", "ada@example.org", "a", "seven"),
+            event::of_kind("pier", "", frozen),
+            event::clue_attempted("pier", "bo", "a", "seven"),
+        ])
+        .await;
+
+    let _notifier = stage.run(PORT);
+    sink.receives(&stage, "judges", 4).await;
+    assert_eq!(stage.drain("players").await, 0);
+    let lines = sink.receives(&stage, "players", 1).await;
+    assert_eq!(
+        lines[0]["body"]["text"],
+        "[Harbour] (no name) solved The Pier"
+    );
+}
+
 #[tokio::test]
 async fn a_name_that_resolves_to_loopback_is_not_dialled() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

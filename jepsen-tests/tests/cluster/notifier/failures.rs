@@ -146,13 +146,21 @@ async fn a_bad_event_is_parked_429_is_obeyed_and_410_pauses() {
     let sink = Sink::start(&stage).await;
     let tables = [
         ("picky", "only poison 500", "retries = 2"),
-        ("chat", "only poison 400", "retries = 2\nformat = 'slack'"),
+        (
+            "chat",
+            "only poison 400",
+            "retries = 2\nformat = 'slack'\npublic_view = false",
+        ),
         ("busy", "429 2", "retries = 1"),
         ("gone", "410", "retries = 1"),
         ("cut", "cut", ""),
-        ("deleted", "404", "format = 'discord'"),
+        ("deleted", "404", "format = 'discord'\npublic_view = false"),
         // The unit is milliseconds.
-        ("limited", "429 1950", "format = 'discord'"),
+        (
+            "limited",
+            "429 1950",
+            "format = 'discord'\npublic_view = false",
+        ),
     ];
     let tables = tables.map(|(name, mode, more)| {
         sink.set_mode(name, mode);

@@ -15,7 +15,8 @@ async fn the_fields_of_the_scoreboard_and_of_webhooks_are_kept() {
     let sink = Sink::start(&stage).await;
     let (hunt, site) = ("the reef", stage.site());
     let endpoint = sink.endpoint("solves", "effects = ['clue_solved']");
-    let scoreboard = format!("[scoreboard]\nlisten = '{site}'\nhunts = ['{hunt}']\n");
+    let scoreboard =
+        format!("[scoreboard]\nlisten = '{site}'\nhunts = ['{hunt}']\nhide_player_ids = false\n");
     stage.configure(PORT, &(scoreboard + &endpoint));
     stage.expect("init", 0, "is created").await;
     stage

@@ -12,6 +12,7 @@ use super::{Notifier, PORT, Stage};
 use crate::support::{get, repository, try_get};
 
 const HUNT: &str = "the reef";
+const WITH_IDS: &str = "hide_player_ids = false";
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 impl Stage {
@@ -135,7 +136,7 @@ async fn only_the_public_view_is_shown_without_access_control() {
 
 async fn only_the_public_view_is_shown(is_secure: bool) {
     let stage = Stage::start(1, 2, is_secure).await;
-    let _notifier = stage.serve_scoreboard("").await;
+    let _notifier = stage.serve_scoreboard(WITH_IDS).await;
     let mut browser = Browser::open(&stage).await;
     let board = browser.sees("title", "Harbour").await;
     assert_eq!(standings(&board), json!([["ada", 5], ["bo", 0]]));
@@ -208,7 +209,9 @@ async fn only_the_public_view_is_shown(is_secure: bool) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_player_below_the_first_page_is_found_by_page_search_and_link() {
     let stage = Stage::start(1, 1, false).await;
-    let _notifier = stage.serve_scoreboard("rows = 7").await;
+    let _notifier = stage
+        .serve_scoreboard(&format!("rows = 7\n{WITH_IDS}"))
+        .await;
     // After `ada` and `bo`, these have the ranks from 3 on.
     let names = [
         "3",
@@ -260,7 +263,7 @@ async fn a_player_below_the_first_page_is_found_by_page_search_and_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hidden_ids_are_in_no_response_and_match_no_query() {
+async fn by_default_ids_are_in_no_response_and_match_no_query() {
     let mut stage = Stage::start(1, 1, false).await;
     stage
         .append([
@@ -268,8 +271,8 @@ async fn hidden_ids_are_in_no_response_and_match_no_query() {
             event::player_registered(HUNT, "di@example.org", ""),
         ])
         .await;
-    let hiding = format!("hunts = ['{HUNT}']\nhide_player_ids = true");
-    let notifier = stage.serve_scoreboard("").await;
+    let hiding = format!("hunts = ['{HUNT}']");
+    let notifier = stage.serve_scoreboard(WITH_IDS).await;
     assert_eq!(stage.names("search=cy@").await, json!(["Foxes"]));
 
     stage.configure_scoreboard(&hiding);
@@ -294,7 +297,7 @@ async fn hidden_ids_are_in_no_response_and_match_no_query() {
     }
 
     // The last copy has ids, and cannot be replaced.
-    stage.configure_scoreboard(&format!("hunts = ['{HUNT}']"));
+    stage.configure_scoreboard(&format!("{hiding}\n{WITH_IDS}"));
     notifier.signal(Signal::HUP);
     stage.serves("scoreboard.json", |it| !is_hidden(it)).await;
     let mut browser = Browser::open(&stage).await;
@@ -311,7 +314,7 @@ async fn hidden_ids_are_in_no_response_and_match_no_query() {
 #[ignore = "scripts/test --all notifier"]
 async fn a_frozen_history_ends_at_the_freeze_and_follows_renamed_and_hidden_players() {
     let stage = Stage::start(1, 1, true).await;
-    let _notifier = stage.serve_scoreboard("").await;
+    let _notifier = stage.serve_scoreboard(WITH_IDS).await;
     stage
         .append([
             event::player_registered(HUNT, "cy", "Cy"),
@@ -349,7 +352,7 @@ async fn a_frozen_history_ends_at_the_freeze_and_follows_renamed_and_hidden_play
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_erased_name_and_a_deleted_hunt_leave_every_response() {
     let stage = Stage::start(1, 1, false).await;
-    let notifier = stage.serve_scoreboard("hide_player_ids = true").await;
+    let notifier = stage.serve_scoreboard("").await;
     let mut browser = Browser::open(&stage).await;
     let erased = |player| event::of_kind(HUNT, player, Kind::PlayerErased(proto::PlayerErased {}));
     let frozen = event::of_kind(HUNT, "", Kind::ScoreboardFrozen(proto::ScoreboardFrozen {}));
@@ -404,8 +407,8 @@ async fn browsers_add_no_cluster_load_and_survive_reloads_and_outages() {
     }
     stage.cluster.node(1).kill().await.expect("killed");
     assert_eq!(
-        standings(&browsers[0].sees("stale", true).await),
-        json!([["ada", 5]])
+        column(&browsers[0].sees("stale", true).await, "name"),
+        json!(["Ada"])
     );
     stage
         .shows(&notifier, "/metrics", "scoreboards_stale 1")
@@ -441,7 +444,9 @@ async fn a_browser_that_stops_reading_is_dropped() {
 #[ignore = "scripts/test --all notifier"]
 async fn the_page_works_in_a_browser() {
     let stage = Stage::start(1, 1, false).await;
-    let notifier = stage.serve_scoreboard("rows = 2").await;
+    let notifier = stage
+        .serve_scoreboard(&format!("rows = 2\n{WITH_IDS}"))
+        .await;
     let huntctl = huntlog_jepsen::binary("huntctl").expect("it is built");
     let site = json!({
         "url": format!("http://{}", stage.site()),

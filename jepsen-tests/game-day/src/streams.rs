@@ -250,6 +250,7 @@ async fn read_sse(address: &str, query: &str, cursor: &mut String, inbox: &Inbox
             if field("event: ") == Some("problem") {
                 bail!("{}", data.unwrap_or_default());
             }
+            let data = data.filter(|_| field("event: ").is_none());
             let event: Option<Event> = data.map(serde_json::from_str).transpose()?;
             inbox.note_message(event.map(|event| event.offset));
             if let Some(id) = field("id: ") {

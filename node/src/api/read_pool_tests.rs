@@ -81,12 +81,9 @@ async fn appends_go_on_while_every_kind_of_read_waits_for_the_pool() {
     let mut stream = Http::connect(&cluster).await;
     let mut page = Http::connect(&cluster).await;
     assert!(reused.send("GET /v1/hunts/h", "").await.contains("200 OK"));
-    assert!(
-        stream
-            .send("GET /v1/events/stream?from=earliest", "")
-            .await
-            .contains("hunt_created")
-    );
+    let first = stream.send("GET /v1/events/stream?from=earliest", "").await;
+    assert!(first.contains("event: position"));
+    assert!(stream.read_json().await.contains("hunt_created"));
     let from_start = subscription(v1::subscribe_request::Start::FromOffset(0));
 
     let blocked = cluster.block_read_pool().await;

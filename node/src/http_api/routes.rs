@@ -59,7 +59,7 @@ const FROM: Parameter = Parameter("from", Text, "A cursor, `earliest` or `latest
 const POSITIONS: Parameter = Parameter(
     "positions",
     Flag,
-    "Send the first cursor and the heartbeats as messages of the type `position`.",
+    "Send the heartbeats as messages of the type `position`.",
 );
 const HUNT: Parameter = Parameter("hunt", List, "Only events of these hunts.");
 const PLAYER: Parameter = Parameter("player", List, "Only events of these players.");

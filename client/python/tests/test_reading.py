@@ -71,10 +71,24 @@ def test_limited_and_stale_read(client, new_hunt):
         client.read(hunts, stale=Stale(min_offset=1))
 
 
-def test_empty_filter_selects_all_with_a_warning(client, hunt):
-    assert len(list(client.read(hunt, players=None))) == 3
-    with pytest.warns(UserWarning, match="empty `players`"):
-        assert len(list(client.read(hunt, players=[]))) == 3
+@pytest.mark.parametrize("argument", ["hunts", "players", "kinds", "effects"])
+def test_empty_filter_is_refused(nodes, client, hunt, argument):
+    async def call_async(method, *arguments, **options):
+        async with huntlog.AsyncClient(nodes.endpoints) as other:
+            await getattr(other, method)(*arguments, **options)
+
+    assert len(list(client.read(**{argument: None}, max_events=3))) == 3
+    for method, *arguments in (["read"], ["subscribe"], ["create_group", "of-nothing"]):
+        for empty in (list, tuple, set, dict, str, lambda: iter([])):
+            with pytest.raises(ValueError, match=f"`{argument}` is empty"):
+                getattr(client, method)(*arguments, **{argument: empty()})
+            with pytest.raises(ValueError, match=f"`{argument}` is empty"):
+                asyncio.run(call_async(method, *arguments, **{argument: empty()}))
+
+
+def test_group_in_no_partition_is_refused(client):
+    with pytest.raises(ValueError, match="`partitions` is empty"):
+        client.create_group("nowhere", partitions=[])
 
 
 def test_lazy_argument_is_evaluated_on_the_callers_thread(client, hunt):

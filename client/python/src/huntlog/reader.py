@@ -25,12 +25,10 @@ _SKIPS = {"beginning": ("readable",), "earliest": ("readable", "earliest")}
 
 
 def selection(argument: str, values: Iterable[T] | None) -> list[T]:
-    """Returns a list that the API takes as "all" if it is empty, which a computed one may be."""
+    """Refuses an empty selection, which the API would take as "all"."""
     listed = [] if values is None else list(values)
     if values is not None and not listed:
-        warnings.warn(
-            f"huntlog: an empty `{argument}` selects all; pass None for that", stacklevel=1
-        )
+        raise ValueError(f"`{argument}` is empty; to select all, pass None")
     return listed
 
 
@@ -38,7 +36,7 @@ def build_filter(
     hunts: Names | None, players: Names | None, kinds: Names | None, effects: Names | None
 ) -> pb.Filter:
     def listed(argument: str, names: Names | None) -> list[str]:
-        return [names] if isinstance(names, str) else selection(argument, names)
+        return selection(argument, [names] if names and isinstance(names, str) else names)
 
     return pb.Filter(
         hunts=listed("hunts", hunts),

@@ -323,3 +323,47 @@ child.join()
 def test_a_child_of_multiprocessing_flushes_at_exit(python, hunt, payloads):
     assert python(FORKSERVER, hunt).wait(30) == 0
     assert payloads(hunt) == ["x"]
+
+
+FENCED_SUBMIT = """
+import gc, sys, huntlog
+client, event = huntlog.Client(), huntlog.events.custom(sys.argv[1], "note", "x")
+producer = client.producer(sys.argv[1])
+producer.append(event)
+client.producer(sys.argv[1]).append(event)
+future = producer.submit(event)
+"""
+
+
+@pytest.mark.parametrize("rest", ["", "future.exception(); del producer, future; gc.collect()"])
+def test_failed_flush_at_exit_fails_the_process_after_its_cleanup(python, hunt, tmp_path, rest):
+    prologue = """
+import atexit, sys
+atexit.register(print, "cleaned up", file=sys.stderr, flush=True)
+unclosed = open(sys.argv[2], "w")
+unclosed.write("buffered")
+"""
+    file = tmp_path / "file"
+    process = python(prologue + FENCED_SUBMIT + rest, hunt, file, stderr=subprocess.PIPE)
+    _, errors = process.communicate(timeout=60)
+    assert process.returncode == 120
+    assert "NotApplied" in errors and errors.endswith("cleaned up\n")
+    assert file.read_text() == "buffered"
+
+
+def test_failure_that_flush_has_raised_does_not_fail_the_process(python, hunt):
+    handled = "try: producer.flush()\nexcept huntlog.NotApplied as error: print(error.reason)"
+    process = python(FENCED_SUBMIT + handled, hunt)
+    assert process.communicate(timeout=60)[0] == "FENCED\n" and process.returncode == 0
+
+
+@pytest.mark.parametrize("method", ["fork", "forkserver", "spawn"])
+def test_failed_flush_at_exit_fails_a_child_of_multiprocessing(python, hunt, method):
+    parent = f"""
+import multiprocessing
+child = multiprocessing.get_context({method!r}).Process(target=exec, args=[{FENCED_SUBMIT!r}, {{}}])
+child.start()
+child.join()
+print(child.exitcode)
+"""
+    assert python(parent, hunt).communicate(timeout=60)[0] == "120\n"

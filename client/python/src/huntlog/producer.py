@@ -16,6 +16,7 @@ from typing import Any, Self
 from . import _limits as limits
 from . import _loop
 from ._cluster import Cluster
+from ._exit import fail_process
 from ._session import Append, Owner, Session
 from .errors import NotApplied
 from .events import Outcome
@@ -23,6 +24,8 @@ from .v1.event_pb2 import Event
 from .v1.event_service_pb2 import Batch, ExpectedRevision
 
 _producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
+# The producers with a failure that no flush has raised. They must live until one does.
+_failed: set["AsyncProducer"] = set()
 
 
 def build_batch(events: Sequence[Event], expect: Iterable[ExpectedRevision]) -> Batch:
@@ -95,6 +98,7 @@ class AsyncProducer:
         """Waits for all appends so far. Raises the first failure of a `submit` since last time."""
         await _wait(self._unresolved)
         error, self._unreported = self._unreported, None
+        _failed.discard(self)
         if error:
             raise error
 
@@ -192,6 +196,8 @@ class AsyncProducer:
         def note(done: Future[list[Outcome]]) -> None:
             report(done)
             self._unreported = self._unreported or done.exception()
+            if self._unreported:
+                _failed.add(self)
 
         future.add_done_callback(note)
 
@@ -211,8 +217,12 @@ async def close_all(cluster: Cluster | None) -> None:
 @atexit.register
 def _flush_at_exit() -> None:
     # The I/O thread is a daemon, so buffered events would be dropped without a word.
-    if _loop.is_started():
-        _loop.run_with_callbacks(lambda: close_all(None))
+    try:
+        if _loop.is_started():
+            _loop.run_with_callbacks(lambda: close_all(None))
+    except BaseException:
+        fail_process()
+        raise
 
 
 @functools.cache

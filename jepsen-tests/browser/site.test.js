@@ -123,6 +123,11 @@ test("a solve opens clues for that team, and a hint costs points", async () => {
 test("a second phone joins by a link that is in no URL, header or log", async () => {
   await owls.getByText("Play on another phone").tap();
   const link = await owls.getByLabel("secret link").inputValue();
+  await owls.getByRole("button", { name: "Copy" }).tap();
+  await see(owls, "Copied");
+  await owls.context().grantPermissions(["clipboard-read"]);
+  assert.equal(await owls.evaluate(() => navigator.clipboard.readText()), link);
+  await inspect(owls, "link");
   const second = await browser.newPage(phone);
   const headers = [];
   second.on("request", (request) => headers.push(request.allHeaders()));
@@ -190,6 +195,7 @@ test("an added clue reaches teams that solve its prerequisite before and after",
   );
   hunt("amend", "--file", definition, "--yes");
   await owls.reload();
+  await guess(owls, "white box", "Wasps!", "tried it already");
   await guess(foxes, "gate", "5", "Correct!");
   for (const page of [owls, foxes]) await see(page, "Lower the bucket.");
   assert.equal(await owls.getByText("Lower the bucket.").innerText(), "Lower the bucket.\n  Wait.");

@@ -6,19 +6,20 @@ This is an example to copy. docs/developing/python.md lists what a real site mus
 """
 
 import functools
-import hashlib
 import hmac
+import itertools
 import os
 import re
 import secrets
 import time
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import unquote
 
 from flask import Flask, abort, redirect, render_template, request, session, url_for
 from flask.typing import ResponseReturnValue
 from texts import Texts
-from views import View, fold, fold_answer
+from views import Solution, View, fold, fold_answer
 from werkzeug import Response
 from werkzeug.exceptions import HTTPException
 
@@ -81,9 +82,11 @@ def add_headers(response: Response) -> Response:
 @app.get("/")
 def home() -> str:
     session.setdefault("csrf", secrets.token_urlsafe())
-    hunt = client.hunt(HUNT, public_view=True)
+    hunt = client.hunt(HUNT)
     state = HuntState.Name(hunt.state).removeprefix("HUNT_STATE_").lower()
-    team, result = find_team(), session.pop("result", {})
+    team, result = find_team(session.get("team")), session.pop("result", {})
+    if not team:
+        session.pop("team", None)  # The cookie can be from an earlier practice cluster.
     page = {"definition": hunt.definition, "state": state, "team": team, "result": result}
     # An erased team keeps its status, but has no name.
     if not (team and team.status == PLAYER_STATUS_ACTIVE and team.display_name):
@@ -100,7 +103,6 @@ def home() -> str:
         announcements=view_of_hunt().update().announcements,
         guesses=view_of_team(team.id).update().guesses,
         link=url_for("join", _external=True, _anchor=f"{team.id}.{sign('link', team.id)}"),
-        nonce=secrets.token_urlsafe(),
         now_ms=time.time() * 1000,
     )
 
@@ -121,8 +123,10 @@ def join() -> ResponseReturnValue:
     team, _, signature = unquote(request.form["link"].strip().partition("#")[2]).rpartition(".")
     if not secrets.compare_digest(signature.encode(), sign("link", team).encode()):
         abort(403, "That link is not valid. Ask your team for the whole link.")
+    if not ((found := find_team(team)) and found.display_name):
+        return redirect_home("That team is gone.")
     session["team"], session.permanent = team, True
-    return redirect_home("You have joined your team." if find_team() else "That team is gone.")
+    return redirect_home("You have joined your team.")
 
 
 @app.post("/register")
@@ -133,20 +137,20 @@ def register() -> Response:
     if not 0 < len(name) <= NAME_LENGTH_MAX:
         return redirect_home(f"A name has 1 to {NAME_LENGTH_MAX} characters.")
     if not (folded := fold(name)) or INVISIBLE.search(folded):
-        abort(400, "That name has characters that are not allowed.")
+        return redirect_home("That name has characters that are not allowed.")
     # Ids are public, and outlast an erasure. A keyed hash hides the name, and still lets huntlog
     # reject a second team of that name. The view adds the names that organisers have given.
     team, names = sign("id", folded)[:16], view_of_hunt().update().names.copy()
     if team not in names and folded in names.values():
         return redirect_home(REJECTIONS["player_exists"])
-    # This nonce outlives the page: a browser that lost the response can still get its team.
-    outcome = append_once(events.player_registered(HUNT, team, name), session.get("nonce", ""))
+    # A browser that lost the response gets its team by sending the same event again.
+    if (found := find_team(team)) and fold(found.display_name) == folded:
+        name = found.display_name
+    outcome = append_once(events.player_registered(HUNT, team, name))
     if outcome.accepted:
         session["team"], session.permanent = team, True
-    else:
-        session["nonce"] = secrets.token_urlsafe()
-        if outcome.rejection == "player_erased":  # A visitor must not learn who was erased.
-            return redirect_home(REJECTIONS["player_exists"])
+    elif outcome.rejection == "player_erased":  # A visitor must not learn who was erased.
+        return redirect_home(REJECTIONS["player_exists"])
     return report(outcome, "Your team is registered. Save its link for other phones, below.")
 
 
@@ -157,9 +161,8 @@ def guess() -> Response:
         return redirect_home("Type an answer first.")
     team, clue = require_team(), request.form["clue"]
     quoted = answer if len(answer) <= 60 else f"{answer[:60]}…"  # It has to fit into the cookie.
-    if is_known_wrong(team, clue, answer):
+    if not (outcome := guess_once(team, clue, answer)):
         return redirect_home(f"✗ “{quoted}” is wrong. Your team has tried it already.", "wrong")
-    outcome = append_once(events.clue_attempted(HUNT, team, clue, answer), request.form["nonce"])
     if outcome.has_effect("clue_solved"):
         return report(outcome, f"✓ Correct! “{quoted}” solves it.", "right")
     return report(outcome, f"✗ “{quoted}” is wrong.", "wrong")
@@ -167,8 +170,13 @@ def guess() -> Response:
 
 @app.post("/hint")
 def hint() -> Response:
-    event = events.hint_taken(HUNT, require_team(), request.form["clue"], request.form["hint"])
-    return report(append_once(event, request.form["nonce"]), "Your hint is below.")
+    team, clue = require_team(), request.form["clue"]
+    for it in client.player(HUNT, team).progress:
+        # huntlog would sell the hint. Another phone can have used the last attempt.
+        if it.clue == clue and it.HasField("attempts_left") and not it.attempts_left:
+            return redirect_home(REJECTIONS["attempts_exhausted"])
+    event = events.hint_taken(HUNT, team, clue, request.form["hint"])
+    return report(append_once(event), "Your hint is below.")
 
 
 @app.errorhandler(HTTPException)
@@ -201,7 +209,8 @@ def show_cluster_error(error: huntlog.Error) -> ResponseReturnValue:
 @functools.cache
 def view_of_hunt() -> View:
     kinds = ["announced", "player_registered", "player_renamed", "player_erased"]
-    return View(client, hunts=HUNT, kinds=[*kinds, "answers_changed", "definition_amended"])
+    kinds += ["hunt_created", "definition_replaced", "definition_amended", "answers_changed"]
+    return View(client, hunts=HUNT, kinds=kinds)
 
 
 @functools.lru_cache(maxsize=10_000)
@@ -214,13 +223,12 @@ def sign(purpose: str, text: str) -> str:
     return hmac.new(key, f"{purpose}/{text}".encode(), "sha256").hexdigest()[:32]
 
 
-def find_team() -> Player | None:
+def find_team(team: str | None) -> Player | None:
     try:
-        return client.player(HUNT, session["team"]) if "team" in session else None
+        return client.player(HUNT, team) if team else None
     except huntlog.Error as error:
         if error.reason != "NOT_FOUND":
             raise
-        del session["team"]  # The cookie is from an earlier practice cluster.
         return None
 
 
@@ -230,23 +238,46 @@ def require_team() -> str:
     return str(session["team"])
 
 
-def is_known_wrong(team: str, clue: str, answer: str) -> bool:
-    """Returns whether the team has tried the answer in vain since the answers last changed."""
-    clues = client.hunt(HUNT, public_view=True).definition.clues
+def guess_once(team: str, clue: str, answer: str) -> huntlog.Outcome | None:
+    """Appends a guess, or returns None if it was wrong and the clue's answers are the same."""
+    clues = client.hunt(HUNT).definition.clues
     is_exact = any(it.id == clue and it.match == ANSWER_MATCH_EXACT for it in clues)
     normalise = str if is_exact else fold_answer
-    since = view_of_hunt().update().answers_revision
-    guesses = view_of_team(team).update().guesses.get(clue, [])
-    wrong = {normalise(it.answer) for it in guesses if it.is_wrong and it.revision > since}
-    return normalise(answer) in wrong
+    event, form = events.clue_attempted(HUNT, team, clue, answer), normalise(answer)
+    for turn in itertools.count():
+        since = view_of_hunt().update().solutions.get(clue, Solution()).since
+        guesses = view_of_team(team).update().guesses.get(clue, [])
+        if form in {normalise(it.answer) for it in guesses if it.is_wrong and it.revision > since}:
+            break
+        # All phones of the team derive this key, so only one of two simultaneous guesses counts.
+        # If the other phone has sent another spelling, the next turn finds it in the view.
+        with suppress(huntlog.KeyReused):
+            (outcome,) = client.append(event, key=derive_key(team, clue, form, since, turn))
+            if not outcome.duplicate or still_holds(outcome, team, clue):
+                return outcome
+    return None
 
 
-def append_once(event: huntlog.Event, nonce: str) -> huntlog.Outcome:
-    """Appends the event. A repeat from the same browser and page gets the first outcome."""
-    # The event is part of the key, because a player can go back and send another answer.
-    content = f"{session['csrf']}/{nonce}/".encode() + event.SerializeToString()
-    (outcome,) = client.append(event, key=hashlib.sha256(content).hexdigest())
+def still_holds(earlier: huntlog.Outcome, team: str, clue: str) -> bool:
+    if earlier.has_effect("clue_solved"):  # The organisers can revoke a solve.
+        return clue in client.player(HUNT, team).solved_clues
+    return earlier.accepted
+
+
+def append_once(event: huntlog.Event) -> huntlog.Outcome:
+    """Appends the event, unless it has been accepted from this browser before."""
+    # A key also remembers a rejection, whose cause may have passed. The next turn has another key.
+    for turn in itertools.count():
+        key = derive_key(session["csrf"], event.SerializeToString(), turn)
+        (outcome,) = client.append(event, key=key)
+        if outcome.accepted or not outcome.duplicate:
+            break
     return outcome
+
+
+def derive_key(*parts: object) -> str:
+    """Returns an idempotency key. It is signed, so that nobody can test a guess against it."""
+    return sign("key", ascii((HUNT, *parts)))
 
 
 def report(outcome: huntlog.Outcome, if_accepted: str, style: str = "") -> Response:
@@ -257,5 +288,6 @@ def report(outcome: huntlog.Outcome, if_accepted: str, style: str = "") -> Respo
 
 def redirect_home(message: str, style: str = "") -> Response:
     """Shows the message at the form's clue, or else at the top."""
-    session["result"] = {"message": message, "style": style, "clue": request.form.get("clue")}
+    clue, name = request.form.get("clue"), request.form.get("name", "")[:100]
+    session["result"] = {"message": message, "style": style, "clue": clue, "name": name}
     return redirect(url_for("home", _anchor="result"), 303)

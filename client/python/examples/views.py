@@ -1,18 +1,28 @@
 """A view of the hunt's events, cached in memory. An update reads only the new events."""
 
 import re
-import string
 import threading
 import time
 import unicodedata
 from typing import Any, NamedTuple, Self
 
 import huntlog
+from huntlog.v1.definition_pb2 import HuntDefinition
 from huntlog.v1.event_pb2 import Announced
 
 GUESSES_SHOWN = 50
 # Emoji and some scripts need these invisible characters.
 JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
+# Spaces and punctuation where every rule for answers ignores them. A dash at either end can count,
+# and so can most characters near a digit.
+FILLER = r"\s!?'\"\xab\xbb\u2018-\u201f"
+LETTER = r"[^\W\d_]"
+IGNORED = re.compile(
+    rf"^[{FILLER}]+(?=\w)"
+    rf"|(?<={LETTER})[{FILLER}.,\u2010-\u2015-]+(?={LETTER})"
+    rf"|(?<={LETTER}) (?=\d)|(?<=\d) (?={LETTER})"
+    rf"|(?<=\w)[{FILLER}.,]+$"
+)
 
 
 def fold(name: str) -> str:
@@ -21,14 +31,23 @@ def fold(name: str) -> str:
 
 
 def fold_answer(answer: str) -> str:
-    """Approximates the normal form of an answer. It keeps punctuation that is not ASCII."""
-    return "".join(it for it in fold(answer) if it not in f" {string.punctuation}")
+    """Returns a form that two answers share only if huntlog takes them for the same."""
+    text = IGNORED.sub("", unicodedata.normalize("NFKC", answer))
+    return text.upper() + text.casefold()  # The rules for answers differ in which they use.
 
 
 class Guess(NamedTuple):
     answer: str
     revision: int
     is_wrong: bool
+
+
+class Solution(NamedTuple):
+    """The right answers of a clue, and the revision from which they hold."""
+
+    hashes: frozenset[bytes] = frozenset()
+    matching: tuple[int, int] | None = None
+    since: int = 0
 
 
 class View:
@@ -38,7 +57,7 @@ class View:
         self.names: dict[str, str] = {}
         self.announcements: list[Announced] = []
         self.guesses: dict[str, list[Guess]] = {}
-        self.answers_revision = 0
+        self.solutions: dict[str, Solution] = {}
 
     def update(self) -> Self:
         asked_at = time.monotonic()
@@ -60,10 +79,22 @@ class View:
                 self.names.pop(event.player, None)
             case "announced":
                 self.announcements.append(event.announced)
-            case "answers_changed" | "definition_amended":
-                self.answers_revision = committed.revision
+            case "hunt_created" | "definition_replaced" | "definition_amended" as kind:
+                self._define(getattr(event, kind).definition, committed.revision)
+            case "answers_changed":
+                change = event.answers_changed
+                old = self.solutions.get(change.clue, Solution())
+                hashes = old.hashes.union(change.add_hashes).difference(change.remove_hashes)
+                self.solutions[change.clue] = Solution(hashes, old.matching, committed.revision)
             case "clue_attempted" if answer := event.clue_attempted.answer:
                 clue = event.clue_attempted.clue
                 is_wrong = any(it.HasField("answer_wrong") for it in committed.effects)
                 guess = Guess(answer, committed.revision, is_wrong)
                 self.guesses[clue] = [guess, *self.guesses.get(clue, [])][:GUESSES_SHOWN]
+
+    def _define(self, definition: HuntDefinition, revision: int) -> None:
+        for clue in definition.clues:
+            old = self.solutions.get(clue.id, Solution())
+            hashes, matching = frozenset(clue.answer_hashes), (definition.answer_rule, clue.match)
+            if definition.answers_cut or (hashes, matching) != (old.hashes, old.matching):
+                self.solutions[clue.id] = Solution(hashes, matching, revision)

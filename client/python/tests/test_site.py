@@ -1,6 +1,7 @@
 """The players' site in examples/, through Flask's test client, with the tutorial's hunt."""
 
 import base64
+import contextvars
 import importlib
 import itertools
 import json
@@ -9,6 +10,7 @@ import runpy
 import shutil
 import time
 import tomllib
+from collections import defaultdict
 
 import pytest
 from nodes import REPOSITORY, Nodes, free_addresses
@@ -44,6 +46,13 @@ class Browser:
         response = self.http.post(path, data=form, follow_redirects=True)
         assert response.status_code == status
         return response.text
+
+    def link(self):
+        (link,) = re.findall(r'value="(http://localhost/join#.*?)"', self.get())
+        return link
+
+    def join(self, link):
+        return self.post("/join", self.form(link=link))
 
     def register(self, name):
         return self.post("/register", self.form(name=name))
@@ -138,7 +147,7 @@ def test_post_needs_the_browsers_own_csrf_token(site, owls):
 
 def test_forged_cookie_has_no_team(site, owls):
     forger = Browser(site.app)
-    form = forger.form(clue="gate", answer="5", nonce="1")
+    form = forger.form(clue="gate", answer="5")
     assert "Register a team first" in forger.post("/guess", form, 403)
     _, *signature = forger.http.get_cookie("session").value.rsplit(".", 2)
     content = json.dumps({"csrf": form["csrf"], "team": owls.team}).encode()
@@ -177,13 +186,13 @@ def test_repeated_post_counts_once(site, owls):
 
 def test_wrong_answer_uses_one_attempt_for_all_phones(site, owls):
     phone = Browser(site.app)
-    (link,) = re.findall(r'value="(http://localhost/join#.*?)"', owls.get())
-    phone.post("/join", phone.form(link=link))
+    phone.join(owls.link())
     assert "tried" not in owls.guess("gate", "twenty one")
     assert "tried it already" in phone.guess("gate", "Twenty-one!")
     assert attempts(site) == 1
     phone.guess("gate", "5")
-    assert "solved this clue" in owls.guess("gate", "5")
+    assert "Correct!" in owls.guess("gate", "5")
+    assert "solved this clue" in owls.guess("gate", "five")
     assert "tried" not in owls.guess("hive", "r-42")
     form = phone.form(clue="shed", answer="r-42")
     owls.guess("shed", "r-42")
@@ -203,6 +212,141 @@ def test_wrong_answer_counts_again_after_a_correction(site, owls, kind):
             site, kind, definition=ORCHARD | {"clues": [gate | {"answers": ["four"]}, *others]}
         )
     assert "Correct!" in owls.guess("gate", "four")
+
+
+def amend(site, clue, **changes):
+    clues = [it | changes if it["id"] == clue else it for it in ORCHARD["clues"]]
+    organise(site, "definition_amended", definition=ORCHARD | {"clues": clues})
+
+
+def test_wrong_answer_stays_tried_after_other_corrections(site, owls):
+    owls.guess("gate", "5")
+    organise(site, "answers_changed", clue="shed", add=["R-43"], remove=["R-42"])
+    owls.guess("shed", "R-41")
+    organise(site, "answers_changed", clue="hive", add=["wasps"])
+    assert "tried it already" in owls.guess("shed", "R-41")
+    amend(site, "shed", answers=["R-43"], title="The padlock's code")
+    assert "tried it already" in owls.guess("shed", "R-41")
+    assert "Correct!" in owls.guess("shed", "R-43")
+
+
+def test_wrong_answer_counts_again_if_an_amendment_restores_it(site, owls):
+    organise(site, "answers_changed", clue="gate", remove=["five"])
+    assert "is wrong" in owls.guess("gate", "five")
+    amend(site, "gate")
+    assert "Correct!" in owls.guess("gate", "five")
+
+
+def test_wrong_answer_counts_again_if_matching_changes(site, owls):
+    amend(site, "gate", answers=["FIVE"], match="exact")
+    assert "is wrong" in owls.guess("gate", "five")
+    amend(site, "gate", answers=["FIVE"])
+    assert "Correct!" in owls.guess("gate", "five")
+
+
+def test_right_answer_counts_again_after_a_revocation(site, owls):
+    owls.guess("gate", "5")
+    organise(site, "clue_revoked", owls.team, clue="gate")
+    assert "✓ Solved" in owls.guess("gate", "5")
+
+
+@pytest.mark.parametrize("is_after_rejection", [False, True])
+@pytest.mark.parametrize(("other", "used"), [("four", 1), ("Four!", 1), ("six", 2)])
+def test_simultaneous_guesses_count_once_if_equal(
+    site, owls, monkeypatch, other, used, is_after_rejection
+):
+    phone, append = Browser(site.app), site.client.append
+    phone.join(owls.link())
+    if is_after_rejection:
+        form = owls.form(answer="four")
+        organise(site, "hunt_paused")
+        assert "did not count" in owls.post("/guess", form)
+        organise(site, "hunt_resumed")
+
+    def append_after_the_other_phone(*events, key):
+        monkeypatch.setattr(site.client, "append", append)
+        assert "is wrong" in contextvars.Context().run(phone.guess, "gate", other)
+        return append(*events, key=key)
+
+    monkeypatch.setattr(site.client, "append", append_after_the_other_phone)
+    assert "is wrong" in owls.guess("gate", "four")
+    assert attempts(site) == used
+
+
+def test_typographic_punctuation_makes_no_new_guess(site, owls):
+    owls.guess("gate", "it's juice")
+    for answer in ("it\u2019s juice", "“It\u2018s juice…”", "its\u2013juice"):
+        assert "tried it already" in owls.guess("gate", answer)
+    assert attempts(site) == 1
+
+
+def test_signs_and_symbols_make_a_new_guess(site, owls):
+    answers = ["7", "-7", "1.2", "12", "1/2", "C", "C#", "C++", "x -7", "x-7", "A-", "A"]
+    for answer in answers:
+        assert "tried" not in owls.guess("gate", answer)
+    assert attempts(site) == len(answers)
+
+
+@pytest.mark.parametrize("rule", [0, 1, 2])
+def test_cluster_agrees_whenever_the_site_calls_two_answers_equal(site, rule):
+    parts = ["", "a", "5", "000", " ", "-", ".", ",", "#", "+", "\u2019", "!"]
+    answers = {"".join(it).strip() for it in itertools.product(parts, repeat=4)}
+    answers |= {"ss", "ß", "ẞ", "i", "I", "İ", "\u0131", "é", "É", "e\u0301", "a5", "a⁵"}
+    groups = defaultdict(list)
+    for answer in sorted(it for it in answers if any(map(str.isalnum, it))):
+        groups[site.fold_answer(answer)].append(answer)
+    pairs = [(first, it) for first, *others in groups.values() for it in others]
+    hunt = f"{site.HUNT}-pairs"
+    clues = [{"id": str(n), "answers": [first]} for n, (first, _) in enumerate(pairs)]
+    with site.client.producer() as producer:
+        producer.append(
+            events.hunt_created(hunt, {"clues": clues, "answer_rule": rule}),
+            events.hunt_started(hunt),
+            events.player_registered(hunt, "p"),
+        )
+        sent = {
+            pair: producer.submit(events.clue_attempted(hunt, "p", str(n), pair[1]))
+            for n, pair in enumerate(pairs)
+        }
+    assert [pair for pair, it in sent.items() if not it.result()[0].has_effect("clue_solved")] == []
+
+
+def test_no_hint_is_sold_without_attempts(site, owls):
+    amend(site, "hive", max_attempts=1)
+    owls.guess("gate", "5")
+    form = owls.form(clue="hive", hint="giveaway")
+    owls.post("/hint", form | {"hint": "nudge"})
+    page = owls.guess("hive", "wasps")
+    assert "Take hint" not in page and "nudge" in revealed(page)
+    assert "no attempts left" in owls.post("/hint", form)
+    assert scores(owls.get("/scoreboard")) == {"Owls": 8}
+    organise(site, "attempts_granted", owls.team, clue="hive", extra=1)
+    assert "giveaway" in revealed(owls.post("/hint", form))
+
+
+def test_link_of_a_team_that_is_gone_keeps_the_present_team(site, owls):
+    foxes, team = Browser(site.app), owls.team
+    foxes.register("Foxes")
+    erased = foxes.link()
+    organise(site, "player_erased", foxes.team)
+    for link in (erased, f"#nobody.{site.sign('link', 'nobody')}"):
+        assert "team is gone" in owls.join(link)
+        assert owls.team == team
+
+
+@pytest.mark.parametrize("retyped", [["lost"], ["Owls", "Lost"]])
+def test_registration_survives_a_lost_response_and_other_names(site, owls, retyped):
+    browser = Browser(site.app)
+    form, cookie = browser.form(name="Lost"), browser.http.get_cookie("session").value
+    browser.post("/register", form)
+    browser.http.set_cookie("session", cookie)
+    *_, page = map(browser.register, retyped)
+    assert "is registered" in page and "<bdi>Lost</bdi>" in page
+
+
+def test_refused_name_stays_in_the_form(site, owls):
+    for name in ("OWLS", "x" * 31, "Owls\u200b"):
+        assert f'name="name" value="{name}"' in Browser(site.app).register(name)
 
 
 def test_registration_survives_a_lost_response(site):
@@ -253,12 +397,13 @@ def test_bad_input_changes_nothing(site, owls):
     revision, visitor = site.client.hunt(site.HUNT).revision, Browser(site.app)
     for name in (" ", "x" * 31):
         assert "1 to 30 characters" in visitor.register(name)
-    for name in (None, "a\0b", "Owls\u200b", "\u200d"):
-        visitor.post("/register", visitor.form(name=name), 400)
+    for name in ("a\0b", "Owls\u200b", "\u200d"):
+        assert "not allowed" in visitor.register(name)
+    visitor.post("/register", visitor.form(), 400)
     assert "Type an answer" in owls.guess("gate", " ")
     assert "cannot do that" in owls.guess("nowhere", "5")
     form = owls.form(answer="5")
-    for change in ({"answer": None}, {"answer": "x" * 5000}, {"clue": ""}, {"nonce": None}):
+    for change in ({"answer": None}, {"answer": "x" * 5000}, {"clue": ""}):
         owls.post("/guess", form | change, 400)
     owls.post("/guess", form | {"answer": "x" * 20_000}, 413)
     assert site.client.hunt(site.HUNT).revision == revision

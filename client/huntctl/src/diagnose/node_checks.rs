@@ -305,9 +305,9 @@ pub(super) fn descriptor_limit_low(node: &NodeSample) -> Option<String> {
     (places < CLIENT_CONNECTIONS_MIN).then(|| format!("{limit} descriptors, for {places} clients"))
 }
 
-/// Checks whether the disk will soon be full at the rate of the last few minutes. Reports
-/// nothing if the disk has stopped filling, or if the data directory still fits once the log has
-/// reached its retention limit.
+/// Checks whether the disk will soon be full at the rate of the last few minutes. Writes come in
+/// bursts, so the seconds between two samples say nothing. Reports nothing if the data directory
+/// still fits once the log has reached its retention limit.
 pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
     let gauge = "huntlog_disk_free_bytes";
     let seconds = in_seconds(node.diagnostics.earlier_metrics_age?);
@@ -320,8 +320,7 @@ pub(super) fn disk_filling(node: &NodeSample) -> Option<String> {
         .as_f64()
         .filter(|bytes| *bytes > 0.0);
     let fits = limit.is_some_and(|bytes| growth_until(node, bytes) / MIB < free);
-    let goes_on = node.added.sum(gauge).is_none_or(|change| change < 0.0);
-    (taken > 0.0 && goes_on && !fits && left_seconds < DISK_FULL_SECONDS).then(|| {
+    (taken > 0.0 && !fits && left_seconds < DISK_FULL_SECONDS).then(|| {
         let hours = left_seconds / 3_600.0;
         format!(
             "{taken:.0} MiB used in {seconds:.0} s; the free {free:.0} MiB last {hours:.1} hours"

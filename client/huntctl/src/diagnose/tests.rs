@@ -127,6 +127,21 @@ fn dormant_replicas_are_reported_only_above_zero_and_with_a_unit() {
 }
 
 #[test]
+fn a_filling_disk_is_reported_between_two_writes() {
+    let free = |bytes: f64| Exposition::parse(&format!("huntlog_disk_free_bytes {bytes}"));
+    for last_change in [-1e6, 0.0, 1e6] {
+        let mut sample = healthy_sample();
+        let node = &mut sample.nodes[0];
+        node.diagnostics.earlier_metrics_age = Some(prost_types::Duration {
+            seconds: 300,
+            nanos: 0,
+        });
+        (node.metrics, node.lately, node.added) = (free(1e10), free(-1e9), free(last_change));
+        assert_eq!(found_in(&sample), [Condition::DiskFilling], "{last_change}");
+    }
+}
+
+#[test]
 fn digests_of_different_indexes_are_not_compared() {
     let mut sample = healthy_sample();
     let replica = &mut sample.nodes[1].status.partitions[0];

@@ -44,6 +44,14 @@ test("a player finds its row by page, search and link", async () => {
   await see("Page 1 of 2");
 });
 
+test("a page beyond the last one leads to the last one", async () => {
+  const tab = await context.newPage();
+  await tab.goto(new URL("?page=9", page.url()).href);
+  assert.equal(await tab.getByText(/^Page \d/).textContent(), "Page 2 of 2");
+  await tab.getByRole("link", { name: "Zoë" }).waitFor();
+  await tab.close();
+});
+
 test("it counts down to the end, and shows the state during a freeze", async () => {
   const end = new Date(Date.now() + 60 * 3600_000).toISOString();
   run(...site.huntctl, "hunt", "amend", "the reef", "--yes", "--ends-at", end);
@@ -90,6 +98,26 @@ test("a gateway's error shows as not live, and polling goes on", async () => {
   await tab.getByText("not live").waitFor({ state: "hidden" });
   await tab.close();
 });
+
+for (const [way, search] of [["streams", ""], ["polls", "?search=ada"]]) {
+  test(`a page that ${way} is not live after 10 s of a stopped notifier`, async () => {
+    const tab = await browser.newPage();
+    await tab.clock.install();
+    const last = tab.waitForResponse(search ? /scoreboard\.json/ : /events/);
+    await tab.goto(new URL(search, page.url()).href);
+    await last;
+    await tab.getByRole("link", { name: "Ada" }).waitFor();
+    process.kill(site.pid, "SIGSTOP");
+    try {
+      await tab.clock.fastForward(10_000);
+      assert.ok(await tab.getByText("not live").isVisible());
+    } finally {
+      process.kill(site.pid, "SIGCONT");
+    }
+    await tab.getByText("not live").waitFor({ state: "hidden" });
+    await tab.close();
+  });
+}
 
 test("it says when the notifier is gone, and keeps its rows", async () => {
   process.kill(site.pid, "SIGTERM");

@@ -67,8 +67,8 @@ pub(crate) const HISTORY_RANKS: u32 = 100;
 pub(crate) const LEADERS: usize = 8;
 /// The time without a response from the cluster after which a scoreboard is marked as stale.
 pub(crate) const SCOREBOARD_READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The longest silence on a stream. The page's script reconnects after twice as long.
-pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
+/// The longest silence on a stream. After twice as long, a page shows "not live".
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time for a request's headers, and for a client to accept any data that waits for it.
 pub(crate) const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
 // Fills the page with the standings and their chart. Names are only ever inserted as text.
 
-const SILENCE_MS_MAX = 30_000; // Two of the server's heartbeats.
+const SILENCE_MS_MAX = 10_000; // Two of the server's heartbeats.
+const LOAD_MS_MAX = 30_000;
 const POLL_MS = 3_000;
 const CHART_POLL_MS = 10_000;
 const table = document.querySelector("table");
@@ -11,6 +12,7 @@ const query = new URLSearchParams(location.search);
 const isSelection = Boolean(query.get("search")) || query.has("row");
 const idOf = (row) => row.player ?? row.name;
 const isOwn = (row) => idOf(row) === query.get("row");
+const linkTo = (page) => `?${new URLSearchParams({ ...Object.fromEntries(query), page })}`;
 let shown = { rows: [] };
 
 function create(tag, properties, ...children) {
@@ -33,6 +35,8 @@ function toRow(entry) {
 
 function show(board) {
   const { title, state, frozen, stale, total, unlisted, page, pages, rows } = board;
+  if (pages && page > pages) return location.replace(linkTo(pages));
+  keepAlive();
   document.title = title;
   element("title").textContent = title;
   element("state").textContent = state;
@@ -44,8 +48,8 @@ function show(board) {
   if (isSelection && !pages) notes.unshift("No such player");
   element("total").textContent = notes.join(". ");
   element("page").textContent = pages > 1 ? `Page ${page} of ${pages}` : "";
-  for (const [id, to] of [["previous", Math.min(page - 1, pages)], ["next", page + 1]]) {
-    element(id).href = `?${new URLSearchParams({ ...Object.fromEntries(query), page: to })}`;
+  for (const [id, to] of [["previous", page - 1], ["next", page + 1]]) {
+    element(id).href = linkTo(to);
     element(id).hidden = to < 1 || to > pages;
   }
   // Unchanged rows stay in place, so that their links keep the focus.
@@ -109,7 +113,7 @@ function showChart({ times, top, rows }) {
 }
 
 async function load(file) {
-  const response = await fetch(`${table.dataset.path}/${file}?${query}`, { signal: AbortSignal.timeout(SILENCE_MS_MAX) });
+  const response = await fetch(`${table.dataset.path}/${file}?${query}`, { signal: AbortSignal.timeout(LOAD_MS_MAX) });
   return response.ok ? response.json() : Promise.reject(new Error(`HTTP ${response.status}`));
 }
 
@@ -127,28 +131,27 @@ async function repeat(pauseMs, update) {
 const tabs = new BroadcastChannel("scoreboard");
 let mayStream = !isSelection && Number(query.get("page") ?? 1) === 1;
 let endStream = () => {};
+let watchdog;
 
-// Resolves when the stream has ended. EventSource itself does not notice a dead network.
+// Marks the page if the server falls silent. Neither EventSource nor fetch notices that soon.
+function keepAlive() {
+  clearTimeout(watchdog);
+  watchdog = setTimeout(() => {
+    element("stale").hidden = false;
+    endStream();
+  }, SILENCE_MS_MAX);
+}
+
+// Resolves when the stream has ended.
 function stream() {
   tabs.postMessage("streaming");
   const source = new EventSource(`${table.dataset.path}/events`);
-  let watchdog;
-  const keepAlive = () => {
-    clearTimeout(watchdog);
-    watchdog = setTimeout(endStream, SILENCE_MS_MAX);
-  };
   const ended = new Promise((resolve) => { endStream = resolve; });
   source.addEventListener("error", endStream);
   source.addEventListener("heartbeat", keepAlive);
-  source.addEventListener("message", ({ data }) => {
-    keepAlive();
-    show(JSON.parse(data));
-  });
+  source.addEventListener("message", ({ data }) => show(JSON.parse(data)));
   keepAlive();
-  return ended.then(() => {
-    clearTimeout(watchdog);
-    source.close();
-  });
+  return ended.then(() => source.close());
 }
 
 tabs.addEventListener("message", () => {

@@ -92,6 +92,30 @@ test("the slider, moved by keyboard, equals `hunt scoreboard --at` at 20 positio
   await page.getByRole("heading", { name: "Now", exact: true }).waitFor();
 });
 
+test("Left goes back in time after the hunt has grown under the focused slider", async () => {
+  const append = (event) => huntctl("event", "append", JSON.stringify({ hunt: "tide", ...event }));
+  const guessAt = (time) =>
+    append({ player: "ann", clue_attempted: { clue: "c", answer: "b" }, occurred_at: `2020-01-01T${time}:00Z` });
+  const moment = () => new URL(page.url()).searchParams.get("at");
+  async function stepBack() {
+    const before = moment();
+    await page.locator("#slider").press("ArrowLeft");
+    await page.waitForURL((url) => url.searchParams.get("at") !== before);
+    return moment();
+  }
+  append({ hunt_created: { definition: { clues: [{ id: "c", answers: ["a"] }] } } });
+  append({ hunt_started: {} });
+  append({ player: "ann", player_registered: {} });
+  for (const time of ["10:00", "11:00"]) guessAt(time);
+  await page.goto("/hunt?hunt=tide&clock=occurred");
+  const first = await stepBack();
+  guessAt("12:00");
+  const grown = page.locator(`#slider[data-last-ms="${Date.parse("2020-01-01T12:00:00Z")}"]`);
+  await grown.waitFor({ timeout: 90_000 });
+  const second = await stepBack();
+  assert.ok(second < first, `${second} is not before ${first}`);
+});
+
 test("a player is found by a part of the name", async () => {
   await page.goto("/hunt?hunt=cove");
   await page.getByRole("link", { name: "Find players" }).click();

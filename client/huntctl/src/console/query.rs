@@ -62,7 +62,7 @@ impl Query {
         &self,
         name: &str,
     ) -> Result<Option<T>, Problem> {
-        let parsed = self.get(name).map(str::parse).transpose();
+        let parsed = self.get(name).map(|it| it.trim().parse()).transpose();
         parsed.map_err(|error| Problem::usage(format!("`{name}`: {error}")))
     }
 

@@ -22,6 +22,7 @@ async fn pages_show_the_cluster_until_it_is_gone() {
     the_shown_command_amends(&console).await;
     recorded_times_follow_new_events(&site, &console).await;
     players_are_found_by_name_and_status(&site, &console).await;
+    hints_and_treasures_are_named(&site, &console).await;
     erased_texts_leave_every_page(&site, &console).await;
     outages_are_shown(&mut site, &console).await;
 }
@@ -108,7 +109,11 @@ async fn only_the_token_admits(console: &Console) {
 
 async fn pages_have_their_content(console: &Console) {
     let parked = wait_for(console, "/group?group=badges", "&lt;b&gt;out of ink").await;
-    expect(&parked, 200, &["printer", "group parked replay badges"]);
+    let replay = format!(
+        "parked replay badges --partition {}",
+        partition_of("cove", 2)
+    );
+    expect(&parked, 200, &["printer", &replay]);
     let cluster = wait_for(console, "/", "1 more failure").await;
     expect(&cluster, 200, &["Node 3", "GB free", "data-leader"]);
     let finding = wait_for(console, "/", "badges: 1 parked").await;
@@ -127,6 +132,7 @@ async fn pages_have_their_content(console: &Console) {
         ("/hunt?hunt=cove", &[ESCAPED, "2 players, 7 events"]),
         ("/player?hunt=cove&player=bob", &[ESCAPED, "1 of 1"]),
         ("/player?hunt=cove&player=bob&at=rev:6", &["0 of 1"]),
+        ("/player?hunt=cove&player=bob&at=+rev:6+", &["0 of 1"]),
         ("/events?player=ann", &[ESCAPED, "answer_wrong"]),
         ("/groups", &["/group?group=badges", ">parked events<"]),
         ("/console.js", &["text/javascript"]),
@@ -209,6 +215,33 @@ async fn players_are_found_by_name_and_status(site: &Site, console: &Console) {
     assert_eq!(players(&first), ["a"]);
     let next = between(&first, "ids. <a href=\"", "\"").remove(0);
     assert_eq!(players(&console.get(&next).await), ["z"]);
+}
+
+async fn hints_and_treasures_are_named(site: &Site, console: &Console) {
+    let hint = |id: &str| proto::Hint {
+        id: id.to_owned(),
+        cost: 0,
+    };
+    let treasure = |id: &str, title: &str| proto::Treasure {
+        id: id.to_owned(),
+        title: title.to_owned(),
+        limit: 1,
+        ..Default::default()
+    };
+    let mut definition = hunt_of([clue("c", "a", 1)]);
+    definition.clues[0].hints = vec![hint("nudge"), hint("giveaway")];
+    definition.treasures = vec![treasure("cup", "The cup"), treasure("map", "The map")];
+    let events = vec![
+        event::hunt_created("dune", definition),
+        event::hunt_started("dune"),
+        event::player_registered("dune", "ann", ""),
+        event::hint_taken("dune", "ann", "c", "nudge"),
+        event::treasure_claimed("dune", "ann", "cup"),
+    ];
+    append(&site.client, events).await;
+    let page = console.get("/player?hunt=dune&player=ann").await;
+    expect(&page, 200, &["nudge", "The cup"]);
+    assert!(!page.contains("giveaway") && !page.contains("The map"));
 }
 
 async fn bad_input_is_explained(site: &Site, console: &Console) {

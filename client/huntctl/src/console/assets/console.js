@@ -25,9 +25,9 @@ function patch(old, fresh) {
   for (const { name, value } of fresh.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  if (old instanceof HTMLInputElement && hasNewValue && old !== document.activeElement) {
-    old.value = fresh.value;
-  }
+  // The slider's scale grows with the hunt, so its position must follow even while it has the focus.
+  const isEdited = old.id === "slider" ? wanted : old === document.activeElement;
+  if (old instanceof HTMLInputElement && hasNewValue && !isEdited) old.value = fresh.value;
   const [olds, freshes] = [[...old.childNodes], [...fresh.childNodes]];
   for (const [index, child] of freshes.entries()) {
     if (index < olds.length) patch(olds[index], child);

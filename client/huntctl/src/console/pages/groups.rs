@@ -180,7 +180,7 @@ async fn failing_keys(
         (table("Keys", &headings, rows, "No key is held or waits for a retry."))
         (token_pager(query, "keys", &page.next_page_token))
         @if page.keys.iter().any(|it| it.held) {
-            p.muted.small { "Once the cause is fixed, release the held keys:" }
+            p.muted.small { "Once the cause is fixed, release the held keys of all partitions:" }
             (command(&sources.commands.line("group release --all", &[name], &[])))
         }
     })
@@ -226,7 +226,7 @@ async fn parked_events(
         (token_pager(query, "parked", &page.next_page_token))
         @if !page.events.is_empty() {
             p.muted.small { "Once the cause is fixed, give them one more attempt:" }
-            (command(&sources.commands.line("group parked replay", &[name], &[])))
+            (command(&sources.commands.line("group parked replay", &[name], &[("partition", &partition.to_string())])))
         }
     })
 }

@@ -108,7 +108,10 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
         clues.map(|clue| progress(&player, clue)),
         clues_of(&hunt).len(),
     );
-    let headings = ["Clue", "State", "Attempts#", "~Attempts left#", "~Hints#"];
+    let headings = ["Clue", "State", "Attempts#", "~Attempts left#", "Hints"];
+    let treasures = hunt.definition.iter().flat_map(|it| &it.treasures);
+    let won = treasures.filter(|it| player.treasures.contains(&it.id));
+    let won = won.map(|it| cells![named(&it.title, &it.id)]);
     let body = html! {
         dl.figures {
             (figure("Rank", player.row.as_ref().map_or("–".to_owned(), |it| number(it.rank))))
@@ -120,6 +123,9 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
             (table("Progress", &headings, rows, "No clue is on this page."))
             (pager(query, "clues", skip, total as u64))
         }))
+        @if !player.treasures.is_empty() {
+            (panel("Treasures", table("Treasures", &["Treasure"], won, "The hunt no longer has them.")))
+        }
     };
     Ok(View {
         title: player.id.clone(),
@@ -150,6 +156,6 @@ fn progress(player: &proto::Player, clue: &proto::Clue) -> Vec<Markup> {
         state,
         number(progress.attempts),
         progress.attempts_left.map_or("–".to_owned(), number),
-        progress.hints.len(),
+        text(&progress.hints.join(", ")),
     ]
 }

@@ -232,14 +232,14 @@ async fn hints_and_treasures_are_named(site: &Site, console: &Console) {
     definition.clues[0].hints = vec![hint("nudge"), hint("giveaway")];
     definition.treasures = vec![treasure("cup", "The cup"), treasure("map", "The map")];
     let events = vec![
-        event::hunt_created("dune", definition),
-        event::hunt_started("dune"),
-        event::player_registered("dune", "ann", ""),
-        event::hint_taken("dune", "ann", "c", "nudge"),
-        event::treasure_claimed("dune", "ann", "cup"),
+        event::hunt_created("isle", definition),
+        event::hunt_started("isle"),
+        event::player_registered("isle", "ann", ""),
+        event::hint_taken("isle", "ann", "c", "nudge"),
+        event::treasure_claimed("isle", "ann", "cup"),
     ];
     append(&site.client, events).await;
-    let page = console.get("/player?hunt=dune&player=ann").await;
+    let page = console.get("/player?hunt=isle&player=ann").await;
     expect(&page, 200, &["nudge", "The cup"]);
     assert!(!page.contains("giveaway") && !page.contains("The map"));
 }

@@ -5,16 +5,13 @@
 //! offset past a freeze: that of another hunt's event, or of an erasure. The thaw then ends the stream
 //! with an error, because clients drop an event that comes after a higher offset.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use either::Either;
 use huntlog_access::Identity;
 use huntlog_machine::View;
 use huntlog_machine::committed::CommittedEvent;
-use huntlog_proto::{ERROR_DOMAIN, v1};
-use tonic::{Code, Status};
-use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::errors::ApiError;
 
@@ -84,7 +81,10 @@ impl PublicCursor {
         let ended = (self.withheld).extract_if(.., |hunt, at| !is_frozen_at(view, hunt, *at));
         let thawed = ended.filter(|(hunt, _)| !view.is_deleted(hunt));
         match thawed.map(|(_, at)| at).min() {
-            Some(at) if at < self.offset => Err(missed_events(view.partition().0, at)),
+            Some(offset) if offset < self.offset => Err(ApiError::Thawed {
+                partition: view.partition(),
+                offset,
+            }),
             first => Ok(first.is_some()),
         }
     }
@@ -103,21 +103,4 @@ impl PublicCursor {
 fn is_frozen_at(view: &View, hunt: &str, offset: u64) -> bool {
     let frozen = view.hunt(hunt).and_then(|it| it.frozen());
     frozen.is_some_and(|it| it.end_offset <= offset)
-}
-
-fn missed_events(partition: u32, offset: u64) -> ApiError {
-    let metadata = HashMap::from([
-        ("partition".to_owned(), partition.to_string()),
-        ("thawed_from".to_owned(), offset.to_string()),
-    ]);
-    let reason = v1::ErrorReason::OutOfRange.name();
-    let details = ErrorDetails::with_error_info(reason, ERROR_DOMAIN, metadata);
-    let message = format!(
-        "a thaw has made events public that this stream has passed; continue from offset {offset}, and skip the events that you already have"
-    );
-    ApiError::Relayed(Status::with_error_details(
-        Code::OutOfRange,
-        message,
-        details,
-    ))
 }

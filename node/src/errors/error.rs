@@ -117,6 +117,10 @@ pub(crate) enum ApiError {
     Behind { asked: u64, end: u64 },
     #[error(transparent)]
     ReadEvents(#[from] ReadEventsError),
+    #[error(
+        "a thaw has made the events from offset {offset} public, and this reader has passed them"
+    )]
+    Thawed { partition: PartitionId, offset: u64 },
     #[error("offset {asked} is beyond the end of the log, {end}")]
     BeyondEnd {
         asked: u64,

@@ -193,6 +193,9 @@ impl ErrorMapping {
                 table::BEHIND.with("expected", asked).with("actual", end)
             }
             ApiError::ReadEvents(error) => Self::read_events(error),
+            ApiError::Thawed { partition, offset } => table::THAWED
+                .with("partition", partition)
+                .with("thawed_from", offset),
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }

@@ -110,6 +110,7 @@ table! {
     NOT_READABLE: NotReadableHere, Unavailable, NOT, LATER, "use another node";
     HOLDER_LOST: Unreachable, Unavailable, NOT, LATER, "resume from the last offset seen, on any node";
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
+    THAWED: OutOfRange, OutOfRange, NOT, NEVER, "continue from that offset, and skip the events that you already have";
     BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";
     LOG_NOT_RETAINED: OutOfRange, OutOfRange, NOT, NEVER, "use another node, which may retain more, or start a new backup";
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";

@@ -217,10 +217,10 @@ pub(crate) struct SelectionArguments {
     #[arg(long)]
     pub offset: Vec<u64>,
     /// Only the events of this hunt.
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     pub hunt: Option<String>,
     /// Only the events whose reason contains this text.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub reason_contains: Option<String>,
     /// The most events in each partition, oldest first; by default all.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]

@@ -304,6 +304,10 @@ async fn repeated_requests_report_no_change_and_missing_targets_fail() {
     ] {
         stage.ask(words).await.refused(told);
     }
+    for flag in ["--hunt=", "--reason-contains="] {
+        let words = format!("parked discard g --reason r {flag}");
+        stage.ask(&words).await.failed(2, "a value is required");
+    }
 
     for (hunt, reason) in HUNTS.iter().zip(["red", "green"].repeat(4)) {
         stage

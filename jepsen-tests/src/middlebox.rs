@@ -489,7 +489,8 @@ mod tests {
                 ..RemoveMemberRequest::default()
             });
             (middlebox.repeat(head.body(()).unwrap(), body, requests)).await;
-            let events = recorder.history().events;
+            let history = recorder.history();
+            let events = history.events();
             assert_eq!(events[1].kind, outcome);
             assert!(events[1].to_string().contains("node 3 is removed"));
         }

@@ -49,6 +49,9 @@ pub struct PageHead {
     /// An upper bound on the answer's age; set in stale reads only.
     #[prost(message, optional, tag = "5")]
     pub staleness: Option<v1::Staleness>,
+    /// The freezes that withhold events below `next_offset` from the public.
+    #[prost(uint64, repeated, tag = "6")]
+    pub passed_freezes: Vec<u64>,
 }
 
 /// Encoded [`v1::CommittedEvent`]s, each as a field of a page, with tag and length.
@@ -161,6 +164,7 @@ mod tests {
             next_offset: 2,
             end_offset: 3,
             staleness: Some(v1::Staleness::default()),
+            passed_freezes: vec![1],
         };
         let page = Page::decode(&response.encode_to_vec()[..]).expect("it is one");
         let wire = page.encode_to_vec();
@@ -175,6 +179,7 @@ mod tests {
             partition: 1,
             events: events(),
             next_offset: 2,
+            passed_freezes: Vec::new(),
         };
         let mut page = Page::default();
         (page.head.partition, page.head.next_offset) = (1, 2);

@@ -138,6 +138,7 @@ impl Subscription {
             partition,
             start: Some(start),
             filter: self.filter.clone(),
+            passed_freezes: Vec::new(),
         }
     }
 

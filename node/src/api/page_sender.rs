@@ -90,7 +90,7 @@ pub(super) struct PageSender {
     identity: Arc<Identity>,
     reader: EventReader,
     page_queue: PageQueue,
-    /// The fields that are the same in every page: all but the events and the next offset.
+    /// The fields that are the same in every page: all but the events and the position.
     head: PageHead,
     budget: MessageBudget,
     batch: PageInProgress,
@@ -168,11 +168,10 @@ impl PageSender {
         self.flush().await
     }
 
-    /// Declares that the stream continues an earlier one, which may have passed a freeze.
-    pub(super) fn resume(&mut self) {
-        if let Some(cursor) = &mut self.batch.public {
-            cursor.resume(&self.reader.view());
-        }
+    /// Declares that the stream continues an earlier one, which has `passed` these freezes or more.
+    pub(super) fn resume(&mut self, passed: &[u64]) -> Result<(), ApiError> {
+        let cursor = self.batch.public.as_mut();
+        cursor.map_or(Ok(()), |it| it.resume(&self.reader.view(), passed))
     }
 
     /// Sends all applied events, then new ones as they are applied, until the client goes
@@ -315,6 +314,7 @@ impl PageSender {
         let page = Page {
             head: PageHead {
                 next_offset: public.map_or(self.reader.next_offset(), PublicCursor::offset),
+                passed_freezes: public.map(PublicCursor::passed_freezes).unwrap_or_default(),
                 ..self.head.clone()
             },
             events: self.batch.events.take(),

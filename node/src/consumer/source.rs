@@ -220,6 +220,7 @@ impl Source {
             max_events: limits::PAGE_ITEMS_MAX as u64,
             filter: Some(narrow),
             consistency: Some(v1::Consistency { level: Some(stale) }),
+            passed_freezes: Vec::new(),
         };
         let lost = |status| {
             holder.note_failure(peers, &status);

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::Responded;
 use super::exchange::Exchange;
 use super::json::line;
+use super::problem::Problem;
 use super::selection::{EARLIEST, LATEST, Selection, open, read_request};
 use crate::errors::ApiError;
 use crate::limits;
@@ -37,6 +38,9 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         is_public,
     } = Selection::of(exchange, "from", from).await?;
 
+    let start = cursor.clone();
+    let failed = |status| Problem::from(status).after(&start);
+
     // A filter can match nothing for minutes, so time also ends a page.
     let deadline = Instant::now() + limits::HTTP_PAGE_TIME_MAX;
     let (mut page, mut bytes, mut is_full) = (v1::ReadResponse::default(), 0, false);
@@ -57,6 +61,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
                     max_events,
                     filter: Some(filter.clone()),
                     consistency,
+                    passed_freezes: start.passed_freezes(partition),
                 },
             );
             async move { exchange.events().read(request).await }
@@ -66,14 +71,16 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
             *offset = here.replica().tail().mark().end_offset;
         }
-        let (mut parts, has_skipped) = open(offset, from.is_none(), read).await?;
+        let (mut parts, has_skipped) = open(offset, from.is_none(), read).await.map_err(failed)?;
         if is_latest {
             *offset = parts.message().await?.ok_or(ApiError::Dropped)?.end_offset;
             continue;
         }
         older_elsewhere |= has_skipped;
         let first = *offset;
-        while !is_full && let Some(mut part) = parts.message().await? {
+        while !is_full && let Some(mut part) = parts.message().await.map_err(failed)? {
+            cursor.set_passed_freezes(partition, &part.passed_freezes);
+            let offset = &mut cursor.offsets[partition as usize];
             *offset = part.next_offset.max(*offset);
             bytes += part.encoded_len();
             page.events.append(&mut part.events);

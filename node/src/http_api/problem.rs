@@ -11,12 +11,15 @@ use tonic_types::StatusExt as _;
 
 use super::json::line;
 use super::response;
+use super::selection::Cursor;
 use crate::errors::{ApiError, Operation, after_unknown_attempt};
 
 pub(super) struct Problem {
     error: Box<ApiError>,
     /// The HTTP status, if it does not follow from the gRPC code.
     status: Option<StatusCode>,
+    /// The last cursor that a reader of events has got.
+    cursor: Option<Box<Cursor>>,
 }
 
 impl From<ApiError> for Problem {
@@ -24,6 +27,7 @@ impl From<ApiError> for Problem {
         Self {
             error: error.into(),
             status: None,
+            cursor: None,
         }
     }
 }
@@ -40,6 +44,14 @@ impl Problem {
         let mut faults = Faults::default();
         faults.add(field, message);
         ApiError::from(faults.finish(()).expect_err("it has a fault")).into()
+    }
+
+    /// Lets the error of a thaw name the cursor that leads to the withheld events.
+    pub(super) fn after(self, cursor: &Cursor) -> Self {
+        Self {
+            cursor: Some(cursor.clone().into()),
+            ..self
+        }
     }
 
     pub(super) fn with_status(self, status: StatusCode) -> Self {
@@ -63,6 +75,11 @@ impl Problem {
         let reason = info.map_or(ErrorReason::NodeFailed.name(), |it| &it.reason);
         let mut metadata = info.map(|it| it.metadata.clone()).unwrap_or_default();
         let disposition = metadata.remove("disposition");
+        let rewound = self.cursor.and_then(|cursor| {
+            let partition = metadata.get("partition")?.parse().ok()?;
+            cursor.back_to(partition, metadata.get("thawed_from")?.parse().ok()?)
+        });
+        metadata.extend(rewound.map(|cursor| ("cursor".to_owned(), cursor.text())));
         let delay = details.retry_info().and_then(|it| it.retry_delay);
         let status = self.status.unwrap_or(match error.code() {
             _ if reason == ErrorReason::KeyReused.name() => StatusCode::UNPROCESSABLE_ENTITY,

@@ -1,7 +1,10 @@
 //! The filter and the position of a request for events.
 //!
 //! A position is a cursor over all partitions with the cluster's id, so it holds on every node, and
-//! a restore cannot make it skip events (I25).
+//! a restore cannot make it skip events (I25). In the public view it also lists the freezes that it has
+//! passed, each as `~PARTITION.OFFSET`, so that a thaw cannot either.
+
+use std::collections::BTreeSet;
 
 use huntlog_ids::{PartitionId, VectorCursor};
 use huntlog_json::{parse_effect_type, parse_event_type};
@@ -31,6 +34,7 @@ pub(super) struct Selection {
 pub(super) struct Cursor {
     pub(super) offsets: Vec<u64>,
     cluster_id: String,
+    passed_freezes: BTreeSet<(u32, u64)>,
 }
 
 impl Cursor {
@@ -49,12 +53,34 @@ impl Cursor {
                 .map(offset_of)
                 .collect(),
             cluster_id: context.peers().identity().cluster_id,
+            passed_freezes: BTreeSet::new(),
         }
     }
 
     pub(super) fn text(&self) -> String {
         let cursor = VectorCursor::from(self.offsets.clone());
-        cursor.with_cluster_id(&self.cluster_id).to_string()
+        let mut text = cursor.with_cluster_id(&self.cluster_id).to_string();
+        let freezes = self.passed_freezes.iter();
+        text.extend(freezes.map(|(partition, offset)| format!("~{partition}.{offset}")));
+        text
+    }
+
+    pub(super) fn passed_freezes(&self, partition: u32) -> Vec<u64> {
+        let own = self.passed_freezes.iter().filter(|it| it.0 == partition);
+        own.map(|it| it.1).collect()
+    }
+
+    pub(super) fn set_passed_freezes(&mut self, partition: u32, offsets: &[u64]) {
+        self.passed_freezes.retain(|it| it.0 != partition);
+        (self.passed_freezes).extend(offsets.iter().map(|offset| (partition, *offset)));
+    }
+
+    /// Returns the cursor that is not after `offset` in `partition`.
+    pub(super) fn back_to(mut self, partition: u32, offset: u64) -> Option<Self> {
+        let own = self.offsets.get_mut(partition as usize)?;
+        *own = offset.min(*own);
+        (self.passed_freezes).retain(|it| it.0 != partition || it.1 < offset);
+        Some(self)
     }
 }
 
@@ -81,7 +107,16 @@ impl Selection {
         });
         let filters = Vec::from_iter(filters);
         let mut offsets = vec![0; layout.total() as usize];
+        let mut passed_freezes = BTreeSet::new();
         if let Some(from) = from.filter(|it| *it != EARLIEST) {
+            let mut parts = from.split('~');
+            let from = parts.next().unwrap_or_default();
+            let freeze = |part: &str| {
+                let (partition, offset) = part.split_once('.')?;
+                Some((partition.parse().ok()?, offset.parse().ok()?))
+            };
+            passed_freezes = (parts.map(freeze).collect::<Option<_>>())
+                .ok_or_else(|| Problem::invalid(field, "the end of the cursor is damaged"))?;
             let cursor: VectorCursor = from.parse().map_err(|error| {
                 Problem::invalid(
                     field,
@@ -105,6 +140,7 @@ impl Selection {
         let cursor = Cursor {
             offsets,
             cluster_id,
+            passed_freezes,
         };
         Ok(Self {
             cursor,

@@ -81,6 +81,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         filters,
         is_public,
     } = Selection::of(&exchange, field, from).await?;
+    let start = cursor.clone();
     let mut subscriptions = Vec::<Pages>::new();
     // Some libraries drop a message without data, and its id with it.
     let mut first_fields = POSITION_FIELDS;
@@ -93,12 +94,14 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
                     partition: *partition,
                     start: Some(from.map_or(Start::FromEnd(()), |_| Start::FromOffset(offset))),
                     filter: Some(filter.clone()),
+                    passed_freezes: start.passed_freezes(*partition),
                 },
             );
             subscribe(exchange.api.grpc.clone(), request)
         };
         let offset = &mut cursor.offsets[*partition as usize];
-        let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
+        let opened = open(offset, from == Some(EARLIEST), subscribe).await;
+        let (mut pages, has_skipped) = opened.map_err(|it| Problem::from(it).after(&start))?;
         if has_skipped {
             first_fields = "event: position\ndata: {\"older_elsewhere\":true}\n";
         }
@@ -136,8 +139,8 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         match live.next_chunk().await.transpose()? {
             Ok(chunk) => Some((chunk, Some(live))),
             Err(problem) => {
-                let (_, problem) = problem.into_json(Operation::Read);
-                Some((live.last_chunk(&problem), None))
+                let (_, problem) = problem.after(&live.cursor).into_json(Operation::Read);
+                Some((problem_message(&problem).into(), None))
             }
         }
     });
@@ -149,7 +152,8 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
 /// 200, so a failure that a retry can overcome is sent as a stream that ends at once.
 pub(super) fn refuse_reconnection(problem: Problem, last_id: &str) -> Response<Body> {
     let (status, document) = problem.into_json(Operation::Read);
-    let Some(retry_ms) = document["retry_after_ms"].as_u64() else {
+    let after_thaw = document["metadata"].get("cursor").map(|_| 0);
+    let Some(retry_ms) = document["retry_after_ms"].as_u64().or(after_thaw) else {
         return problem::response_of(status, &document);
     };
     // By the standard, a message in a stream without any id would make the client forget its own.
@@ -157,8 +161,11 @@ pub(super) fn refuse_reconnection(problem: Problem, last_id: &str) -> Response<B
     stream_response(format!("retry: {retry_ms}\nid: {last_id}\n\n{message}"))
 }
 
+/// After a thaw, the message sets the id back, since an `EventSource` reconnects without looking at it.
 fn problem_message(document: &Value) -> String {
-    format!("event: problem\ndata: {document}\n\n")
+    let cursor = document["metadata"]["cursor"].as_str();
+    let id = cursor.map(|it| format!("id: {it}\n")).unwrap_or_default();
+    format!("{id}event: problem\ndata: {document}\n\n")
 }
 
 fn stream_response(body: impl Into<axum::body::Body>) -> Response<Body> {
@@ -183,23 +190,13 @@ struct Live {
 }
 
 impl Live {
-    /// Reports why the stream ends. After a thaw, the id goes back to the first withheld event, since
-    /// an `EventSource` reconnects without looking at the problem.
-    fn last_chunk(mut self, problem: &Value) -> Bytes {
-        let number = |key: &str| problem["metadata"][key].as_str()?.parse::<u64>().ok();
-        let Some((partition, offset)) = number("partition").zip(number("thawed_from")) else {
-            return problem_message(problem).into();
-        };
-        self.cursor.offsets[partition as usize] = offset;
-        format!("id: {}\n{}", self.cursor.text(), problem_message(problem)).into()
-    }
-
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
         while let Some(page) = self.pages.next().await.transpose()? {
             let _turn = self.exchange.turn_to_convert(page.len()).await?;
             let page = decode(&page)?;
             let partition = page.partition as usize;
             let next_offset = page.next_offset.max(self.cursor.offsets[partition]);
+            (self.cursor).set_passed_freezes(page.partition, &page.passed_freezes);
             let mut chunk = Vec::new();
             for event in &page.events {
                 self.cursor.offsets[partition] = event.offset + 1;

@@ -366,6 +366,7 @@ impl proto::event_service_server::EventService for Service {
             next_offset,
             end_offset,
             staleness: None,
+            passed_freezes: Vec::new(),
         };
         let filter = request.filter.unwrap_or_default();
         let service = self.clone();
@@ -405,6 +406,7 @@ impl proto::event_service_server::EventService for Service {
             partition: 0,
             events,
             next_offset,
+            passed_freezes: Vec::new(),
         };
         let filter = request.filter.unwrap_or_default();
         let service = self.clone();

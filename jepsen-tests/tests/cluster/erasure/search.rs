@@ -131,6 +131,7 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
             partition,
             start: Some(v1::subscribe_request::Start::FromOffset(0)),
             filter: None,
+            passed_freezes: Vec::new(),
         }),
         "ReadLog" => of_partitions(|partition| v1::ReadLogRequest {
             partition,

@@ -100,6 +100,38 @@ async fn a_stream_that_has_passed_the_freeze_ends_at_the_thaw_and_resumes_before
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cursor_that_has_passed_the_freeze_leads_back_to_it_after_the_thaw() {
+    const QUERY: &str = "public_view=true&from=earliest";
+    let cluster = frozen_hunt().await;
+    append(&cluster, 1, "pause", &of_hunt("other", "hunt_paused")).await;
+    let curl = Curl::of(&cluster, 1);
+    let page_at = async |cursor: &str| {
+        let path = format!("/v1/events?public_view=true&from={cursor}");
+        curl.get(&path).await
+    };
+    let mut page = page_at("earliest").await.ok();
+    assert_eq!(offsets(items(&page["events"])), [0, 1, 2, 3, 4, 5, 8]);
+    // A page without events keeps what the cursor knows.
+    page = page_at(text(&page["next"])).await.ok();
+    assert_eq!(page["events"], json!([]));
+    let mut closed = Stream::open(&cluster, &curl, QUERY).await;
+    closed.take(7).await;
+
+    thaw(&cluster).await;
+    let problem = page_at(text(&page["next"]))
+        .await
+        .problem(409, "OUT_OF_RANGE");
+    page = page_at(text(&problem["metadata"]["cursor"])).await.ok();
+    assert_eq!(offsets(items(&page["events"])), [6, 7, 8, 9]);
+    page_at(text(&page["next"])).await.ok();
+
+    let mut stream = closed.resume(&cluster, 1, QUERY).await;
+    assert_eq!(stream.take(1).await[0]["reason"], "OUT_OF_RANGE");
+    let mut stream = stream.resume(&cluster, 1, QUERY).await;
+    assert_eq!(offsets(&stream.take(4).await), [6, 7, 8, 9]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_response_names_a_locked_clue() {
     let cluster = start_cluster(1, LONG_TIMERS).await;
     let curl = Curl::of(&cluster, 1);

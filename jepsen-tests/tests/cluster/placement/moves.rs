@@ -356,6 +356,7 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
         partition: PARTITION,
         start: Some(Start::FromOffset(2)),
         filter: None,
+        passed_freezes: Vec::new(),
     };
     let mut subscription = events
         .subscribe(subscribe)

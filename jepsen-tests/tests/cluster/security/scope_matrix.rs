@@ -110,10 +110,14 @@ async fn is_allowed(
             return format!("{:?}", client.sessions(Default::default()).await).contains(session);
         }
         "OpenSession" => call!(OpenSessionRequest { session: session }),
-        "Read" => call!(ReadRequest { filter: filter }),
+        "Read" => call!(ReadRequest {
+            filter: filter,
+            passed_freezes: Vec::new()
+        }),
         "Subscribe" => call!(SubscribeRequest {
             filter: filter,
-            start: v1::subscribe_request::Start::FromOffset(0)
+            start: v1::subscribe_request::Start::FromOffset(0),
+            passed_freezes: Vec::new()
         }),
         "GetHunt" => call!(GetHuntRequest { hunt: name }),
         "GetScoreboard" => call!(GetScoreboardRequest { hunt: name }),

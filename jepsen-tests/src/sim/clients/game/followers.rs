@@ -143,6 +143,7 @@ impl Follower {
                 max_events: *self.random.pick(&[0, 0, 1, 5]),
                 filter,
                 consistency: None,
+                passed_freezes: Vec::new(),
             };
             let pages = service.read(self.request(read)).await?.into_inner();
             return Ok(pages.map_ok(|page| (page.events, page.next_offset)).boxed());
@@ -151,6 +152,7 @@ impl Follower {
             partition,
             start: Some(Start::FromOffset(self.next_offset)),
             filter,
+            passed_freezes: Vec::new(),
         };
         let pages = service
             .subscribe(self.request(subscribe))

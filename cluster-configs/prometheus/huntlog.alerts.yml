@@ -92,6 +92,26 @@ groups:
           description: "The node uses the last addresses that it has found. It is late to find a member that moves, and late to rejoin after a restart. While look-ups fail, it can do neither. Check that the name in the message exists, and that each name server of the node's machine responds."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#dns_failing
+      - alert: HuntlogTimeUnknown
+        expr: 'huntlog_health{code="time_unknown"} == 1'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node cannot tell the time, and reaches no node that can"
+          description: "It refuses writes if it leads, and linearizable reads of hunts. Compare each clock with a trusted source and correct it, or start the voters that are down. After a boot, the wait ends by itself within a minute."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#time_unknown
+      - alert: HuntlogClockStep
+        expr: 'huntlog_health{code="clock_step"} == 1'
+        for: 15s
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node's clock has jumped"
+          description: "The node ignores the jump for three minutes. If most clocks stay at the new time, the log follows them, and a jump forward cannot be undone. Correct the clock at once if it is wrong. If it is right, wait, or run `huntctl cluster accept-time --until TIME`."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#clock_step
       - alert: HuntlogClockSkew
         expr: 'abs(huntlog_clock_skew_seconds) > 0.5'
         for: 2m

@@ -36,23 +36,15 @@ pub(super) async fn probe_peer(
     address: &str,
     recipient: Recipient<'_>,
 ) -> Result<peer::HelloResponse, tonic::Status> {
-    greet(
-        own,
-        peers,
-        address,
-        recipient,
-        peer::HelloRequest::default(),
-    )
-    .await
+    greet(own, peers, address, recipient, None).await
 }
 
-/// Sends `request`, with the recipient added.
 async fn greet(
     own: &LocalIdentity,
     peers: &Peers,
     address: &str,
     recipient: Recipient<'_>,
-    request: peer::HelloRequest,
+    accept_until_ms: Option<u64>,
 ) -> Result<peer::HelloResponse, tonic::Status> {
     let (Recipient::Node(id) | Recipient::Member(id, _)) = recipient;
     let mut client = peers
@@ -65,7 +57,8 @@ async fn greet(
     let request = peer::HelloRequest {
         to_node_id,
         to_node_uuid: to_node_uuid.to_owned(),
-        ..request
+        accept_until_ms,
+        ..hello_from(own)
     };
     let response = response_in_time(client.hello(request)).await;
     let is_wrong_node = match &response {
@@ -129,19 +122,19 @@ pub(super) async fn probe_member(
     id: NodeId,
     node: &MemberNode,
 ) -> Result<peer::HelloResponse, String> {
-    greet_member(own, peers, id, node, hello_from(own)).await
+    greet_member(own, peers, id, node, None).await
 }
 
-/// Does the same as [`probe_member`], with further fields in the `request`.
+/// Does the same as [`probe_member`], and can have the member accept its clock up to a time.
 pub(super) async fn greet_member(
     own: &LocalIdentity,
     peers: &Peers,
     id: NodeId,
     node: &MemberNode,
-    request: peer::HelloRequest,
+    accept_until_ms: Option<u64>,
 ) -> Result<peer::HelloResponse, String> {
     let recipient = Recipient::member(id, node);
-    match greet(own, peers, &node.peer_address, recipient, request).await {
+    match greet(own, peers, &node.peer_address, recipient, accept_until_ms).await {
         Ok(response)
             if response.cluster_id == own.cluster_id
                 && response.node_id == id.0

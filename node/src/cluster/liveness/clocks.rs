@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use huntlog_proto::peer;
-
-use crate::cluster::probe::{greet_member, hello_from};
+use crate::cluster::probe::greet_member;
 use crate::cluster::state::ClusterState;
 
 /// Asks the members for their clocks whenever a stamp waits for them. The regular round can be a
@@ -24,12 +22,9 @@ impl ClusterState {
         let clock = &self.own().clock;
         let others = members.iter().filter(|(id, _)| **id != own.node_id);
         let questions = others.map(async |(id, node)| {
-            let request = peer::HelloRequest {
-                accept_until_ms,
-                ..hello_from(&own)
-            };
             let asked = clock.moment();
-            if let Ok(response) = greet_member(&own, self.peers(), *id, node, request).await {
+            if let Ok(response) = greet_member(&own, self.peers(), *id, node, accept_until_ms).await
+            {
                 clock.observe(*id, &response, asked);
             }
         });

@@ -77,15 +77,17 @@ fn push_gap(form: &mut String, before: Side, gap: &str, after: Side) {
         Letter => !rest.is_empty(),
         Digit => !rest.trim().is_empty(),
     };
+    let awaits_exponent = (form.strip_suffix('E')).is_some_and(|it| it.ends_with(is_digit));
     let before_point = gap.strip_suffix('.').filter(stands_apart);
     let gap = before_point.unwrap_or(gap);
     for (position, sign) in gap.char_indices() {
         let (is_first, is_last) = (position == 0, position + sign.len_utf8() == gap.len());
         let counts = match (before, sign, after) {
-            (Digit, '.' | ',' | ':' | '/' | '*' | '^', Digit) => true,
+            (Digit, '.' | ',' | ':' | '/' | '*', Digit) => true,
+            (Letter | Digit, '^', Letter | Digit) => true,
             (Edge | Digit, '-', Digit) => true,
-            // `x -5` has a minus. `catch-22` and `catch - 22` have a hyphen.
-            (Letter, '-', Digit) => is_last && !is_first,
+            // `x -5` and `1e-5` have a minus. `catch-22` and `catch - 22` have a hyphen.
+            (Letter, '-', Digit) => is_last && (!is_first || awaits_exponent),
             (Edge, '-', _) => is_last,
             (_, '-', Edge) | (Letter, '#', Letter | Digit) => is_first,
             (_, '#', Edge) | (_, '♭', _) => true,
@@ -116,6 +118,10 @@ mod tests {
         ("1+2", &["1+2", "1 + 2"]),
         ("1*2", &["1*2"]),
         ("1^2", &["1^2"]),
+        ("X^2", &["x^2", "x ^ 2"]),
+        ("2^N", &["2^n"]),
+        ("1E-5", &["1e-5", "1E−5"]),
+        ("1E5", &["1e5"]),
         ("3.14", &["3.14", "3,14", "3. 14", "3 .14", "３．１４", "3。14", "3·14", "3.14!"]),
         ("31.4", &["31.4"]),
         ("314", &["314"]),
@@ -193,6 +199,6 @@ mod tests {
             .map(|it| format!("{it}1{it}234{it}a{it}b {it}5{it}"));
         let forms = String::from_iter(answers.map(|it| Signs.normalise(&it)));
         let hash = xxhash_rust::xxh3::xxh3_64(forms.as_bytes());
-        assert_eq!(hash, 0xa844_4e67_344e_f108, "{hash:#x}");
+        assert_eq!(hash, 0xfe73_532c_166e_f2d2, "{hash:#x}");
     }
 }

@@ -19,6 +19,7 @@ pub(in crate::sim) struct MachineClock {
     pub(in crate::sim) drift_ms: i64,
     /// The true time at which the node has last stored a reading, since the machine's boot.
     pub(in crate::sim) stored_ms: Option<u64>,
+    pub(in crate::sim) is_down: bool,
 }
 
 #[derive(Default)]
@@ -39,6 +40,12 @@ impl Steps {
     ) -> impl Iterator<Item = u64> {
         let is_wrong = |error_ms: i64| error_ms.unsigned_abs() > RIGHT_CLOCK_MS;
         let drifting = clocks.clone().filter(move |(_, it)| is_wrong(it.drift_ms));
+        // A restart begins the delay of a correction again.
+        for ((node, _), until_ms) in &mut self.believed {
+            if clocks.clone().any(|(id, it)| id == *node && it.is_down) {
+                *until_ms = now_ms + DELAY_MS;
+            }
+        }
         self.believed.retain(|_, until_ms| now_ms < *until_ms);
         self.are_ignored = false;
         for (node, clock) in clocks.filter(|(_, it)| is_wrong(it.step_ms)) {

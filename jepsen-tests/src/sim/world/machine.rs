@@ -89,6 +89,7 @@ impl NodeMachine {
             step_ms: self.clock().wall_ahead_ms,
             drift_ms: self.process.as_ref().map_or(0, Process::drifted_ms),
             stored_ms: self.boot.stored_ms(),
+            is_down: self.process.is_none(),
         }
     }
 

@@ -68,7 +68,6 @@ impl ClusterState {
         };
         let stalls = partitions.values().filter(|_| is_placed);
         let (health, identity) = (own.health.state(), self.identity().local());
-        let (clock_unix_ms, agreed_unix_ms) = own.clock.to_report();
         peer::HelloResponse {
             node_id: identity.node_id.0,
             feature_level_min: identity.levels.min,
@@ -79,8 +78,6 @@ impl ClusterState {
                 .filter(|_| partitions.len() > 1 || is_placed)
                 .collect(),
             fit_to_lead: health.is_ready() && health.can_lead(),
-            clock_unix_ms,
-            agreed_unix_ms,
             has_storage_fault: health.has_storage_fault(),
             draining: partitions.values().any(|it| it.lead().is_drained()),
             zone: own.zone.clone(),
@@ -90,7 +87,7 @@ impl ClusterState {
             write_age_ms: u64::try_from(own.storage.write_age().as_millis()).unwrap_or(u64::MAX),
             stalls: stalls.flat_map(|it| it.lead().stalls()).collect(),
             old_consumers: own.health.old_consumers().list(Duration::ZERO),
-            ..peer::HelloResponse::default()
+            ..own.clock.report()
         }
     }
 

@@ -130,13 +130,15 @@ impl LogClock {
         self.state.lock().moment()
     }
 
-    /// Returns this node's clock, and the time of the voters' clocks if it is known, for a hello.
-    pub(crate) fn to_report(&self) -> (i64, Option<i64>) {
-        let present = self.state.lock().present(BTreeSet::new);
-        (
-            present.moment.wall_ms,
-            present.clocks_ms.map(u64::cast_signed),
-        )
+    /// Returns a hello's response that has only the fields about the time.
+    pub(crate) fn report(&self) -> HelloResponse {
+        let Present { moment, clocks_ms } = self.state.lock().present(BTreeSet::new);
+        HelloResponse {
+            clock_unix_ms: moment.wall_ms,
+            is_clock_in_doubt: moment.step_ms.is_none(),
+            agreed_unix_ms: clocks_ms.map(u64::cast_signed),
+            ..HelloResponse::default()
+        }
     }
 
     /// Returns the last confirmed reading of this node's clock.

@@ -66,7 +66,9 @@ impl OwnClock {
         match record {
             None => Self::Confirmed(now),
             Some(record) if boot_id.is_some() && record.boot_id.as_deref() == boot_id => {
-                Self::Confirmed(record.time)
+                // Nobody has watched the clock meanwhile, so a step counts as new.
+                let wall_ms = record.time.boot_ms().saturating_add(now.uptime_ms);
+                Self::Confirmed(HostTime { wall_ms, ..now })
             }
             Some(record) => Self::Booted {
                 last_run_ms: record.time.wall_ms,
@@ -144,12 +146,12 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_neither_confirms_a_step_nor_begins_its_delay_again() {
+    fn a_restart_confirms_no_step_however_long_the_node_was_down() {
         let stored = serde_json::to_vec(&record("a", at(1_000, 0))).unwrap();
         let stored = serde_json::from_slice(&stored).unwrap();
-        let mut clock = OwnClock::new(Some(stored), Some("a"), at(1_170, DAY_MS));
-        assert_eq!(error_ms(&mut clock, 1_179, DAY_MS), Some(0));
-        assert_eq!(error_ms(&mut clock, 1_180, DAY_MS), Some(DAY_MS));
+        let mut clock = OwnClock::new(Some(stored), Some("a"), at(9_000, DAY_MS));
+        assert_eq!(error_ms(&mut clock, 9_179, DAY_MS), Some(0));
+        assert_eq!(error_ms(&mut clock, 9_180, DAY_MS), Some(DAY_MS));
     }
 
     #[test]

@@ -56,13 +56,6 @@ impl Reading {
     }
 }
 
-/// What a peer has said about the time.
-struct PeerReading {
-    clock: Reading,
-    /// The voters' time, if the peer knows it.
-    agreed: Option<Reading>,
-}
-
 struct Median {
     time_ms: i64,
     /// False if the clocks disagree, and only a voter that has not responded could tell which is right.
@@ -74,7 +67,9 @@ pub(super) struct VoterClocks {
     own_id: NodeId,
     /// The cluster's voters. Their clocks count for all partitions.
     pub(super) voters: BTreeSet<NodeId>,
-    peers: BTreeMap<NodeId, PeerReading>,
+    peers: BTreeMap<NodeId, Reading>,
+    /// The voters' time, as each peer has last known it.
+    known_to_peers: BTreeMap<NodeId, Reading>,
     /// The last certain median. A stamp cannot replace it, because nobody knows a stamp's age.
     agreed: Option<Reading>,
     newest_stamp_ms: i64,
@@ -105,11 +100,17 @@ impl VoterClocks {
                 time_ms: time_ms.saturating_add(whole_ms(round_trip / 2)),
                 taken: now,
             };
+            // A clock that its own node doubts counts only if it agrees with this node's.
             let clock = reading(response.clock_unix_ms);
-            let agreed = response.agreed_unix_ms.map(reading);
-            self.peers.insert(peer, PeerReading { clock, agreed });
+            if !response.is_clock_in_doubt
+                || clock.time_ms.abs_diff(now.wall_ms) <= CLOCK_SKEW_MAX_MS
+            {
+                self.peers.insert(peer, clock);
+            }
+            (self.known_to_peers).extend(response.agreed_unix_ms.map(|it| (peer, reading(it))));
         }
-        self.peers.retain(|_, peer| is_fresh(&peer.clock, now));
+        self.peers.retain(|_, reading| is_fresh(reading, now));
+        (self.known_to_peers).retain(|_, reading| is_fresh(reading, now));
     }
 
     /// Whether this node's wall clock has stepped to the time of a peer's clock, as in a correction.
@@ -117,7 +118,7 @@ impl VoterClocks {
         let Some(step_ms) = now.step_ms.filter(|step_ms| *step_ms != 0) else {
             return false;
         };
-        let mut clocks = self.peers.values().map(|peer| peer.clock.advanced_to(now));
+        let mut clocks = self.peers.values().map(|it| it.advanced_to(now));
         clocks.any(|clock_ms| clock_ms.abs_diff(now.wall_ms + step_ms) <= CLOCK_SKEW_MAX_MS)
     }
 
@@ -155,7 +156,7 @@ impl VoterClocks {
     fn adopt_from_peers(&mut self, now: Moment) {
         let is_known = self.agreed.is_some_and(|it| now.since(it.taken).is_some());
         if !is_known && self.has_probed(now) {
-            let known = self.peers.values().filter_map(|peer| peer.agreed);
+            let known = self.known_to_peers.values().copied();
             let fresh = known.filter(|reading| is_fresh(reading, now));
             self.agreed = (fresh.min_by_key(|it| it.advanced_to(now))).or(self.agreed);
         }
@@ -184,7 +185,7 @@ impl VoterClocks {
             if *voter == self.own_id {
                 return Some(now.wall_ms);
             }
-            let reading = &self.peers.get(voter)?.clock;
+            let reading = self.peers.get(voter)?;
             is_fresh(reading, now).then(|| reading.advanced_to(now))
         };
         let mut clocks: Vec<i64> = voters.iter().filter_map(clock_of).collect();

@@ -111,6 +111,22 @@ fn a_node_whose_clock_is_not_credible_only_takes_the_time_over() {
 }
 
 #[test]
+fn clocks_that_their_own_nodes_doubt_count_only_if_they_agree_with_this_one() {
+    for (error_ms, expected) in [(1_000, Some(1_000)), (1_001, None), (HOUR_MS, None)] {
+        let mut node = Node::of(3);
+        let response = HelloResponse {
+            clock_unix_ms: START_MS + error_ms,
+            is_clock_in_doubt: true,
+            ..HelloResponse::default()
+        };
+        for peer in [2, 3] {
+            (node.clocks).observe(NodeId(peer), &response, node.now(), node.now());
+        }
+        assert_eq!(node.error_ms(), expected);
+    }
+}
+
+#[test]
 fn of_two_voters_the_clock_nearer_to_the_log_counts() {
     for error_ms in [-HOUR_MS, HOUR_MS] {
         let mut node = Node::of(2);

@@ -143,6 +143,7 @@ impl Reader {
         let taken = self.cursor.take_page(&mut page.events, page.next_offset);
         taken.map_err(|fault| self.pages.broken(fault))?;
         self.request.from_offset = self.cursor.next_offset();
+        self.request.passed_freezes = page.passed_freezes;
         self.end_offset = Some(page.end_offset);
         self.staleness = page.staleness;
         if self.request.max_events > 0 {

@@ -31,6 +31,8 @@ pub struct Subscription {
     cursor: Option<Cursor>,
     /// The partition of the pages so far.
     partition: Option<u32>,
+    /// From the last page. With them, the next node can tell whether a thaw was missed.
+    passed_freezes: Vec<u64>,
     buffer: VecDeque<CommittedEvent>,
 }
 
@@ -50,6 +52,7 @@ impl Subscription {
             filter,
             cursor,
             partition: None,
+            passed_freezes: Vec::new(),
             buffer: VecDeque::new(),
         }
     }
@@ -110,7 +113,7 @@ impl Subscription {
             }
             self.pages.pause().await;
         };
-        self.partition = Some(partition);
+        (self.partition, self.passed_freezes) = (Some(partition), page.passed_freezes);
         let filtered = is_filter(self.filter.as_ref());
         let cursor = self.cursor.get_or_insert_with(|| {
             let first = page.events.first().map(|event| event.offset);
@@ -138,7 +141,7 @@ impl Subscription {
             partition,
             start: Some(start),
             filter: self.filter.clone(),
-            passed_freezes: Vec::new(),
+            passed_freezes: self.passed_freezes.clone(),
         }
     }
 

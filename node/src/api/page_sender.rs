@@ -53,21 +53,17 @@ impl PageInProgress {
     fn add(
         &mut self,
         visibility: Visibility<'_>,
-        view: Option<&View>,
         log_index: u64,
         committed: &CommittedEvent<'_>,
     ) -> Flow {
         if !self.topics.matches(committed) {
             return Flow::More;
         }
-        let visibility = visibility.within(view);
         match visibility.add_committed(self.partition, log_index, committed, &mut self.events) {
             Ok(added) => {
                 self.wanted -= added;
-                match self.public.as_mut().zip(view) {
-                    Some((cursor, view)) if added == 0 => cursor.note_omitted(view, committed),
-                    Some((cursor, _)) => cursor.note_delivered(committed),
-                    None => {}
+                if let Some(cursor) = self.public.as_mut().filter(|_| added > 0) {
+                    cursor.note_delivered(committed.offset);
                 }
             }
             Err(source) => self.damage = Some((log_index, source)),
@@ -169,9 +165,10 @@ impl PageSender {
     }
 
     /// Declares that the stream continues an earlier one, which has `passed` these freezes or more.
-    pub(super) fn resume(&mut self, passed: &[u64]) -> Result<(), ApiError> {
-        let cursor = self.batch.public.as_mut();
-        cursor.map_or(Ok(()), |it| it.resume(&self.reader.view(), passed))
+    pub(super) fn resume(&mut self, passed: &[u64]) {
+        if let Some(cursor) = &mut self.batch.public {
+            cursor.resume(passed);
+        }
     }
 
     /// Sends all applied events, then new ones as they are applied, until the client goes
@@ -227,7 +224,7 @@ impl PageSender {
             .batch
             .public
             .as_ref()
-            .is_some_and(PublicCursor::has_withheld)
+            .is_some_and(PublicCursor::has_freezes)
         {
             self.rewind_after_thaw(&self.reader.view()).await?;
         }
@@ -251,7 +248,7 @@ impl PageSender {
         let reached = self
             .reader
             .next_chunk(end, step, |index, event| {
-                batch.add(visibility, view.as_ref(), index, event)
+                batch.add(visibility.within(view.as_ref()), index, event)
             })
             .await?;
         if let Some((index, source)) = self.batch.damage.take() {

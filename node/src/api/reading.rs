@@ -179,7 +179,7 @@ pub(super) async fn start_read(
         head,
     );
     if !request.passed_freezes.is_empty() {
-        follower.resume(&request.passed_freezes)?;
+        follower.resume(&request.passed_freezes);
     }
     let send = async move { follower.read_to(end).await };
     slot.spawn(call, Some(partition), watch, send);
@@ -232,7 +232,7 @@ pub(super) async fn start_subscribe(
         head,
     );
     if matches!(start, v1::subscribe_request::Start::FromOffset(_)) {
-        follower.resume(&request.passed_freezes)?;
+        follower.resume(&request.passed_freezes);
     }
     let followed = partition.clone();
     let send = async move { follower.follow(&followed).await };

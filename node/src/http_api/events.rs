@@ -71,7 +71,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
             *offset = here.replica().tail().mark().end_offset;
         }
-        let (mut parts, has_skipped) = open(offset, from.is_none(), read).await.map_err(failed)?;
+        let (mut parts, has_skipped) = open(offset, from.is_none(), read).await?;
         if is_latest {
             *offset = parts.message().await?.ok_or(ApiError::Dropped)?.end_offset;
             continue;

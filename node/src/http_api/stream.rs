@@ -81,11 +81,11 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         filters,
         is_public,
     } = Selection::of(&exchange, field, from).await?;
-    let start = cursor.clone();
     let mut subscriptions = Vec::<Pages>::new();
     // Some libraries drop a message without data, and its id with it.
     let mut first_fields = POSITION_FIELDS;
     for (partition, filter) in &filters {
+        let passed_freezes = cursor.passed_freezes(*partition);
         let subscribe = |offset| {
             let request = read_request(
                 &exchange,
@@ -94,14 +94,13 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
                     partition: *partition,
                     start: Some(from.map_or(Start::FromEnd(()), |_| Start::FromOffset(offset))),
                     filter: Some(filter.clone()),
-                    passed_freezes: start.passed_freezes(*partition),
+                    passed_freezes: passed_freezes.clone(),
                 },
             );
             subscribe(exchange.api.grpc.clone(), request)
         };
         let offset = &mut cursor.offsets[*partition as usize];
-        let opened = open(offset, from == Some(EARLIEST), subscribe).await;
-        let (mut pages, has_skipped) = opened.map_err(|it| Problem::from(it).after(&start))?;
+        let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
         if has_skipped {
             first_fields = "event: position\ndata: {\"older_elsewhere\":true}\n";
         }
@@ -152,8 +151,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
 /// 200, so a failure that a retry can overcome is sent as a stream that ends at once.
 pub(super) fn refuse_reconnection(problem: Problem, last_id: &str) -> Response<Body> {
     let (status, document) = problem.into_json(Operation::Read);
-    let after_thaw = document["metadata"].get("cursor").map(|_| 0);
-    let Some(retry_ms) = document["retry_after_ms"].as_u64().or(after_thaw) else {
+    let Some(retry_ms) = document["retry_after_ms"].as_u64() else {
         return problem::response_of(status, &document);
     };
     // By the standard, a message in a stream without any id would make the client forget its own.

@@ -450,7 +450,7 @@ impl<'a> Visibility<'a> {
         };
         let present = self.view.and_then(|it| it.hunt(hunt));
         let shown = present.map(|it| it.frozen().map_or(it, |frozen| &frozen.hunt));
-        let is_public = || match kind {
+        let is_public = || match &*kind {
             // Subscribers need these to remove their copies, also of a frozen or deleted hunt.
             Kind::HuntDeleted(_) => self.view.is_some_and(|it| it.is_deleted(hunt)),
             Kind::PlayerErased(_) => {
@@ -458,7 +458,9 @@ impl<'a> Visibility<'a> {
                     && self.is_disclosed(hunt, player, 0)
             }
             _ => {
+                let is_locked = |clue: &str| shown.is_none_or(|it| !it.is_clue_public(clue));
                 is_public(kind, &committed.effects)
+                    && !matches!(&*kind, Kind::ClueChanged(it) if is_locked(&it.clue))
                     && self.is_disclosed(hunt, player, committed.offset)
             }
         };
@@ -520,9 +522,10 @@ impl<'a> Visibility<'a> {
         if self.public {
             private_reason_of(kind).map(std::mem::take);
             committed.effects.retain(|it| match &it.effect {
-                Some(Effect::ClueUnlocked(it)) => {
-                    shown.is_some_and(|hunt| hunt.is_clue_public(&it.clue))
-                }
+                Some(
+                    Effect::ClueUnlocked(v1::ClueUnlocked { clue })
+                    | Effect::ClueLocked(v1::ClueLocked { clue }),
+                ) => shown.is_some_and(|hunt| hunt.is_clue_public(clue)),
                 _ => true,
             });
             (committed.session, committed.sequence) = Default::default();

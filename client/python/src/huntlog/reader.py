@@ -60,6 +60,8 @@ class _Source:
         self._cluster, self._partition = cluster, partition
         self._filter, self._offset, self._read = filter, offset, read
         self._stream: Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse] | None = None
+        # From the last page. With them, the next node can tell whether a thaw was missed.
+        self._passed_freezes: list[int] = []
         # The metadata of a refusal that may move the start, until the first page has come.
         self.skips: tuple[str, ...] = ()
         self.skipped: Error | None = None
@@ -104,6 +106,7 @@ class _Source:
         self._stream, self.skips = stream, ()
         if page is not None:
             self._offset = max(self._offset or 0, page.next_offset)
+            self._passed_freezes = list(page.passed_freezes)
         return page
 
     async def _drop_moved_hunts(self) -> bool:
@@ -121,8 +124,10 @@ class _Source:
         if self._read:
             read = pb.ReadRequest(partition=partition, from_offset=offset, filter=filter)
             read.MergeFrom(self._read)
+            read.passed_freezes.extend(self._passed_freezes)
             return Stream(*at, "EventService/Read", pb.ReadResponse, read)
         request = pb.SubscribeRequest(partition=partition, from_offset=offset, filter=filter)
+        request.passed_freezes.extend(self._passed_freezes)
         if offset is None:
             request.from_end.SetInParent()
         return Stream(*at, "EventService/Subscribe", pb.SubscribeResponse, request)

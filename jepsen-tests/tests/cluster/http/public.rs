@@ -114,6 +114,12 @@ async fn a_cursor_that_has_passed_the_freeze_leads_back_to_it_after_the_thaw() {
     // A page without events keeps what the cursor knows.
     page = page_at(text(&page["next"])).await.ok();
     assert_eq!(page["events"], json!([]));
+    let of_others = "/v1/events?public_view=true&hunt=h&hunt=other&type=hunt_paused";
+    assert_eq!(
+        curl.get(of_others).await.ok()["next"],
+        page["next"],
+        "a cursor shows who has played"
+    );
     let mut closed = Stream::open(&cluster, &curl, QUERY).await;
     closed.take(7).await;
 
@@ -160,6 +166,10 @@ async fn no_response_names_a_locked_clue() {
                 solve("tester", ids[0]),
                 solve("tester", ids[1]),
             ]),
+            vec![ids[0]],
+        ),
+        (
+            json!({"hunt": "h", "clue_changed": {"clue": ids[2], "points": 77}}),
             vec![ids[0]],
         ),
         (

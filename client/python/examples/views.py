@@ -32,7 +32,7 @@ def fold(name: str) -> str:
 
 def fold_answer(answer: str) -> str:
     """Returns a form that two answers share only if huntlog takes them for the same."""
-    text = IGNORED.sub("", unicodedata.normalize("NFKC", answer))
+    text = IGNORED.sub("", unicodedata.normalize("NFC", answer))
     return text.upper() + text.casefold()  # The rules for answers differ in which they use.
 
 

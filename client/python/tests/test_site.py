@@ -292,6 +292,7 @@ def test_cluster_agrees_whenever_the_site_calls_two_answers_equal(site, rule):
     parts = ["", "a", "5", "000", " ", "-", ".", ",", "#", "+", "\u2019", "!"]
     answers = {"".join(it).strip() for it in itertools.product(parts, repeat=4)}
     answers |= {"ss", "ß", "ẞ", "i", "I", "İ", "\u0131", "é", "É", "e\u0301", "a5", "a⁵"}
+    answers |= {"55", "5⁵"}
     groups = defaultdict(list)
     for answer in sorted(it for it in answers if any(map(str.isalnum, it))):
         groups[site.fold_answer(answer)].append(answer)

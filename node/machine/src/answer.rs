@@ -10,7 +10,7 @@ use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCa
 use crate::id::is_ignorable;
 use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_RANKS, LEVEL_SIGNS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
-use crate::signs::keep_signs;
+use crate::signs::{keep_signs, mark_exponents};
 use crate::unicode_17;
 
 /// A rule for comparing answers.
@@ -128,7 +128,7 @@ fn fold(answer: &str) -> String {
 
 /// Returns the normal form by [`AnswerRule::Signs`].
 fn fold_with_signs(answer: &str) -> String {
-    keep_signs(&fold_case(answer, true))
+    keep_signs(&fold_case(&mark_exponents(answer), true))
 }
 
 /// Folds the letters, digits and marks of an answer. Its other visible characters stay if

@@ -6,6 +6,8 @@
 
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
+const COMMAS: [char; 2] = [',', '、'];
+
 /// Returns a case-folded text with only its letters, digits and marks, and the signs that count.
 /// Signs alone are no answer, so a text without a letter or digit becomes empty.
 pub(crate) fn keep_signs(folded: &str) -> String {
@@ -20,7 +22,7 @@ pub(crate) fn keep_signs(folded: &str) -> String {
                 continue;
             }
         };
-        if !is_thousands_comma(&form, &gap, &folded[position..]) {
+        if gap.trim() != "," || is_decimal_comma(folded.split_at(position)) {
             push_gap(&mut form, before, &gap, after);
         }
         form.push(character);
@@ -53,18 +55,44 @@ fn plain(character: char) -> char {
         '⁄' | '∕' | '÷' => '/',
         '·' | '。' | '٫' => '.',
         '、' => ',',
+        '×' => '*',
+        '➕' => '+',
         '♯' => '#',
         _ if character.general_category() == GeneralCategory::DashPunctuation => '-',
         _ => character,
     }
 }
 
-/// Whether `gap` is the comma of `1,000`. That of `3,14` or `0,125` is a decimal comma.
-fn is_thousands_comma(form: &str, gap: &str, rest: &str) -> bool {
-    let number = || &form[form.trim_end_matches(is_digit).len()..];
-    gap.trim() == ","
-        && rest.chars().take_while(|it| is_digit(*it)).count() == 3
-        && !matches!(number(), "" | "0")
+/// Whether `head` ends in the comma of `3,14` or `0,125`. Those of `1,000`, `1,2,3` and `July 4, 1776`
+/// only group digits, as spaces do.
+fn is_decimal_comma((head, tail): (&str, &str)) -> bool {
+    let Some(head) = head.strip_suffix(COMMAS) else {
+        return false;
+    };
+    let (before, after) = (
+        head.trim_end_matches(is_digit),
+        tail.trim_start_matches(is_digit),
+    );
+    let (whole, fraction) = (&head[before.len()..], &tail[..tail.len() - after.len()]);
+    let has_more = before
+        .strip_suffix(COMMAS)
+        .is_some_and(|it| it.ends_with(is_digit))
+        || after
+            .strip_prefix(COMMAS)
+            .is_some_and(|it| it.starts_with(is_digit));
+    !has_more && (fraction.chars().count() != 3 || whole == "0")
+}
+
+/// Puts a `^` before each exponent of a number, since NFKC would turn `2⁵` into `25`.
+pub(crate) fn mark_exponents(answer: &str) -> String {
+    let mut marked = String::with_capacity(answer.len());
+    for character in answer.chars() {
+        if "⁰¹²³⁴⁵⁶⁷⁸⁹⁻".contains(character) && marked.ends_with(is_digit) {
+            marked.push('^');
+        }
+        marked.push(character);
+    }
+    marked
 }
 
 /// Appends the signs of `gap` that count.
@@ -91,6 +119,9 @@ fn push_gap(form: &mut String, before: Side, gap: &str, after: Side) {
             (Edge, '-', _) => is_last,
             (_, '-', Edge) | (Letter, '#', Letter | Digit) => is_first,
             (_, '#', Edge) | (_, '♭', _) => true,
+            // These decorate a word, as in `-> seven =)`.
+            (Edge, '<' | '>' | '=' | '|' | '←'..='⇿', Letter)
+            | (Letter, '<' | '>' | '=' | '|' | '←'..='⇿', Edge) => false,
             (Edge, '+', Digit) | (_, '~', _) => false,
             _ => sign.general_category() == GeneralCategory::MathSymbol,
         };
@@ -116,8 +147,14 @@ mod tests {
         ("1:2", &["1:2"]),
         ("1-2", &["1-2", "1 – 2"]),
         ("1+2", &["1+2", "1 + 2"]),
-        ("1*2", &["1*2"]),
-        ("1^2", &["1^2"]),
+        ("1*2", &["1*2", "1×2"]),
+        ("1^2", &["1^2", "1²"]),
+        ("10^-12", &["10^-12", "10⁻¹²"]),
+        ("M2", &["m²", "m2"]),
+        ("123", &["1,2,3", "1, 2, 3", "1 2 3"]),
+        ("JULY41776", &["July 4, 1776", "july 4 1776"]),
+        ("100000", &["1,00,000"]),
+        ("<5", &["<5", "< 5"]),
         ("X^2", &["x^2", "x ^ 2"]),
         ("2^N", &["2^n"]),
         ("1E-5", &["1e-5", "1E−5"]),
@@ -144,13 +181,13 @@ mod tests {
         ("C#", &["C#", "c #", "C♯", "Ｃ＃!"]),
         ("C#MINOR", &["C# minor"]),
         ("C♭", &["C♭"]),
-        ("C++", &["C++", "c + +"]),
+        ("C++", &["C++", "c + +", "C➕➕"]),
         ("C+", &["C+"]),
         ("C-", &["C-", "c−!"]),
         ("-C", &["-c"]),
         ("A<B", &["a<b", "a < b"]),
         ("A≠B", &["a ≠ b"]),
-        ("SEVEN", &["Seven!", " seven… ", "Seven 🎉", "seven ❤️", "¡Seven!", "«seven»"]),
+        ("SEVEN", &["Seven!", " seven… ", "Seven 🎉", "seven ❤️", "¡Seven!", "«seven»", "-> seven =)", "<seven>", "seven ↔️"]),
         ("HONEYBEES", &["Honey-Bees", "honey bees", "honey – bees", "honey_bees", "honey/bees"]),
         ("ITSROCKROLL", &["it's rock & roll", "It’s “rock&roll”", "it´s rock, roll"]),
         ("STRASSE", &["STRAẞE", "straße"]),
@@ -199,6 +236,6 @@ mod tests {
             .map(|it| format!("{it}1{it}234{it}a{it}b {it}5{it}"));
         let forms = String::from_iter(answers.map(|it| Signs.normalise(&it)));
         let hash = xxhash_rust::xxh3::xxh3_64(forms.as_bytes());
-        assert_eq!(hash, 0xfe73_532c_166e_f2d2, "{hash:#x}");
+        assert_eq!(hash, 0xdc81_7af8_876d_6852, "{hash:#x}");
     }
 }

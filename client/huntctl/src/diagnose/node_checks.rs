@@ -125,7 +125,8 @@ pub(super) fn clock_skew(node: &NodeSample) -> Option<String> {
         (skew.abs() > most).then(|| format!("{:.1} s {side} {reference}", skew.abs()))
     };
     let skew = node.metrics.value("huntlog_clock_skew_seconds");
-    beyond(skew, CLOCK_SKEW_SECONDS, "the voters' median").or_else(|| {
+    let is_steady = node.report_of(Condition::ClockStep).is_none();
+    (beyond(skew, CLOCK_SKEW_SECONDS, "the voters' median").filter(|_| is_steady)).or_else(|| {
         beyond(
             node.clock_ahead_seconds?,
             OWN_CLOCK_SECONDS,

@@ -39,8 +39,10 @@ pub(in crate::server) async fn watch_clock(
                 limits::CLOCK_STEP_DELAY.as_secs()
             )
         });
+        // The median leaves out the steps of all clocks, so it says nothing about this one.
+        let has_stepped = step.is_some();
         health.set_warning(Condition::ClockStep, step);
-        match describe_offset(clock.ahead_ms()) {
+        match describe_offset(clock.ahead_ms()).filter(|_| !has_stepped) {
             Some(offset) => health.warn(
                 Condition::ClockSkew,
                 format!("this node's clock is {offset} the voters' median; fix the clock"),

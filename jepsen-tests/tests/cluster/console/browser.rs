@@ -10,11 +10,7 @@ use crate::support::{repository, succeed};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all console"]
 async fn pages_work_in_a_browser() {
-    let Site {
-        cluster,
-        client,
-        _worker,
-    } = Site::start().await;
+    let Site { cluster, client } = Site::start().await;
     let mut play = command(&cluster, "root", "play --hunt played --events 4000");
     let clock = match std::env::var_os("TEST_RECORDED_HUNT") {
         Some(recording) => {

@@ -5,7 +5,7 @@ mod pages;
 
 use std::process::Stdio;
 
-use huntlog_client::{Client, ClientOptions, event, proto};
+use huntlog_client::{Client, ClientOptions, NotDone, WorkerOptions, event, proto};
 use huntlog_jepsen::{Cluster, http_exchange};
 use huntlog_tls::issue::valid_for;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
@@ -25,7 +25,6 @@ const ESCAPED: &str = "&quot;&gt;&lt;img src=x onerror=alert(1)&gt;";
 struct Site {
     cluster: Cluster,
     client: Client,
-    _worker: Child,
 }
 
 impl Site {
@@ -65,14 +64,13 @@ impl Site {
 
         let create = "group create badges --hunt cove --effect clue_solved --beginning";
         succeed(command(&cluster, "root", create)).await;
-        let mut work = command(&cluster, "root", "group work badges --name printer --exec");
-        work.arg("sh -c 'echo \"<b>out of ink\" >&2; exit 65'");
-        let _worker = work.stderr(Stdio::null()).spawn().expect("huntctl starts");
-        Self {
-            cluster,
-            client,
-            _worker,
-        }
+        let options = WorkerOptions {
+            name: Some("printer".to_owned()),
+            ..WorkerOptions::default()
+        };
+        let worker = client.worker("badges", options);
+        tokio::spawn(worker.run(|_| async { Err(NotDone::Park("<b>out of ink".to_owned())) }));
+        Self { cluster, client }
     }
 }
 

@@ -33,7 +33,8 @@ async fn a_bundle_contains_no_secrets() {
     let hash = hex::encode(hash_token("sesame-token"));
     cluster.secure(&format!(
         "[[identity]]\nname = 'sesame-identity'\nroles = ['producer']\nlifecycle = true\n\
-         token_sha256 = ['{hash}']\n"
+         token_sha256 = ['{hash}']\n\
+         [[identity]]\nname = 'local'\nroles = ['producer', 'reader', 'operator']\n"
     ));
     cluster
         .node(1)

@@ -15,7 +15,7 @@ GUESSES_SHOWN = 50
 JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
 # Spaces and punctuation where every rule for answers ignores them. A dash at either end can count,
 # and so can most characters near a digit.
-FILLER = r"\s!?'\"\xab\xbb\u2018-\u201f"
+FILLER = r"\s!?'\"\xab\xbb\u2018-\u201f\u2026"
 LETTER = r"[^\W\d_]"
 IGNORED = re.compile(
     rf"^[{FILLER}]+(?=\w)"

@@ -19,6 +19,9 @@ UNUSED = {
     "GetScoreboardRequest.view_revision",
     "ListPlayersRequest.view_revision",
     "Batch.acks",  # A worker sets it.
+    # A reader sets these when it reconnects.
+    "ReadRequest.passed_freezes",
+    "SubscribeRequest.passed_freezes",
 }
 # The messages that a caller passes whole, or field by field under the same names.
 PASSED = {"Duration", "Event", "ExpectedRevision", "GroupPolicy", "Moment", "Stale", "Timestamp"}

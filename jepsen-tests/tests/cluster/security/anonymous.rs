@@ -1,10 +1,12 @@
 //! Callers without credentials, on nodes that have an access file and no TLS.
 
+use huntlog_client::Start;
 use huntlog_jepsen::Cluster;
+use serde_json::json;
 
 use super::callers::access_tables;
 use crate::http::{Curl, append, running_hunt};
-use crate::support::{LONG_TIMERS, ask, get, prepare, start_nodes, until};
+use crate::support::{LONG_TIMERS, ask, get, long_timeout_client, prepare, start_nodes, until};
 
 async fn start(nodes: u64, access: &str) -> Cluster {
     let mut cluster = prepare(nodes, 1, LONG_TIMERS);
@@ -45,4 +47,32 @@ async fn such_a_caller_has_the_roles_of_the_identity_local() {
     let cluster = start(1, local).await;
     append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
     assert_eq!(Curl::of(&cluster, 1).get("/v1/events").await.status, 403);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_public_subscriber_that_is_disconnected_during_the_thaw_learns_of_its_gap() {
+    let local = "[[identity]]\nname = 'local'\nroles = ['producer', 'public']\nlifecycle = true\n";
+    let mut cluster = start(1, local).await;
+    append(&cluster, 1, "other", &running_hunt("other", &[])).await;
+    append(&cluster, 1, "setup", &running_hunt("h", &[])).await;
+    let events = json!([
+        {"hunt": "h", "scoreboard_frozen": {}},
+        {"hunt": "h", "announced": {"text": "withheld"}},
+        {"hunt": "other", "hunt_paused": {}},
+    ]);
+    append(&cluster, 1, "freeze", &events).await;
+    let mut subscription = long_timeout_client(&cluster).subscribe(Start::Offset(0), None);
+    for offset in [0, 1, 2, 3, 4, 6] {
+        assert_eq!(subscription.next().await.expect("an event").offset, offset);
+    }
+
+    cluster.node(1).kill().await.expect("killed");
+    start_nodes(&mut cluster).await;
+    let thaw = json!({"hunt": "h", "scoreboard_thawed": {}});
+    append(&cluster, 1, "thaw", &thaw).await;
+    let error = subscription
+        .next()
+        .await
+        .expect_err("it has missed an event");
+    assert!(error.to_string().contains("from offset 5"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! A program that uses the library as the manual shows it, mainly `docs/developing/clients.md` and
+//! A program that uses the library as the manual shows it, mainly `docs/developing/rust.md` and
 //! `client/README.md`. It is compiled, not run: a change that breaks it breaks users too. When a page
 //! shows a new name, add it here.
 

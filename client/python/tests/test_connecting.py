@@ -4,6 +4,7 @@ import signal
 import socket
 import textwrap
 from contextlib import ExitStack, closing, suppress
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -21,9 +22,11 @@ def secure(tmp_path_factory):
     node = Nodes(tmp_path_factory.mktemp("tls"), 1, 1, [*flags, "--security-access-file=access"])
     node.ctl("cert", "init", "--node", "1=127.0.0.1")
     viewer = '[[identity]]\nname = "viewer"\nroles = ["reader"]\n'
+    viewer += '[[identity]]\nname = "screen"\nroles = ["public"]\n'
     access = (node.directory / "certs/access.toml").read_text()
     (node.directory / "access").write_text(access + viewer)
     node.ctl("token", "new", "viewer", "--access", "access", "--out", "viewer.token")
+    node.ctl("token", "new", "screen", "--access", "access", "--out", "screen.token")
     node.ctl_flags = [flag.replace("node1", "admin") for flag in flags]
     with node:
         yield node
@@ -48,6 +51,30 @@ def test_context_certificate_and_token(secure, monkeypatch, tmp_path):
     # Explicit endpoints do not get the current context's credentials.
     with huntlog.Client(secure.endpoints) as plain, pytest.raises(huntlog.Error, match="tls_ca"):
         plain.hunt("pier")
+
+
+def test_public_cursor_remembers_a_passed_freeze(secure, monkeypatch, tmp_path):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    secure.ctl("context", "add", "secure")
+    definition = {"clues": [{"id": "a", "answers": ["b"]}]}
+
+    def append(hunt, kind, fields="{}"):
+        secure.ctl("event", "append", f'{{"hunt":"{hunt}","{kind}":{fields}}}')
+
+    with huntlog.Client() as admin:
+        for hunt in ("frozen", "other"):
+            admin.producer().append(events.hunt_created(hunt, definition))
+    append("frozen", "hunt_started")
+    append("frozen", "scoreboard_frozen")
+    append("frozen", "announced", '{"text":"withheld"}')
+    append("other", "hunt_started")
+    with huntlog.Client(token_file=secure.directory / "screen.token") as screen:
+        with screen.subscribe(["frozen", "other"]) as reader:
+            seen = list(islice(reader, 5))
+        assert seen[-1].event.hunt == "other"
+        append("frozen", "scoreboard_thawed")
+        with pytest.raises(huntlog.Error, match="OUT_OF_RANGE"):
+            next(screen.subscribe(["frozen", "other"], start=reader.cursor))
 
 
 def test_failed_handshake_names_its_cause(secure, nodes, monkeypatch):

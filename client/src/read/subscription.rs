@@ -32,7 +32,7 @@ pub struct Subscription {
     /// The partition of the pages so far.
     partition: Option<u32>,
     /// From the last page. With them, the next node can tell whether a thaw was missed.
-    passed_freezes: Vec<u64>,
+    pub(super) passed_freezes: Vec<u64>,
     buffer: VecDeque<CommittedEvent>,
 }
 

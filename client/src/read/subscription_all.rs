@@ -35,8 +35,8 @@ pub struct SubscriptionAll {
     /// One fetch for each partition. Each runs as a task, so that its time-out measures the node's
     /// response time and not the time between the subscriber's calls.
     fetches: JoinSet<Fetched>,
-    /// The offset after the last page of each partition.
-    offsets: Vec<u64>,
+    /// The position after the last page of each partition.
+    position: VectorCursor,
     /// The rest of the last page, and its partition.
     buffer: VecDeque<CommittedEvent>,
     buffered: usize,
@@ -50,10 +50,12 @@ async fn fetch_page(partition: usize, mut subscription: Subscription) -> Fetched
     (partition, subscription, page)
 }
 
-/// Starts a fetch for each partition that can have events for `filter`.
+/// Starts a fetch for each partition that can have events for `filter`, at the offset of `position` or
+/// at what `start` makes of it.
 async fn start_fetches(
     cluster: &Arc<Cluster>,
-    starts: Vec<Start>,
+    position: &VectorCursor,
+    start: fn(u64) -> Start,
     filter: &Filter,
 ) -> JoinSet<Fetched> {
     // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
@@ -73,7 +75,7 @@ async fn start_fetches(
             .push(hunt.clone());
     }
     let mut fetches = JoinSet::new();
-    for (partition, start) in (0..).zip(starts) {
+    for (partition, offset) in (0..).zip(position.offsets()) {
         let hunts = hunts_by_partition.remove(&partition).unwrap_or_default();
         if hunts.is_empty() && !filter.hunts.is_empty() {
             continue;
@@ -85,19 +87,21 @@ async fn start_fetches(
         let mut pages = Pages::new(Arc::clone(cluster), partition, true);
         pages.channels = Arc::clone(&channels);
         pages.window_bytes = window_bytes;
-        let subscription = Subscription::new(pages, start, Some(filter));
+        let mut subscription = Subscription::new(pages, start(*offset), Some(filter));
+        subscription.passed_freezes = position.passed_freezes(partition);
         fetches.spawn(fetch_page(partition as usize, subscription));
     }
     fetches
 }
 
-/// Returns a cursor's offset in each partition of `layout`: 0 in those that were added after it.
-fn offsets_in(
+/// Returns a cursor with an offset in each partition of `layout`: 0 in those that were added after it.
+fn position_in(
     cursor: &VectorCursor,
     layout: &Layout,
     cluster_id: Option<&str>,
-) -> Result<Vec<u64>, CallError> {
-    let (mut offsets, count) = (cursor.offsets().to_vec(), layout.total() as usize);
+) -> Result<VectorCursor, CallError> {
+    let mut position = cursor.clone();
+    let (offsets, count) = (position.offsets_mut(), layout.total() as usize);
     // A restore can leave out the newest pools. That is harmless if nothing was read there.
     let is_restored = cursor.cluster_id().is_some_and(|id| Some(id) != cluster_id);
     let mut beyond = offsets.iter().skip(count);
@@ -111,7 +115,7 @@ fn offsets_in(
         return Err(CallError::Refused(refusal.into()));
     }
     offsets.resize(count, 0);
-    Ok(offsets)
+    Ok(position)
 }
 
 impl SubscriptionAll {
@@ -123,16 +127,16 @@ impl SubscriptionAll {
         let layout = cluster.refresh_layout(cluster.options.timeout).await?;
         cluster.poll_status();
         cluster.note_covers_pools();
-        let mut offsets = match &from {
-            StartAll::Cursor(cursor) => offsets_in(cursor, &layout, cluster.id())?,
-            StartAll::Beginning | StartAll::End => vec![0; layout.total() as usize],
+        let mut position = match &from {
+            StartAll::Cursor(cursor) => position_in(cursor, &layout, cluster.id())?,
+            StartAll::Beginning | StartAll::End => vec![0; layout.total() as usize].into(),
         };
-        let starts = offsets.iter().map(|offset| match from {
-            StartAll::End => Start::End,
-            StartAll::Beginning | StartAll::Cursor(_) => Start::Offset(*offset),
-        });
+        let start = match from {
+            StartAll::End => |_| Start::End,
+            StartAll::Beginning | StartAll::Cursor(_) => Start::Offset,
+        };
         let filter = filter.unwrap_or_default();
-        let mut fetches = start_fetches(cluster, starts.collect(), &filter).await;
+        let mut fetches = start_fetches(cluster, &position, start, &filter).await;
 
         // The cursor needs the ends of the logs, which the first pages report.
         if from == StartAll::End {
@@ -141,7 +145,7 @@ impl SubscriptionAll {
                 let (partition, subscription, page) = fetched.map_err(|_| CallError::Closed)?;
                 let page = page?;
                 let first = page.first().map(|event| event.offset);
-                offsets[partition] = first
+                position.offsets_mut()[partition] = first
                     .or(subscription.next_offset())
                     .expect("a page has come");
                 fetches.spawn(std::future::ready((partition, subscription, Ok(page))));
@@ -151,7 +155,7 @@ impl SubscriptionAll {
             cluster: Arc::clone(cluster),
             filter,
             fetches,
-            offsets,
+            position,
             buffer: VecDeque::new(),
             buffered: 0,
         })
@@ -179,7 +183,8 @@ impl SubscriptionAll {
             return Ok(std::mem::take(&mut self.buffer).into());
         }
         loop {
-            let covered = u32::try_from(self.offsets.len()).expect("at most PARTITIONS_MAX");
+            let covered =
+                u32::try_from(self.position.offsets().len()).expect("at most PARTITIONS_MAX");
             if self.cluster.total() > covered {
                 self.cover_new_partitions().await;
                 continue;
@@ -199,11 +204,10 @@ impl SubscriptionAll {
     /// Starts all fetches anew, since hunts of the filter may belong to the new partitions, and each
     /// stream's share of the window shrinks. Cancel safe.
     async fn cover_new_partitions(&mut self) {
-        let mut offsets = self.offsets.clone();
-        offsets.resize(self.cluster.total() as usize, 0);
-        let starts = offsets.iter().copied().map(Start::Offset).collect();
-        self.fetches = start_fetches(&self.cluster, starts, &self.filter).await;
-        self.offsets = offsets;
+        let mut position = self.position.clone();
+        (position.offsets_mut()).resize(self.cluster.total() as usize, 0);
+        self.fetches = start_fetches(&self.cluster, &position, Start::Offset, &self.filter).await;
+        self.position = position;
     }
 
     fn take(
@@ -211,9 +215,11 @@ impl SubscriptionAll {
         (partition, subscription, page): Fetched,
     ) -> Result<Vec<CommittedEvent>, CallError> {
         let next_offset = subscription.next_offset().expect("known since the start");
-        self.offsets[partition] = next_offset;
+        self.position.offsets_mut()[partition] = next_offset;
+        let number = u32::try_from(partition).expect("at most PARTITIONS_MAX");
+        (self.position).set_passed_freezes(number, &subscription.passed_freezes);
         if planted!(CursorTakesOtherProgress) {
-            self.offsets.fill(next_offset);
+            self.position.offsets_mut().fill(next_offset);
         }
         self.buffered = partition;
         self.fetches.spawn(fetch_page(partition, subscription));
@@ -225,13 +231,13 @@ impl SubscriptionAll {
     /// that a restore is detected. It gets longer when a pool is added.
     #[must_use]
     pub fn cursor(&self) -> VectorCursor {
-        let mut offsets = self.offsets.clone();
+        let mut cursor = self.position.clone();
         if let Some(event) = self.buffer.front() {
-            offsets[self.buffered] = event.offset;
+            cursor.offsets_mut()[self.buffered] = event.offset;
         }
         match self.cluster.id() {
-            Some(id) => VectorCursor::from(offsets).with_cluster_id(id),
-            None => offsets.into(),
+            Some(id) => cursor.with_cluster_id(id),
+            None => cursor,
         }
     }
 }

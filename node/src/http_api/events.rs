@@ -66,7 +66,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             );
             async move { exchange.events().read(request).await }
         };
-        let offset = &mut cursor.offsets[partition as usize];
+        let offset = &mut cursor.offsets_mut()[partition as usize];
         // Finding the end must not depend on the node that has the oldest events.
         if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
             *offset = here.replica().tail().mark().end_offset;
@@ -80,7 +80,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         let first = *offset;
         while !is_full && let Some(mut part) = parts.message().await.map_err(failed)? {
             cursor.set_passed_freezes(partition, &part.passed_freezes);
-            let offset = &mut cursor.offsets[partition as usize];
+            let offset = &mut cursor.offsets_mut()[partition as usize];
             *offset = part.next_offset.max(*offset);
             bytes += part.encoded_len();
             page.events.append(&mut part.events);
@@ -93,7 +93,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
     }
     let to_json = move |page: v1::ReadResponse| {
         line(&Page {
-            events: events_response(&page.events, &cursor.text(), !is_full),
+            events: events_response(&page.events, &cursor.to_string(), !is_full),
             older_elsewhere,
         })
     };

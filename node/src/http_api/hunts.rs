@@ -7,7 +7,7 @@ use serde_json::json;
 use super::Responded;
 use super::exchange::Exchange;
 use super::json::line;
-use super::selection::Cursor;
+use super::selection::cursor_after;
 
 pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
     let query = &exchange.query;
@@ -33,7 +33,7 @@ async fn with_cursor<A: prost::Message>(
     message: A,
     to_json: impl FnOnce(A, &str) -> Vec<u8>,
 ) -> Responded {
-    let cursor = Cursor::after(exchange, as_of).text();
+    let cursor = cursor_after(exchange, as_of).to_string();
     let to_json = move |message| to_json(message, &cursor);
     exchange.json(message, to_json).await
 }

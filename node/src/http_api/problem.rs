@@ -2,6 +2,7 @@
 
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
+use huntlog_ids::VectorCursor;
 use huntlog_proto::v1::ErrorReason;
 use huntlog_validation::faults::Faults;
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use tonic_types::StatusExt as _;
 
 use super::json::line;
 use super::response;
-use super::selection::Cursor;
 use crate::errors::{ApiError, Operation, after_unknown_attempt};
 
 pub(super) struct Problem {
@@ -19,7 +19,7 @@ pub(super) struct Problem {
     /// The HTTP status, if it does not follow from the gRPC code.
     status: Option<StatusCode>,
     /// The last cursor that a reader of events has got.
-    cursor: Option<Box<Cursor>>,
+    cursor: Option<Box<VectorCursor>>,
 }
 
 impl From<ApiError> for Problem {
@@ -47,7 +47,7 @@ impl Problem {
     }
 
     /// Lets the error of a thaw name the cursor that leads to the withheld events.
-    pub(super) fn after(self, cursor: &Cursor) -> Self {
+    pub(super) fn after(self, cursor: &VectorCursor) -> Self {
         Self {
             cursor: Some(cursor.clone().into()),
             ..self
@@ -79,7 +79,7 @@ impl Problem {
             let partition = metadata.get("partition")?.parse().ok()?;
             cursor.back_to(partition, metadata.get("thawed_from")?.parse().ok()?)
         });
-        metadata.extend(rewound.map(|cursor| ("cursor".to_owned(), cursor.text())));
+        metadata.extend(rewound.map(|cursor| ("cursor".to_owned(), cursor.to_string())));
         let delay = details.retry_info().and_then(|it| it.retry_delay);
         let status = self.status.unwrap_or(match error.code() {
             _ if reason == ErrorReason::KeyReused.name() => StatusCode::UNPROCESSABLE_ENTITY,

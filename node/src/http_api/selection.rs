@@ -4,8 +4,6 @@
 //! a restore cannot make it skip events (I25). In the public view it also lists the freezes that it has
 //! passed, each as `~PARTITION.OFFSET`, so that a thaw cannot either.
 
-use std::collections::BTreeSet;
-
 use huntlog_ids::{PartitionId, VectorCursor};
 use huntlog_json::{parse_effect_type, parse_event_type};
 use huntlog_proto::v1;
@@ -24,64 +22,25 @@ pub(super) const EARLIEST: &str = "earliest";
 
 /// The events that a request asks for.
 pub(super) struct Selection {
-    pub(super) cursor: Cursor,
+    pub(super) cursor: VectorCursor,
     /// The partitions that can have such events, each with its part of the filter.
     pub(super) filters: Vec<(u32, v1::Filter)>,
     pub(super) is_public: bool,
 }
 
-#[derive(Clone)]
-pub(super) struct Cursor {
-    pub(super) offsets: Vec<u64>,
-    cluster_id: String,
-    passed_freezes: BTreeSet<(u32, u64)>,
-}
-
-impl Cursor {
-    /// Returns the cursor from which a hunt's events continue a response about that hunt.
-    pub(super) fn after(exchange: &Exchange, as_of: Option<v1::AsOf>) -> Self {
-        let (context, as_of) = (exchange.context(), as_of.unwrap_or_default());
-        let offset_of = |partition| {
-            if partition == as_of.partition {
-                as_of.offset
-            } else {
-                0
-            }
-        };
-        Self {
-            offsets: (0..context.partitions().layout().total())
-                .map(offset_of)
-                .collect(),
-            cluster_id: context.peers().identity().cluster_id,
-            passed_freezes: BTreeSet::new(),
+/// Returns the cursor from which a hunt's events continue a response about that hunt.
+pub(super) fn cursor_after(exchange: &Exchange, as_of: Option<v1::AsOf>) -> VectorCursor {
+    let (context, as_of) = (exchange.context(), as_of.unwrap_or_default());
+    let offset_of = |partition| {
+        if partition == as_of.partition {
+            as_of.offset
+        } else {
+            0
         }
-    }
-
-    pub(super) fn text(&self) -> String {
-        let cursor = VectorCursor::from(self.offsets.clone());
-        let mut text = cursor.with_cluster_id(&self.cluster_id).to_string();
-        let freezes = self.passed_freezes.iter();
-        text.extend(freezes.map(|(partition, offset)| format!("~{partition}.{offset}")));
-        text
-    }
-
-    pub(super) fn passed_freezes(&self, partition: u32) -> Vec<u64> {
-        let own = self.passed_freezes.iter().filter(|it| it.0 == partition);
-        own.map(|it| it.1).collect()
-    }
-
-    pub(super) fn set_passed_freezes(&mut self, partition: u32, offsets: &[u64]) {
-        self.passed_freezes.retain(|it| it.0 != partition);
-        (self.passed_freezes).extend(offsets.iter().map(|offset| (partition, *offset)));
-    }
-
-    /// Returns the cursor that is not after `offset` in `partition`.
-    pub(super) fn back_to(mut self, partition: u32, offset: u64) -> Option<Self> {
-        let own = self.offsets.get_mut(partition as usize)?;
-        *own = offset.min(*own);
-        (self.passed_freezes).retain(|it| it.0 != partition || it.1 < offset);
-        Some(self)
-    }
+    };
+    let offsets = (0..context.partitions().layout().total()).map(offset_of);
+    VectorCursor::from(Vec::from_iter(offsets))
+        .with_cluster_id(&context.peers().identity().cluster_id)
 }
 
 impl Selection {
@@ -106,25 +65,17 @@ impl Selection {
             (filter.hunts.is_empty() || !part.hunts.is_empty()).then_some((partition, part))
         });
         let filters = Vec::from_iter(filters);
-        let mut offsets = vec![0; layout.total() as usize];
-        let mut passed_freezes = BTreeSet::new();
+        let total = layout.total() as usize;
+        let mut cursor = VectorCursor::from(Vec::new());
         if let Some(from) = from.filter(|it| *it != EARLIEST) {
-            let mut parts = from.split('~');
-            let from = parts.next().unwrap_or_default();
-            let freeze = |part: &str| {
-                let (partition, offset) = part.split_once('.')?;
-                Some((partition.parse().ok()?, offset.parse().ok()?))
-            };
-            passed_freezes = (parts.map(freeze).collect::<Option<_>>())
-                .ok_or_else(|| Problem::invalid(field, "the end of the cursor is damaged"))?;
-            let cursor: VectorCursor = from.parse().map_err(|error| {
+            cursor = from.parse().map_err(|error| {
                 Problem::invalid(
                     field,
                     format!("{error}; or give `{EARLIEST}` or `{LATEST}`"),
                 )
             })?;
             check_cluster(exchange, &cursor)?;
-            let (named, total) = (cursor.offsets().len(), offsets.len());
+            let named = cursor.offsets().len();
             if named > total && cursor.cluster_id().is_some() {
                 let why = format!("the cursor has {named} partitions, and it knows {total}");
                 return Err(ApiError::Waiting(why).into());
@@ -134,16 +85,10 @@ impl Selection {
                 let why = format!("it has {named} partitions, and the cluster has {total}");
                 return Err(Problem::invalid(field, why));
             }
-            offsets[..named].copy_from_slice(cursor.offsets());
         }
-        let cluster_id = context.peers().identity().cluster_id;
-        let cursor = Cursor {
-            offsets,
-            cluster_id,
-            passed_freezes,
-        };
+        cursor.offsets_mut().resize(total, 0);
         Ok(Self {
-            cursor,
+            cursor: cursor.with_cluster_id(&context.peers().identity().cluster_id),
             filters,
             is_public,
         })

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt as _};
 use http::{HeaderValue, Request, Response};
 use http_body_util::{BodyStream, Full};
+use huntlog_ids::VectorCursor;
 use huntlog_json::event_response;
 use huntlog_proto::v1::{self, subscribe_request::Start};
 use prost::Message as _;
@@ -16,7 +17,7 @@ use tower::ServiceExt as _;
 
 use super::exchange::Exchange;
 use super::problem::{self, Problem};
-use super::selection::{Cursor, EARLIEST, LATEST, Selection, open, read_request};
+use super::selection::{EARLIEST, LATEST, Selection, open, read_request};
 use super::{Responded, response};
 use crate::errors::{ApiError, Operation};
 use crate::limits;
@@ -99,7 +100,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
             );
             subscribe(exchange.api.grpc.clone(), request)
         };
-        let offset = &mut cursor.offsets[*partition as usize];
+        let offset = &mut cursor.offsets_mut()[*partition as usize];
         let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
         if has_skipped {
             first_fields = "event: position\ndata: {\"older_elsewhere\":true}\n";
@@ -118,13 +119,13 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
     // The client reconnects when a pool is added, and so covers its partitions.
     let (mut layouts, total) = (
         exchange.context().partitions().watch_layout(),
-        cursor.offsets.len(),
+        cursor.offsets().len(),
     );
     let grown = async move { drop(layouts.wait_for(|it| it.total() as usize > total).await) };
     let retry_ms = limits::RETRY_DELAY_UNAVAILABLE.as_millis();
     let head = Bytes::from(format!(
         "retry: {retry_ms}\nid: {}\n{first_fields}\n",
-        cursor.text()
+        cursor
     ));
     let live = Live {
         pages: stream::select_all(subscriptions).take_until(grown).boxed(),
@@ -180,7 +181,7 @@ fn stream_response(body: impl Into<axum::body::Body>) -> Response<Body> {
 struct Live {
     exchange: Exchange,
     pages: Pages,
-    cursor: Cursor,
+    cursor: VectorCursor,
     /// The partition whose empty pages are reported, so that an idle stream has one id a second.
     reporter: u32,
     /// The lines after the id in a message that has no event.
@@ -193,22 +194,22 @@ impl Live {
             let _turn = self.exchange.turn_to_convert(page.len()).await?;
             let page = decode(&page)?;
             let partition = page.partition as usize;
-            let next_offset = page.next_offset.max(self.cursor.offsets[partition]);
+            let next_offset = page.next_offset.max(self.cursor.offsets()[partition]);
             (self.cursor).set_passed_freezes(page.partition, &page.passed_freezes);
             let mut chunk = Vec::new();
             for event in &page.events {
-                self.cursor.offsets[partition] = event.offset + 1;
-                chunk.extend(format!("id: {}\ndata: ", self.cursor.text()).bytes());
+                self.cursor.offsets_mut()[partition] = event.offset + 1;
+                chunk.extend(format!("id: {}\ndata: ", self.cursor).bytes());
                 serde_json::to_writer(&mut chunk, &event_response(event))
                     .expect("an event is JSON");
                 chunk.extend(b"\n\n");
             }
-            self.cursor.offsets[partition] = next_offset;
+            self.cursor.offsets_mut()[partition] = next_offset;
             if chunk.is_empty() {
                 if page.partition != self.reporter {
                     continue;
                 }
-                chunk = format!("id: {}\n{}\n", self.cursor.text(), self.position_fields).into();
+                chunk = format!("id: {}\n{}\n", self.cursor, self.position_fields).into();
             }
             return self.exchange.count(chunk, false).map(Some);
         }

@@ -22,6 +22,7 @@ T = TypeVar("T")
 Names = str | Iterable[str]
 _Page = pb.ReadResponse | pb.SubscribeResponse
 _SKIPS = {"beginning": ("readable",), "earliest": ("readable", "earliest")}
+_PASSED_FREEZE = re.compile(r"~([0-9]+)\.([0-9]+)")
 
 
 def selection(argument: str, values: Iterable[T] | None) -> list[T]:
@@ -61,7 +62,7 @@ class _Source:
         self._filter, self._offset, self._read = filter, offset, read
         self._stream: Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse] | None = None
         # From the last page. With them, the next node can tell whether a thaw was missed.
-        self._passed_freezes: list[int] = []
+        self.passed_freezes: list[int] = []
         # The metadata of a refusal that may move the start, until the first page has come.
         self.skips: tuple[str, ...] = ()
         self.skipped: Error | None = None
@@ -106,7 +107,7 @@ class _Source:
         self._stream, self.skips = stream, ()
         if page is not None:
             self._offset = max(self._offset or 0, page.next_offset)
-            self._passed_freezes = list(page.passed_freezes)
+            self.passed_freezes[:] = page.passed_freezes
         return page
 
     async def _drop_moved_hunts(self) -> bool:
@@ -124,10 +125,10 @@ class _Source:
         if self._read:
             read = pb.ReadRequest(partition=partition, from_offset=offset, filter=filter)
             read.MergeFrom(self._read)
-            read.passed_freezes.extend(self._passed_freezes)
+            read.passed_freezes.extend(self.passed_freezes)
             return Stream(*at, "EventService/Read", pb.ReadResponse, read)
         request = pb.SubscribeRequest(partition=partition, from_offset=offset, filter=filter)
-        request.passed_freezes.extend(self._passed_freezes)
+        request.passed_freezes.extend(self.passed_freezes)
         if offset is None:
             request.from_end.SetInParent()
         return Stream(*at, "EventService/Subscribe", pb.SubscribeResponse, request)
@@ -151,6 +152,8 @@ class AsyncReader:
         self._total = 0
         self._sources: dict[int, _Source] = {}
         self._offsets: dict[int, int] = {}
+        # The list of each source, which has to outlive the end of a read.
+        self._passed_freezes: dict[int, list[int]] = {}
         # Each item has a partition, the offset to resume from after it, and perhaps an event.
         self._buffer: deque[tuple[int, int, CommittedEvent | None]] = deque()
         self._close = weakref.finalize(self, _close_sources, self._sources)
@@ -160,6 +163,9 @@ class AsyncReader:
         cls, cluster: Cluster, filter: pb.Filter, start: str, read: pb.ReadRequest | None
     ) -> Self:
         follow = read is None
+        # A public reader's cursor ends in the freezes that it has passed.
+        freezes = [(int(it[0]), int(it[1])) for it in _PASSED_FREEZE.findall(start)]
+        start = _PASSED_FREEZE.sub("", start)
         is_cursor = re.fullmatch(r"[0-9]+:[0-9]+(,[0-9]+:[0-9]+)*(@[0-9A-Za-z]+)?", start)
         if not (is_cursor or start in ("earliest", "beginning") or (follow and start == "end")):
             words = '"earliest", "beginning"' + (', "end"' if follow else "")
@@ -185,6 +191,7 @@ class AsyncReader:
                 raise ValueError(f"the cursor {start} lacks partition {partition}")
             reader._add(partition, own, None if start == "end" else given.get(partition, 0))
             reader._sources[partition].skips = _SKIPS.get(start, ())
+            reader._passed_freezes[partition] += [it[1] for it in freezes if it[0] == partition]
         await cluster.prefer_replicas(filters)
 
         # The first pages fix where "end" is, and reveal a refusal now instead of later.
@@ -221,6 +228,7 @@ class AsyncReader:
     def _add(self, partition: int, filter: pb.Filter, offset: int | None) -> None:
         self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._read)
         self._offsets[partition] = offset or 0
+        self._passed_freezes[partition] = self._sources[partition].passed_freezes
 
     async def _cover_pools(self) -> None:
         """Adds the partitions of new pools, from their beginning."""
@@ -235,7 +243,9 @@ class AsyncReader:
     def cursor(self) -> str:
         """The position after the last event returned, like "0:12,1:7@ID". Pass it as `start`."""
         offsets = ",".join(f"{partition}:{offset}" for partition, offset in self._offsets.items())
-        return f"{offsets}@{self._cluster.id}"
+        passed = self._passed_freezes.items()
+        freezes = "".join(f"~{partition}.{it}" for partition, own in passed for it in own)
+        return f"{offsets}@{self._cluster.id}{freezes}"
 
     cursor_with_cluster_id = cursor
 

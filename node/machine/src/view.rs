@@ -232,6 +232,11 @@ impl View {
             .map(|(_, slot)| self.hunts.at(*slot))
     }
 
+    /// Returns the frozen hunts, without looking at the others.
+    pub fn frozen_hunts(&self) -> impl Iterator<Item = &Hunt> {
+        self.hunts.frozen.iter().filter_map(|id| self.hunt(id))
+    }
+
     #[must_use]
     pub fn player(&self, hunt: &str, player: &str) -> Option<PlayerRef<'_>> {
         self.hunt(hunt)?.player(player)
@@ -269,6 +274,8 @@ pub(crate) struct Hunts {
     slots: Vector<Arc<Hunt>>,
     /// The hunts with a scheduled start or end, as due time and id, soonest first.
     due: OrdSet<(u64, Arc<str>)>,
+    /// The ids of the frozen hunts.
+    frozen: OrdSet<Arc<str>>,
     /// The deleted hunts. Revisions and groups' keys rely on an id never being used again.
     pub(crate) deleted: OrdMap<Arc<str>, DeletedHunt>,
 }
@@ -296,12 +303,17 @@ impl Hunts {
         Names::of(count, |slot| self.id(slot))
     }
 
-    /// Changes a hunt, and updates its time in `due`.
+    /// Changes a hunt, and updates `due` and `frozen`.
     pub(crate) fn change<T>(&mut self, slot: u32, change: impl FnOnce(&mut Hunt) -> T) -> T {
         let hunt = Arc::make_mut(&mut self.slots[slot as usize]);
 
-        let due_before = hunt.due();
+        let (due_before, was_frozen) = (hunt.due(), hunt.frozen().is_some());
         let result = change(hunt);
+        match (was_frozen, hunt.frozen()) {
+            (false, Some(_)) => _ = self.frozen.insert(Arc::clone(&hunt.id)),
+            (true, None) => _ = self.frozen.remove(&hunt.id),
+            _ => {}
+        }
         let due = hunt.due();
         if due != due_before {
             let id = Arc::clone(&hunt.id);
@@ -325,6 +337,9 @@ impl Hunts {
         if let Some((due_ms, _)) = hunt.due() {
             self.due.insert((due_ms, Arc::clone(&id)));
         }
+        if hunt.frozen().is_some() {
+            self.frozen.insert(Arc::clone(&id));
+        }
         self.by_id.insert(id, slot);
         self.slots.push_back(Arc::new(hunt));
         slot
@@ -346,6 +361,7 @@ impl Hunts {
             self.due.remove(&(due_ms, Arc::clone(&hunt.id)));
         }
         self.by_id.remove(&hunt.id);
+        self.frozen.remove(&hunt.id);
         self.deleted.insert(Arc::clone(&hunt.id), deleted);
     }
 

@@ -86,7 +86,7 @@ impl PublicCursor {
 
     fn freezes_in<'a>(&'a self, view: &'a View) -> impl Iterator<Item = u64> {
         let hunts = match self.hunts.is_empty() {
-            true => Either::Left(view.hunts(None, usize::MAX)),
+            true => Either::Left(view.frozen_hunts()),
             false => Either::Right(self.hunts.iter().filter_map(|id| view.hunt(id))),
         };
         hunts.filter_map(|hunt| {

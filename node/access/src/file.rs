@@ -161,6 +161,8 @@ impl Access {
     fn add_identity(&mut self, written: WrittenIdentity, faults: &mut Violations) {
         let identity = Arc::new(Identity {
             name: written.name.get_ref().clone(),
+            hides_player_ids: written.roles.contains(&Role::Public)
+                && !written.roles.contains(&Role::Reader),
             roles: written.roles,
             hunts: read_scope("hunts", written.hunts, faults),
             sessions: read_scope("sessions", written.sessions, faults),
@@ -339,6 +341,8 @@ fn facts_of(identity: &Identity) -> [String; 8] {
         sessions,
         lifecycle,
         answers,
+        // It follows from the roles.
+        hides_player_ids: _,
         quota,
         expires,
     } = identity;

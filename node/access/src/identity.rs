@@ -29,6 +29,8 @@ pub struct Identity {
     pub lifecycle: bool,
     /// Whether it sees the answers that players typed, and the hashes of the right ones.
     pub answers: bool,
+    /// Whether it gets numbers instead of players' ids. That holds for `public` without `reader`.
+    pub hides_player_ids: bool,
     pub quota: Quota,
     pub expires: Option<SystemTime>,
 }

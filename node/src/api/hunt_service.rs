@@ -145,8 +145,11 @@ impl HuntApi {
         }
         let clues = (seen.hunt.clue_stats())
             .filter(|it| !seen.as_of.public_view || seen.hunt.is_clue_public(it.clue));
+        let mut rows = rows_to_proto(&scoreboard.rows, &seen.present);
+        let ids = rows.iter_mut().map(|row| &mut row.player);
+        Visibility::of(&call.caller.identity).redact_players(Some(&seen.present), ids);
         Ok(v1::GetScoreboardResponse {
-            rows: rows_to_proto(&scoreboard.rows, &seen.present),
+            rows,
             total: scoreboard.total,
             clues: clues.map(clue_stats_to_proto).collect(),
             as_of: Some(seen.as_of),

@@ -24,8 +24,8 @@ use crate::limits;
 use crate::partition::{LogArchive, Work};
 use crate::routing::{Call, NodeContext, QueryError};
 use crate::wire::{
-    Frames, HistoryRequest, InvalidRequest, find_player, history_from_proto, row_to_proto,
-    timestamp_of_ms,
+    Frames, HistoryRequest, InvalidRequest, Visibility, find_player, history_from_proto,
+    row_to_proto, timestamp_of_ms,
 };
 
 pub(super) type HistoryStream =
@@ -87,10 +87,16 @@ pub(super) async fn start_history(
         .clone()
         .try_reserve_owned()
         .expect("the channel is empty");
+    let identity = call.caller.identity.clone();
     tokio::spawn(async move {
         let send_all = async {
             loop {
-                let frames = std::mem::take(&mut builder.shown.frames);
+                let mut frames = std::mem::take(&mut builder.shown.frames);
+                for frame in &mut frames {
+                    let ids = frame.rows.iter_mut().map(|row| &mut row.player);
+                    let (hunt, ids) = (Some(&builder.shown.hunt), ids.chain(&mut frame.gone));
+                    Visibility::of(&identity).redact_players(hunt, ids);
+                }
                 let next_offset = frames
                     .first()
                     .and_then(|frame| frame.as_of)

@@ -5,7 +5,7 @@ use std::fmt::{self, Debug};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Subject};
+use huntlog_access::{ALL_HUNTS, Forbidden, Identity, Permission, Subject};
 use huntlog_machine::groups::Policy;
 use huntlog_proto::v1;
 use huntlog_raft::NodeId;
@@ -101,8 +101,12 @@ impl Caller {
         self.check(Subject::Hunt(hunt), Some(&field))
     }
 
-    /// Checks that the hunts which a filter names are in scope.
+    /// Checks that the hunts which a filter names are in scope, and that the caller may know its players.
     pub(crate) fn check_filter(&self, filter: Option<&v1::Filter>) -> Result<(), ApiError> {
+        if self.identity.hides_player_ids && filter.is_some_and(|it| !it.players.is_empty()) {
+            let field = Some("filter.players".to_owned());
+            return Err(self.forbid(Forbidden::Method(Permission::Read), field));
+        }
         let mut hunts = filter.iter().flat_map(|filter| &filter.hunts).enumerate();
         hunts.try_for_each(|(at, hunt)| self.check_hunt(hunt, format_args!("filter.hunts[{at}]")))
     }

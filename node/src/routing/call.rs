@@ -19,6 +19,8 @@ pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 pub(crate) const GROUPS_READER: &str = "groups";
 /// The header that asks for only the public view in the response to a forwarded read, or one by HTTP.
 pub(crate) const FORWARDED_PUBLIC: &str = huntlog_proto::PUBLIC_VIEW_HEADER;
+/// The header that passes on [`huntlog_access::Identity::hides_player_ids`].
+pub(crate) const FORWARDED_WITHOUT_IDS: &str = "huntlog-without-player-ids";
 /// The header by which a node without the replica asks another to apply the caller's rights. Its
 /// value says whether the caller is in the sender's access file.
 pub(crate) const RELAYED: &str = "huntlog-relayed";

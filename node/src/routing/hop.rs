@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use super::call::{Call, LEADER, RELAYED, add_header};
+use super::call::{Call, FORWARDED_WITHOUT_IDS, LEADER, RELAYED, add_header};
 use super::failover::{FailoverWait, is_failover};
 use super::remote::{DEPOSED, RemoteNode, forward_result};
 use crate::auth::Caller;
@@ -86,6 +86,9 @@ impl Hop {
     ) -> Result<(Channel, Request<Q>), ApiError> {
         let name = &caller.identity.name;
         let mut request = self.to.request(&self.peers, name, message);
+        if caller.identity.hides_player_ids {
+            add_header(request.metadata_mut(), FORWARDED_WITHOUT_IDS, "true");
+        }
         if self.rights == Rights::There {
             let is_listed = caller
                 .security

@@ -17,8 +17,8 @@ use super::info::ConnectionInfo;
 use crate::auth::{AuditLine, Caller, ConnectionAuth, Security};
 use crate::errors::{ApiError, Operation, Unauthenticated};
 use crate::routing::{
-    FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, GROUPS_READER, NodeContext,
-    RELAYED,
+    FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, FORWARDED_WITHOUT_IDS,
+    GROUPS_READER, NodeContext, RELAYED,
 };
 use crate::telemetry::{Method, RpcPort};
 
@@ -117,6 +117,7 @@ impl AccessLayer {
         if headers.contains_key(FORWARDED_PUBLIC) {
             identity.roles = [Role::Public].into();
         }
+        identity.hides_player_ids = headers.contains_key(FORWARDED_WITHOUT_IDS);
         let claimed = header(FORWARDED_BY).and_then(|id| id.parse().ok());
         let mut caller = Caller {
             via: auth.node().or(claimed.map(NodeId)),

@@ -332,6 +332,23 @@ impl<'a> Visibility<'a> {
             answer.clues.retain(|it| hunt.is_clue_public(&it.clue));
             remove_locked_clues(&mut answer.definition, hunt);
         }
+        let winners = answer.treasures.iter_mut().flat_map(|it| &mut it.winners);
+        self.redact_players(Some(hunt), winners);
+    }
+
+    /// Replaces the ids of players of `hunt` by their numbers, if the identity may not see ids. Those are
+    /// often e-mail addresses, and a dictionary attack would reverse a hash.
+    pub(crate) fn redact_players<'i>(
+        self,
+        hunt: Option<&Hunt>,
+        ids: impl IntoIterator<Item = &'i mut String>,
+    ) {
+        if self.identity.hides_player_ids {
+            for id in ids {
+                let player = hunt.and_then(|hunt| hunt.player(id));
+                *id = player.map_or_else(String::new, |it| format!("#{}", it.number()));
+            }
+        }
     }
 
     /// Whether an event is neither of a hidden player nor after a freeze that still lasts.
@@ -521,6 +538,7 @@ impl<'a> Visibility<'a> {
         }
         if self.public {
             private_reason_of(kind).map(std::mem::take);
+            self.redact_players(present, [player]);
             committed.effects.retain(|it| match &it.effect {
                 Some(
                     Effect::ClueUnlocked(v1::ClueUnlocked { clue })

@@ -21,7 +21,13 @@ impl Stage {
     }
 
     fn configure_scoreboard(&self, more: &str) {
-        let (site, identity) = (self.site(), self.identity("public"));
+        // Only a reader gets ids.
+        let name = if more.contains(WITH_IDS) {
+            "worker"
+        } else {
+            "public"
+        };
+        let (site, identity) = (self.site(), self.identity(name));
         self.configure(
             PORT,
             &format!("[scoreboard]\nlisten = '{site}'\n{identity}\n{more}"),

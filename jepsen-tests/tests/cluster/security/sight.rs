@@ -1,7 +1,7 @@
 //! Redacted answers and the public view. Forwarded reads need a purged log, so their test is
 //! in `node/src/server/tests/visibility.rs`.
 
-use huntlog_client::{CallError, Start, event};
+use huntlog_client::{CallError, Start, StartAll, event};
 use huntlog_proto::v1::{self, event::Kind};
 use prost::Message;
 
@@ -309,7 +309,7 @@ async fn a_freeze_hides_the_standings_and_their_history_but_not_the_state_or_a_n
         .await
         .expect("found");
     let rows = board.rows.iter().map(|it| (&*it.player, it.solved));
-    assert_eq!(Vec::from_iter(rows), [("bob", 1), ("ann", 0)]);
+    assert_eq!(Vec::from_iter(rows), [("#4", 1), ("#1", 0)]);
     assert_eq!(board.rows[0].display_name, "Polite");
 
     let request = v1::GetScoreboardHistoryRequest {
@@ -355,7 +355,7 @@ async fn the_public_learns_of_the_erasure_of_what_it_has_seen_also_during_a_free
 
     let seen = subscribed_events(&callers.client(1, "public"), 7).await;
     let last = seen.into_iter().skip(5).filter_map(|it| it.event);
-    assert_eq!(Vec::from_iter(last), [erased("ann"), deleted]);
+    assert_eq!(Vec::from_iter(last), [erased("#1"), deleted]);
 }
 
 #[tokio::test]
@@ -380,6 +380,11 @@ async fn a_thaw_gives_a_subscriber_the_withheld_events_or_an_error() {
         assert_eq!(of_all.next().await.expect("an event").offset, offset);
     }
 
+    let stopped = public.subscribe_all(StartAll::Beginning, None);
+    let mut stopped = stopped.await.expect("subscribed");
+    while stopped.next().await.expect("an event").offset < 9 {}
+    let stored = stopped.cursor().to_string();
+
     let thawed = event::of_kind("h", "", Kind::ScoreboardThawed(v1::ScoreboardThawed {}));
     callers.append_events(vec![thawed]).await;
     for offset in [5, 10] {
@@ -387,4 +392,68 @@ async fn a_thaw_gives_a_subscriber_the_withheld_events_or_an_error() {
     }
     let error = of_all.next().await.expect_err("it has passed the solve");
     assert!(error.to_string().contains("from offset 5"), "{error}");
+    let resumed = public.subscribe_all(StartAll::Cursor(stored.parse().expect("a cursor")), None);
+    let next = resumed.await.expect("subscribed").next().await;
+    let error = next.expect_err("the stored cursor has passed the solve");
+    assert!(error.to_string().contains("from offset 5"), "{error}");
+}
+
+#[tokio::test]
+async fn only_a_reader_gets_the_ids_of_players_in_the_public_view() {
+    const ID: &str = "bo@example.org";
+    let identities = [
+        ("public", "roles = ['public']"),
+        ("site", "roles = ['public', 'reader']"),
+    ];
+    let callers = Callers::start(1, &identities).await;
+    let mut events = running_hunt("h");
+    if let Some(Kind::HuntCreated(created)) = &mut events[0].kind {
+        let definition = created.definition.as_mut().expect("defined");
+        definition.treasures.push(v1::Treasure {
+            id: "cup".into(),
+            limit: 1,
+            ..Default::default()
+        });
+    }
+    events.extend([
+        event::player_registered("h", ID, "Bo"),
+        event::clue_attempted("h", ID, "c", SOLUTION),
+        event::treasure_claimed("h", ID, "cup"),
+    ]);
+    callers.append_events(events).await;
+
+    for (name, shown) in [("public", "#2"), ("site", ID)] {
+        let client = callers.client(1, name);
+        let board = v1::GetScoreboardRequest {
+            public_view: true,
+            ..scoreboard_request("h")
+        };
+        let history = v1::GetScoreboardHistoryRequest {
+            hunt: "h".into(),
+            public_view: true,
+            ..Default::default()
+        };
+        let hunt = client.hunt(hunt_request("h")).await.expect("found");
+        let mut encoded = vec![
+            hunt.encode_to_vec(),
+            (client.scoreboard(board).await.expect("found")).encode_to_vec(),
+        ];
+        let frames = client.scoreboard_history(history).await.expect("allowed");
+        encoded.push(frames.iter().flat_map(Message::encode_to_vec).collect());
+        let events = subscribed_events(&client, 7).await;
+        encoded.extend(events[4..].iter().map(Message::encode_to_vec));
+        for bytes in encoded {
+            let text = String::from_utf8_lossy(&bytes);
+            assert!(text.contains(shown), "{name}: {text}");
+            assert_eq!(text.contains(ID), shown == ID, "{name}: {text}");
+        }
+
+        // A filter would tell whether an id plays.
+        let filter = v1::Filter {
+            players: vec![ID.into()],
+            ..Default::default()
+        };
+        let mut filtered = client.subscribe(Start::Offset(0), Some(filter));
+        assert_eq!(filtered.next().await.is_ok(), shown == ID, "{name}");
+    }
 }

@@ -283,6 +283,12 @@ impl<'a> PlayerRef<'a> {
         &self.player.id
     }
 
+    /// Returns the number of the player's registration, from 1.
+    #[must_use]
+    pub fn number(&self) -> u64 {
+        self.player.registration + 1
+    }
+
     #[must_use]
     pub fn display_name(&self) -> &'a str {
         &self.player.display_name

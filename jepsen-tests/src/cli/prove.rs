@@ -44,6 +44,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                 KnownBug::DroppedReplicaVotes
                     | KnownBug::ReadsOnMainRuntime
                     | KnownBug::FormerPeersIgnored
+                    | KnownBug::RemovedFirstNodeForgotten
                     | KnownBug::RefusalHidesUnknown
             )
         };

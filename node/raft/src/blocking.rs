@@ -1,11 +1,13 @@
-//! Blocking work that waits for the disk.
+//! Blocking work, such as a wait for the disk.
 //!
 //! Only simulations and tests use a single-threaded runtime. There the work runs on the
 //! runtime's own thread, because the timing of a second thread is not deterministic.
 
 use std::io;
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -68,6 +70,29 @@ pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
     } else {
         tokio::task::block_in_place(work)
     }
+}
+
+/// The number of [`long_write`]s in this process.
+static LONG_WRITES: AtomicUsize = AtomicUsize::new(0);
+
+/// Runs `work`, which holds a write lock for about as long as an election timeout. Neither this thread
+/// nor those that wait in [`read`] keep the runtime from sending heartbeats.
+pub(crate) fn long_write<T>(work: impl FnOnce() -> T) -> T {
+    LONG_WRITES.fetch_add(1, Ordering::SeqCst);
+    let result = in_place(work);
+    LONG_WRITES.fetch_sub(1, Ordering::SeqCst);
+    result
+}
+
+/// Takes a read lock that a [`long_write`] may hold. The usual wait is too short to move tasks for it.
+pub fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
+    lock.try_read().unwrap_or_else(|| {
+        let is_long = LONG_WRITES.load(Ordering::SeqCst) > 0 && Handle::try_current().is_ok();
+        match is_long {
+            true => in_place(|| lock.read()),
+            false => lock.read(),
+        }
+    })
 }
 
 /// A wrapper that drops its value on the blocking thread pool. It is for values whose drop
@@ -133,6 +158,27 @@ mod tests {
             .expect("its own");
         assert_eq!(there, (before + BACKGROUND_NICE).min(19));
         assert_eq!(getpriority_process(None).expect("its own"), before);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_a_long_write_and_while_readers_wait_for_it() {
+        let lock = std::sync::Arc::new(RwLock::new(0));
+        let writing = tokio::spawn(async move {
+            long_write(|| {
+                let (mut value, (beat, beats)) = (lock.write(), std::sync::mpsc::channel());
+                let (shared, waiting) = (lock.clone(), beat.clone());
+                let reading = tokio::spawn(async move {
+                    waiting.send(()).expect("received");
+                    *read(&shared)
+                });
+                beats.recv().expect("the reader has begun");
+                tokio::spawn(async move { beat.send(()) });
+                let beaten = beats.recv_timeout(std::time::Duration::from_mins(1));
+                *value = beaten.map_or(0, |()| 1);
+                reading
+            })
+        });
+        assert_eq!(writing.await.expect("written").await.expect("read"), 1);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -58,7 +58,7 @@ impl Loader {
     /// When its snapshot cannot be read. The node's next start rebuilds that from the log.
     pub async fn load(&self) -> io::Result<MutexGuard<'_, ()>> {
         let turn = self.turn.lock().await;
-        let applied = self.machine.read().view().last_applied();
+        let applied = crate::blocking::read(&self.machine).view().last_applied();
         if !self.is_loaded() && applied.is_some() {
             let loaded = match self.current_snapshot() {
                 Some(info) => self.replace(info, true).await,

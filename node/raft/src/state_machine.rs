@@ -13,7 +13,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt as _};
 use huntlog_ids::{NodeId, PartitionId};
-use huntlog_machine::{Applied, ApplyError, LogId, Machine, View, release_of};
+use huntlog_machine::{Applied, ApplyError, EntryRef, LogId, Machine, View, release_of};
 use huntlog_storage::{PartitionLog, SnapshotInfo, SnapshotStore, Storage};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -243,10 +243,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let _loaded = loader.load().await?;
         while let Some((entry, responder)) = entries.try_next().await? {
             let entry = log.with_data(entry).await?;
+            let mut is_long = false;
             if let Payload::Normal(data) = &entry.payload {
                 self.step_bytes += data.0.len();
+                is_long = EntryRef::is_long_to_apply(&data.0);
             }
-            let applied = self.apply_entry(entry)?;
+            let applied = match is_long {
+                true => crate::blocking::long_write(|| self.apply_entry(entry))?,
+                false => self.apply_entry(entry)?,
+            };
             if let Some(responder) = responder {
                 responder.send(Response(applied));
             }
@@ -424,7 +429,7 @@ impl Builder {
 mod tests {
     use std::time::Duration;
 
-    use huntlog_machine::{LevelRange, Limits};
+    use huntlog_machine::{EntryRef, LevelRange, Limits};
     use huntlog_storage::{Options, Storage};
 
     use super::*;

@@ -18,7 +18,7 @@ use super::read::{AppliedMark, FanOut, Tail};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
-use huntlog_raft::{AppliedEntry, ApplyObserver, LogId, NodeId};
+use huntlog_raft::{AppliedEntry, ApplyObserver, LogId, NodeId, blocking};
 
 /// The applied state, the tail of the log, and the log itself.
 pub(crate) struct Replica {
@@ -110,7 +110,7 @@ impl Replica {
     /// Returns the state machine under a lock that blocks apply. For short queries only;
     /// use a [`huntlog_machine::View`] for long ones.
     pub(crate) fn machine(&self) -> RwLockReadGuard<'_, Machine> {
-        self.machine.read()
+        blocking::read(&self.machine)
     }
 
     pub(super) fn is_dormant(&self) -> bool {
@@ -224,7 +224,7 @@ impl Replica {
     /// Returns the digest of the applied state. The next entry carries it, so that other
     /// replicas can compare theirs (I7).
     pub(crate) fn digest_check(&self) -> Option<DigestCheck> {
-        self.machine.read().view().digest()
+        self.machine().view().digest()
     }
 
     pub(crate) fn level(&self) -> u32 {

@@ -20,6 +20,7 @@ use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
 use crate::level::{FIRST_LEVEL, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
+use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{Digest, DigestCheck};
 
 const VERSION: u8 = 1;
@@ -222,6 +223,17 @@ impl<'a> EntryRef<'a> {
     #[must_use]
     pub fn commands(&self) -> Commands<'a> {
         self.commands.clone()
+    }
+
+    /// Returns whether the entry begins with a batch of more events than a client can send. Only an
+    /// amendment does, and it can take a tenth of a second to apply.
+    #[must_use]
+    pub fn is_long_to_apply(bytes: &'a [u8]) -> bool {
+        let first_events = || match Self::decode(bytes).ok()?.commands().next()?.decode().ok()? {
+            CommandRef::Batch(batch) => Some(batch.events().ok()?.remaining() as usize),
+            _ => None,
+        };
+        bytes.len() > 8 * AMENDMENT_EVENTS_MAX && first_events() > Some(AMENDMENT_EVENTS_MAX)
     }
 
     /// Returns a hash of the entry that blanking does not change.

@@ -62,10 +62,10 @@ impl Client {
     }
 
     /// Lets the leader compute a what-if, and append its events if the request confirms them. Calls
-    /// `observe` with each report, and returns the last. If the leader changes, the next one goes on.
+    /// `observe` with each report, and returns the last. If the leader changes, it asks the next one.
     ///
     /// # Errors
-    /// As [`Self::what_if`], and those of an append. Some batches may have been applied then.
+    /// As [`Self::what_if`], and those of an append. An amendment that has begun is finished all the same.
     pub async fn amend(
         &self,
         mut request: v1::AmendRequest,
@@ -162,8 +162,8 @@ impl Client {
         Ok(())
     }
 
-    /// Judges a hunt's history by another definition. To bring the result about, append its events
-    /// as one batch that expects [`expect_state_revision`](crate::event::expect_state_revision).
+    /// Judges a hunt's history by another definition. To bring the result about, call [`Self::amend`].
+    /// Or append its events as one batch that expects [`expect_state_revision`](crate::event::expect_state_revision).
     ///
     /// # Errors
     /// NOT_FOUND, OUT_OF_RANGE, a change with faults, or no response in time.

@@ -162,6 +162,16 @@ groups:
           description: "An identity can keep up 11 new keys a second, or 1,500 with the short window. A higher rate does no harm if it ends before a million keys. Send frequent events with `Idempotency-Window: short`, several in a request, or in a session."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#keys_filling
+      - alert: HuntlogAmendmentUnfinished
+        expr: 'max by (job) (huntlog_health{code="amendment_unfinished"} == 1)'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A hunt waits for the end of a large amendment"
+          description: "The hunt cannot resume, and the public sees it as it was before. Other readers see it half amended. The partition's leader finishes it within minutes. Otherwise read the leader's log. If no voter has the hunt's history, only an `amendment_ended` event ends it."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#amendment_unfinished
       - alert: HuntlogDiskNearlyFull
         expr: 'max by (job, instance) (huntlog_health{code="disk_nearly_full"} == 1 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 and huntlog_disk_free_bytes offset 2m)'
         for: 30s

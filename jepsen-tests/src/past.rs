@@ -34,6 +34,8 @@ pub enum Stop {
     /// The outcomes of a batch were no longer kept when it was resent.
     #[error("the outcomes of a batch are unknown")]
     OutcomesDropped,
+    #[error("the amendment is too large for the feature level")]
+    NeedsUpgrade,
 }
 
 impl From<CallError> for Stop {
@@ -114,6 +116,46 @@ fn scoreboard_of(attempts: &[Attempt], is_amended: bool) -> Vec<(String, usize)>
     rows.into_iter()
         .map(|(player, (solved, _))| (player.to_owned(), solved))
         .collect()
+}
+
+/// A call can end incomplete because of play, but not again and again.
+const AMENDMENT_CALLS_MAX: usize = 20;
+
+/// Previews and confirms an amendment until it is complete or refused. Returns the last what-if.
+///
+/// # Errors
+/// When a call fails, or the amendment comes to no end.
+pub(crate) async fn amend_by_leader(
+    client: &Client,
+    what_if: proto::WhatIfRequest,
+    session: &str,
+) -> Result<proto::WhatIfResponse, Stop> {
+    let hunt = what_if.hunt.clone();
+    let mut request = proto::AmendRequest {
+        what_if: Some(what_if),
+        session: session.to_owned(),
+        ..Default::default()
+    };
+    for _ in 0..AMENDMENT_CALLS_MAX {
+        let response = client.amend(request.clone(), |_| {}).await?;
+        let what_if = response.what_if.unwrap_or_default();
+        if response.complete || !what_if.refusals.is_empty() {
+            return Ok(what_if);
+        }
+        request.confirmation = response.confirmation;
+    }
+    Err(Stop::Violation(format!(
+        "I36: the amendment of {hunt} comes to no end"
+    )))
+}
+
+/// Returns whether an amendment is too large for a running hunt, as it can be with shrunk thresholds.
+pub(crate) fn needs_pause(what_if: &proto::WhatIfResponse) -> Result<bool, Stop> {
+    let asks_for = |remedy| what_if.refusals.iter().any(|why| why.contains(remedy));
+    match asks_for("finish the upgrade") {
+        true => Err(Stop::NeedsUpgrade),
+        false => Ok(asks_for("pause the hunt")),
+    }
 }
 
 /// One hunt, and everything that was acknowledged of it.
@@ -266,7 +308,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             ..Default::default()
         };
         whole.clues.insert(0, added);
-        let has_events = self.bring_about(Change::Definition(whole)).await?;
+        let has_events = self.bring_about(Change::Definition(whole), false).await?;
         let request = proto::GetHuntRequest {
             hunt: self.hunt.to_owned(),
             ..Default::default()
@@ -293,35 +335,17 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             ..Default::default()
         };
         let asks_leader = self.attempts.len().is_multiple_of(2);
-        let is_amended = has_events || asks_leader && self.amend_by_leader(&changes).await?;
-        if !is_amended {
-            self.bring_about(Change::Changes(changes)).await?;
+        if !has_events {
+            self.bring_about(Change::Changes(changes), asks_leader)
+                .await?;
         }
         self.check_scoreboard(None, &scoreboard_of(&self.attempts, true))
             .await
     }
 
-    /// Lets the leader append an amendment. Returns `false` if it has not completed it.
-    async fn amend_by_leader(&self, changes: &proto::Changes) -> Result<bool, Stop> {
-        let mut request = proto::AmendRequest {
-            what_if: Some(proto::WhatIfRequest {
-                hunt: self.hunt.to_owned(),
-                change: Some(Change::Changes(changes.clone())),
-                ..Default::default()
-            }),
-            session: "historian-amends".to_owned(),
-            ..Default::default()
-        };
-        request.confirmation = self
-            .client
-            .amend(request.clone(), |_| {})
-            .await?
-            .confirmation;
-        Ok(self.client.amend(request, |_| {}).await?.complete)
-    }
-
-    /// Appends the events of a what-if, and returns whether it has any.
-    async fn bring_about(&self, change: Change) -> Result<bool, Stop> {
+    /// Makes an amendment, and returns whether it has any events. Unless it `asks_leader`, it appends the
+    /// events that the what-if lists, and leaves only the rest to the leader.
+    async fn bring_about(&self, change: Change, asks_leader: bool) -> Result<bool, Stop> {
         let request = proto::WhatIfRequest {
             hunt: self.hunt.to_owned(),
             change: Some(change),
@@ -330,29 +354,31 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             ..Default::default()
         };
         let before = self.open_clues().await?;
-        let (mut events, mut outcomes) = (Vec::new(), Vec::new());
-        // A what-if lists only the first batch of a large amendment.
-        loop {
-            let what_if = self.client.what_if(request.clone()).await?;
-            if what_if.events.is_empty() {
-                break;
-            }
-            let is_last = what_if.events.len() as u64 >= what_if.event_count;
-            let unchanged = vec![event::expect_state_revision(
-                self.hunt,
-                what_if.state_revision,
-            )];
-            events.extend_from_slice(&what_if.events);
-            let append = self
-                .producer
-                .append_batch_expecting(what_if.events, unchanged);
-            outcomes.extend(append.await?.await?.outcomes.ok_or(Stop::OutcomesDropped)?);
-            if is_last {
-                break;
-            }
+        let mut what_if = self.client.what_if(request.clone()).await?;
+        if needs_pause(&what_if)? {
+            let pause = vec![event::hunt_paused(self.hunt)];
+            self.producer.append_batch(pause).await?.await?;
+            what_if = self.client.what_if(request.clone()).await?;
         }
-        self.check_effects(before, &events, outcomes).await?;
-        Ok(!events.is_empty())
+        if what_if.event_count == 0 {
+            return Ok(false);
+        }
+
+        let is_whole = what_if.events.len() as u64 == what_if.event_count;
+        let first = what_if.events.first().and_then(|it| it.kind.as_ref());
+        let is_recorded = matches!(first, Some(proto::event::Kind::AmendmentBegun(_)));
+        if !asks_leader && (is_whole || is_recorded) {
+            let unchanged = event::expect_state_revision(self.hunt, what_if.state_revision);
+            let append = (self.producer).append_batch_expecting(what_if.events, vec![unchanged]);
+            append.await?.await?;
+        }
+        if asks_leader || !is_whole {
+            let last = amend_by_leader(self.client, request, "historian-amends").await?;
+            needs_pause(&last)?;
+        }
+        let from_offset = what_if.as_of.unwrap_or_default().offset;
+        self.check_effects(before, from_offset).await?;
+        Ok(true)
     }
 
     /// Returns each player's open clues, as pairs of ids.
@@ -384,18 +410,23 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
     async fn check_effects(
         &self,
         mut open: BTreeSet<(String, String)>,
-        events: &[proto::Event],
-        outcomes: Vec<proto::EventOutcome>,
+        from_offset: u64,
     ) -> Result<(), Stop> {
-        for (event, outcome) in events.iter().zip(outcomes) {
-            let Some(Outcome::Accepted(accepted)) = outcome.outcome else {
-                continue;
-            };
-            for effect in accepted
-                .effects
-                .into_iter()
-                .filter_map(|effect| effect.effect)
-            {
+        let mut reader = self.client.read(proto::ReadRequest {
+            from_offset,
+            filter: Some(proto::Filter {
+                hunts: vec![self.hunt.to_owned()],
+                ..Default::default()
+            }),
+            ..Default::default()
+        });
+        let mut events = Vec::new();
+        while let Some(page) = reader.next_page().await? {
+            events.extend(page);
+        }
+        for committed in events {
+            let event = committed.event.unwrap_or_default();
+            for effect in committed.effects.into_iter().filter_map(|it| it.effect) {
                 let player = event.player.clone();
                 match effect {
                     Effect::ClueUnlocked(unlocked) => open.insert((player, unlocked.clue)),

@@ -50,9 +50,10 @@ const OLD_EVENTS: [&str; 4] = [
     r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
 ];
 /// Arguments of `huntctl event append` that need the newest feature level. They are split at spaces.
-const NEW_EVENTS: [&str; 2] = [
+const NEW_EVENTS: [&str; 3] = [
     r#"{"hunt":"new","hunt_created":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
     r#"{"hunt":"old","definition_amended":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
+    r#"{"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}}"#,
 ];
 /// Commands of huntctl that need the newest feature level. They would change the cluster under the
 /// load, so only their refusal is checked.

@@ -25,7 +25,7 @@
 
 use std::time::Duration;
 
-pub(crate) use huntlog_machine::limits::AMENDMENT_EVENTS_MAX;
+pub(crate) use huntlog_machine::limits::{AMENDMENT_ENTRY_EVENTS_MAX, AMENDMENT_EVENTS_MAX};
 pub use huntlog_raft::limits::*;
 
 const KIB: usize = 1024;
@@ -843,14 +843,12 @@ pub(crate) const CHECKPOINTS_MIN: usize = FOLDS_MAX + 1;
 pub(crate) const KEPT_WHAT_IFS_MAX: usize = 2;
 /// The time for which a what-if is kept, and so for which an organiser can confirm it without a new replay.
 pub(crate) const KEPT_WHAT_IF_LIFETIME: Duration = Duration::from_mins(10);
-/// The events in each batch of an amendment during play, or of a large one. Appends wait for each batch.
-pub(crate) const AMENDMENT_BATCH_EVENTS: usize = 1_024;
-/// The longest time for which appends are held while an amendment's next batch is computed.
-pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(1);
-/// The batches in a row that may outlast the hold and then conflict, before an amendment fails.
-pub(crate) const AMENDMENT_EXPIRED_HOLDS_MAX: u32 = 3;
-/// The most players whom an error names because they differ from an amendment's what-if.
-pub(crate) const AMENDMENT_PLAYERS_NAMED_MAX: usize = 10;
+/// The longest time for which appends are held while an amendment's entry is computed.
+pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(3);
+/// The bytes up to which an amendment repeats its reason in its corrections.
+pub(crate) const AMENDMENT_REASONS_BYTES_MAX: usize = 768 * KIB;
+/// The time after which a leader tries again to finish an amendment.
+pub(crate) const AMENDMENT_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of changes after which a history sends its frames so far, and frees its turn.
 pub(crate) const HISTORY_CHANGES_PER_TURN: u64 = 100_000;
 /// Maximum number of histories of scoreboards under way. Each holds a folded hunt.
@@ -870,8 +868,11 @@ pub(crate) const WHAT_IF_RANKS_MAX: usize = 2_000;
 pub(crate) const WHAT_IF_KEYS_MAX: usize = 100;
 pub(crate) const WHAT_IF_EVENTS_BYTES_MAX: usize = 2 * MIB;
 
-// An amendment's batch takes its events from those that a what-if lists.
-const _: () = assert!(AMENDMENT_BATCH_EVENTS <= AMENDMENT_EVENTS_MAX);
+// An amendment's batch fits into an entry, with room for its header.
+const _: () = assert!(
+    huntlog_machine::limits::AMENDMENT_ENTRY_BYTES_MAX + AMENDMENT_REASONS_BYTES_MAX + 64 * KIB
+        <= COMMAND_BYTES_MAX
+);
 // The list holds at least one event, even the largest definition, so every batch makes progress.
 const _: () = assert!(DEFINITION_BYTES_MAX + RESPONSE_HEAD_BYTES_MAX <= WHAT_IF_EVENTS_BYTES_MAX);
 // A what-if's events fit into a batch, and its response into a message. A listed outcome has two ids

@@ -52,7 +52,7 @@ find_recovery_bugs() {
 find_with_test() {
     local output
     output=$(JEPSEN_BUG=$2 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 PROPTEST_MAX_SHRINK_ITERS=0 \
-        workspace test --quiet --features planted-bugs "${4:---lib}" "$3" 2>&1) || true
+        workspace test --quiet --features planted-bugs --lib "$3" 2>&1) || true
     grep --max-count 1 "$1: " <<<"$output" ||
         { echo "$output"$'\n'"test: no test has found $2" >&2; return 1; }
 }
@@ -149,7 +149,6 @@ long() {
             find_with_test I48 former-peers-ignored only_a_former_peer_stops
             find_with_test I48 removed-first-node-forgotten a_removed_first_node_is_stopped
             find_with_test I10 refusal-hides-unknown a_refused_repeat_leaves
-            find_with_test I36 play-between-batches-kept past::batches --test=machine
             ;;
         seeds)
             scripts/soak 1000 "$seed" 2 | tee "$scratch/seeds"

@@ -210,6 +210,7 @@ pub(crate) fn explain(reason: Reason) -> &'static str {
         Reason::PlayerWithdrawn => "the player has withdrawn",
         Reason::PlayerDisqualified => "the player is disqualified",
         Reason::PlayerErased => "the player is erased",
+        Reason::AmendmentUnfinished => "an amendment of the hunt has not ended yet; try again soon",
         Reason::ClueUnknown => "the hunt has no such clue",
         Reason::ClueLocked => "the clue is not unlocked for this player",
         Reason::ClueSolved => "the player has solved the clue already",

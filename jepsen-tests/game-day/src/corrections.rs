@@ -115,8 +115,11 @@ async fn amend_chain(cluster: &Cluster, options: &Options) -> Result<()> {
         "hunt amend {HUNT} --yes --accept {}={OVERLOOKED_ANSWER}",
         link(0)
     );
-    let organise = async { Ok(vec![step(cluster, "chain", &line).await]) };
-    during_guesses(cluster, &producer, options, organise).await?;
+    // So many corrections need a paused hunt, which rejects the guesses.
+    hunt::append(&producer, event::hunt_paused(HUNT)).await?;
+    let process = cluster.nodes[cluster.leader().await?.index].process;
+    organiser::report(&[step(cluster, "chain", &line).await], [].into_iter())?;
+    println!("the leader's peak memory: {} MB", process.peak_memory_mb()?);
     check_standings(&client, players, options.solves).await
 }
 

@@ -258,9 +258,8 @@ bugs! {
     RetentionTrustsClock "retention-trusts-clock" => "I50",
     /// The client reports the last refusal of a write, although an earlier attempt has an unknown outcome.
     CallForgetsUnknown "call-forgets-unknown" => "I10",
-    /// An amendment corrects only the players whom its change alters, and so keeps a claim of a place
-    /// that an earlier batch has freed.
-    PlayBetweenBatchesKept "play-between-batches-kept" => "I36",
+    /// An amendment of a running hunt can take several entries.
+    AmendmentInSteps "amendment-in-steps" => "I36",
     /// A full feed still claims to list all matches of the entry whose match it has dropped.
     FullFeedOffByOne "full-feed-off-by-one" => "I46",
     /// A reader skips the event after the one that has filled its message.

@@ -45,7 +45,7 @@ thresholds! {
     GROUP_REPLAYS_MAX: [1],
     GROUP_NARROW_KEYS_MAX: [1],
     // The past, in the node and the state machine.
-    AMENDMENT_BATCH_EVENTS: [1, 2, 3],
+    AMENDMENT_ENTRY_EVENTS_MAX: [2, 5, 12],
     AMENDMENT_EVENTS_MAX: [1, 2, 8],
     // One event always fits, and a world's largest is a definition of a few clues.
     WHAT_IF_EVENTS_BYTES_MAX: [500],

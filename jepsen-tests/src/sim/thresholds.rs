@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_planted::thresholds::{ALL, AMENDMENT_BATCH_EVENTS, AMENDMENT_EVENTS_MAX};
+use huntlog_planted::thresholds::ALL;
 
 use super::random::Random;
 use super::trace::Trace;
@@ -33,11 +33,6 @@ pub(super) fn shrink(mut random: Random, trace: &Trace) {
         if random.per_mille(per_mille) && is_allowed(threshold.name) {
             chosen.insert(threshold.name, value);
         }
-    }
-    // The node's limits assert this relation.
-    if let Some(listed) = chosen.get(AMENDMENT_EVENTS_MAX.name).copied() {
-        let batch = chosen.entry(AMENDMENT_BATCH_EVENTS.name).or_insert(listed);
-        *batch = listed.min(*batch);
     }
     trace.line(&format!("shrunk thresholds: {chosen:?}"));
     for threshold in ALL {

@@ -58,9 +58,10 @@ async fn opens_and_is_amended_again(level: u8) {
     amend(cluster, "answers --reject crane=gold").await;
     assert_eq!(points(cluster, "answers").await, [0, 40, 0]);
 
-    // Another change would take back the treasure's points, so its what-if warns.
+    // Another change would take back the treasure's points, so only a repair may.
     let other = what_if(cluster, "treasure --points crane=11").await;
-    assert_contains!(other["caveats"].to_string(), "these are recomputed");
+    assert_contains!(other["refusals"].to_string(), "repair them first");
+    amend(cluster, "treasure").await;
     let whole = "--treasure-limit chest=2 --treasure-points chest=40";
     amend(cluster, &format!("treasure --points crane=11 {whole}")).await;
     assert_eq!(points(cluster, "treasure").await, [51, 51, 31]);

@@ -48,6 +48,7 @@ impl Condition {
         match self {
             Self::ScrubStalled => Some("it takes three days"),
             Self::ErasurePending => Some("the alert takes 14 days"),
+            Self::AmendmentUnfinished => Some("a small amendment ends within a second"),
             Self::BackupOld => Some("it takes more than a day"),
             _ => self
                 .ends_node()
@@ -188,6 +189,14 @@ conditions! {
         next_step: "Send frequent events with `Idempotency-Window: short`, several in a request, or \
             in a session.",
         command: "huntctl top",
+    }
+    AmendmentUnfinished = "amendment_unfinished", Warning as Warning {
+        meaning: "A hunt waits for the end of a large amendment",
+        impact: "The hunt cannot resume, and the public sees it as it was before. Other readers see \
+            it half amended.",
+        next_step: "The partition's leader finishes it within minutes. Otherwise read the leader's \
+            log. If no voter has the hunt's history, only an `amendment_ended` event ends it.",
+        command: "huntctl cluster status",
     }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
         meaning: "A node's disk has less than 1 GiB left, or only minutes",

@@ -5,6 +5,7 @@
 
 use crate::codec::event::KindRef;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::level::LEVEL_RECORDED_AMENDMENTS;
 use crate::numbered::numbered_enum;
 use crate::{EncodedRuling, HuntState, LEVEL_CORRECTION_EFFECTS, LEVEL_GROUPS};
 
@@ -73,6 +74,10 @@ pub enum Effect<'a> {
     },
     /// The player had solved every clue, and after a correction no longer has.
     WinRevoked,
+    /// A correction has taken the treasure away.
+    TreasureRevoked {
+        treasure: &'a str,
+    },
 }
 
 numbered_enum! {
@@ -90,6 +95,7 @@ numbered_enum! {
         ClueLocked = CLUE_LOCKED,
         SolveRevoked = SOLVE_REVOKED,
         WinRevoked = WIN_REVOKED,
+        TreasureRevoked = TREASURE_REVOKED,
     }
 }
 
@@ -98,6 +104,7 @@ impl EffectType {
     pub(crate) fn level(self) -> u32 {
         match self {
             Self::ClueLocked | Self::SolveRevoked | Self::WinRevoked => LEVEL_CORRECTION_EFFECTS,
+            Self::TreasureRevoked => LEVEL_RECORDED_AMENDMENTS,
             _ => LEVEL_GROUPS,
         }
     }
@@ -119,6 +126,7 @@ impl Effect<'_> {
             Self::ClueLocked { .. } | Self::FurtherLocked { .. } => EffectType::ClueLocked,
             Self::SolveRevoked { .. } => EffectType::SolveRevoked,
             Self::WinRevoked => EffectType::WinRevoked,
+            Self::TreasureRevoked { .. } => EffectType::TreasureRevoked,
         }
     }
 }
@@ -170,6 +178,7 @@ const CLUE_LOCKED: u8 = 10;
 const FURTHER_LOCKED: u8 = 11;
 const SOLVE_REVOKED: u8 = 12;
 const WIN_REVOKED: u8 = 13;
+const TREASURE_REVOKED: u8 = 14;
 
 /// Appends an effect, without the names that [`EventNames`] holds.
 pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
@@ -222,6 +231,7 @@ pub(crate) fn put_effect(out: &mut Vec<u8>, effect: &Effect<'_>) {
         }
         Effect::SolveRevoked { .. } => out.put_u8(SOLVE_REVOKED),
         Effect::WinRevoked => out.put_u8(WIN_REVOKED),
+        Effect::TreasureRevoked { .. } => out.put_u8(TREASURE_REVOKED),
     }
 }
 
@@ -272,6 +282,9 @@ fn read_effect<'a>(
         },
         SOLVE_REVOKED => Effect::SolveRevoked { clue: own.clue },
         WIN_REVOKED => Effect::WinRevoked,
+        TREASURE_REVOKED => Effect::TreasureRevoked {
+            treasure: own.treasure,
+        },
         tag => {
             return Err(DecodeError::UnknownTag {
                 what: "effect",

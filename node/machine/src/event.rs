@@ -4,8 +4,8 @@
 use bytes::Bytes;
 
 use crate::level::{
-    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS, LEVEL_RULINGS,
-    LEVEL_VERSIONING,
+    FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_CORRECTIONS,
+    LEVEL_RECORDED_AMENDMENTS, LEVEL_RULINGS, LEVEL_VERSIONING,
 };
 use crate::numbered::numbered_enum;
 use crate::{HuntDefinition, Ruling, Timestamp};
@@ -210,6 +210,8 @@ numbered_enum! {
         PlayerErased = 34 "PlayerErased",
         HuntDeleted = 35 "HuntDeleted",
         PlayerReassessed = 36 "PlayerReassessed",
+        AmendmentBegun = 37 "AmendmentBegun",
+        AmendmentEnded = 38 "AmendmentEnded",
     }
 }
 
@@ -219,6 +221,7 @@ impl EventType {
     pub fn level(self) -> u32 {
         match self {
             Self::Announced => LEVEL_VERSIONING,
+            Self::AmendmentBegun | Self::AmendmentEnded => LEVEL_RECORDED_AMENDMENTS,
             Self::PlayerReassessed => LEVEL_CORRECTION_EFFECTS,
             _ if self > Self::DefinitionReplaced => LEVEL_AMENDMENTS,
             _ if self > Self::ClueReleased => LEVEL_CORRECTIONS,

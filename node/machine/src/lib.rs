@@ -86,13 +86,15 @@ pub use codec::batch::{
 pub use codec::entry::{EntryBuilder, EntryRef};
 pub use codec::event::{EventRef, KindRef};
 pub(crate) use definition::DefinitionFault;
-pub use definition::{Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure};
+pub use definition::{Clue, Hint, HuntDefinition, Lockout, RequiredCount, Setting, Treasure};
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
 pub use erasure::Blanker;
 pub use event::{Batch, Event, EventKind, EventType, ExpectedRevision};
 pub use fork::{Cut, Fork, Forked};
-pub use hunt::{ClueStats, Frozen, Hunt, PlayerRef, PlayerStatus, ScoreboardRow, TreasureStats};
+pub use hunt::{
+    Amending, ClueStats, Frozen, Hunt, PlayerRef, PlayerStatus, ScoreboardRow, TreasureStats,
+};
 pub(crate) use hunt::{EntryIndex, LastSolve};
 pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the names of clues that an event unlocks | 16 KiB | [`UNLOCKED_BYTES_PER_EVENT_MAX`] |
 //! | the names of clues that an entry's events unlock | 1 MiB, plus 256 bytes for each event | [`Limits::unlocked_bytes_per_entry`], [`UNLOCKED_BYTES_PER_EVENT_MIN`] |
-//! | the outcomes of a batch, in its session | 2.3 MB | the row above, 4,096 events |
+//! | the outcomes of a batch, in its session | 2.3 MB; 8 MiB for an amendment | the row above, 4,096 events or [`AMENDMENT_ENTRY_EVENTS_MAX`] |
 //! | the results of all sessions, in memory or in a snapshot | 64 MiB | [`Limits::result_budget_bytes`] |
 //! | the record of an entry | 3 MB, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
 //! | a frame of a snapshot | 3 MB, plus one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
@@ -248,3 +248,18 @@ pub const WHAT_IF_ANSWER_BYTES_MAX: usize = 128;
 
 /// The most events that a what-if lists, which is one batch.
 pub const AMENDMENT_EVENTS_MAX: usize = 4_096;
+
+/// The most events of an amendment that one entry holds. The partition's appends wait for that entry.
+pub const AMENDMENT_ENTRY_EVENTS_MAX: usize = 26_000;
+/// The most bytes of those events, without their reasons.
+pub const AMENDMENT_ENTRY_BYTES_MAX: usize = 4 << 20;
+
+// Besides the names of clues, the effects of a correction take a few bytes.
+const _: () = assert!(
+    AMENDMENT_ENTRY_EVENTS_MAX * (UNLOCKED_BYTES_PER_EVENT_MIN + 24)
+        + Limits::DEFAULT.unlocked_bytes_per_entry as usize
+        <= RECORD_RESULTS_BYTES_MAX
+);
+
+/// The most players whom the refusal of an amendment names.
+pub(crate) const REFUSAL_PLAYERS_NAMED_MAX: usize = 10;

@@ -60,6 +60,8 @@ numbered_enum! {
         PlayerErased = 26 "PLAYER_ERASED",
         /// The hunt is deleted.
         HuntDeleted = 27 "HUNT_DELETED",
+        /// An amendment of the hunt has begun, and has not ended yet.
+        AmendmentUnfinished = 28 "AMENDMENT_UNFINISHED",
     }
 }
 

@@ -17,8 +17,8 @@ pub struct Ruling {
     /// The clue concerned, or the treasure; empty where the kind needs neither.
     pub clue: String,
     pub reason: String,
-    /// Whether a what-if has computed the ruling. A later what-if leaves it out, and judges the
-    /// whole history by the amended clue instead.
+    /// Whether a what-if has computed the ruling. Between the beginning and the end of an amendment, a
+    /// later what-if leaves it out, and judges the whole history by the amended definition instead.
     pub of_amendment: bool,
     pub kind: RulingKind,
 }
@@ -105,6 +105,9 @@ pub enum RulingKind {
         /// Whether to report the player's win, or its loss.
         win: bool,
     },
+    /// Begins an amendment to this definition. Until its end, nobody plays.
+    AmendmentBegun(Box<HuntDefinition>),
+    AmendmentEnded,
 }
 
 /// The record of a player's progress at one clue, besides the solve itself.
@@ -134,9 +137,9 @@ impl RulingKind {
     pub(crate) fn level(&self) -> u32 {
         let level = self.event_type().level();
         match self {
-            Self::DefinitionReplaced(definition) | Self::DefinitionAmended { definition, .. } => {
-                level.max(definition.level())
-            }
+            Self::DefinitionReplaced(definition)
+            | Self::DefinitionAmended { definition, .. }
+            | Self::AmendmentBegun(definition) => level.max(definition.level()),
             _ => level,
         }
     }
@@ -166,6 +169,8 @@ impl RulingKind {
             Self::PlayerErased => EventType::PlayerErased,
             Self::HuntDeleted => EventType::HuntDeleted,
             Self::PlayerReassessed { .. } => EventType::PlayerReassessed,
+            Self::AmendmentBegun(_) => EventType::AmendmentBegun,
+            Self::AmendmentEnded => EventType::AmendmentEnded,
         }
     }
 }
@@ -227,7 +232,9 @@ impl Ruling {
             RulingKind::HuntRescheduled { ends_at } | RulingKind::HuntReopened { ends_at } => {
                 out.put_timestamp(*ends_at);
             }
-            RulingKind::DefinitionReplaced(definition) => out.put_bytes(&encoded(definition)),
+            RulingKind::DefinitionReplaced(definition) | RulingKind::AmendmentBegun(definition) => {
+                out.put_bytes(&encoded(definition));
+            }
             RulingKind::DefinitionAmended {
                 definition,
                 started_ms,
@@ -244,6 +251,7 @@ impl Ruling {
             | RulingKind::PlayerReinstated
             | RulingKind::PlayerErased
             | RulingKind::HuntDeleted
+            | RulingKind::AmendmentEnded
             | RulingKind::ScoreboardFrozen
             | RulingKind::ScoreboardThawed
             | RulingKind::ClueReleased => {}
@@ -252,7 +260,7 @@ impl Ruling {
     }
 }
 
-fn encoded(definition: &HuntDefinition) -> Vec<u8> {
+pub(crate) fn encoded(definition: &HuntDefinition) -> Vec<u8> {
     let mut encoded = Vec::new();
     put_definition(&mut encoded, definition);
     encoded
@@ -362,6 +370,11 @@ impl<'a> EncodedRuling<'a> {
                 clues: reader.list(what, |reader| reader.string(what))?,
                 win: reader.flag(what)?,
             },
+            EventType::AmendmentBegun => {
+                let definition = EncodedDefinition(reader.bytes(what)?).decode()?;
+                RulingKind::AmendmentBegun(Box::new(definition))
+            }
+            EventType::AmendmentEnded => RulingKind::AmendmentEnded,
             other => {
                 return Err(DecodeError::UnknownTag {
                     what,

@@ -39,6 +39,8 @@ pub struct View {
     pub(crate) ranks_from: Option<u64>,
     /// The first entry of feature level 11.
     pub(crate) amendable_from: Option<u64>,
+    /// The log index of the first entry of feature level 13.
+    pub(crate) recorded_from: Option<u64>,
     pub(crate) erasures: Erasures,
     pub(crate) forks: Forks,
     pub(crate) backup_time_ms: Option<u64>,
@@ -65,6 +67,7 @@ impl View {
             tracked_from: None,
             ranks_from: None,
             amendable_from: None,
+            recorded_from: None,
             erasures: Erasures::default(),
             forks: Forks::default(),
             backup_time_ms: None,

@@ -64,7 +64,7 @@ const EXISTS: Step = Step::Refuse(RejectReason::HuntExists);
 /// disqualification. From level 13 on so is `Custom`, since a handler can be behind at the finish.
 /// A tester plays in OPEN as in RUNNING.
 #[rustfmt::skip]
-const TABLE: [(EventType, [Step; 6]); 36] = [
+const TABLE: [(EventType, [Step; 6]); 38] = [
     //                              DRAFT          OPEN           RUNNING        PAUSED         FINISHED CANCELLED
     (EventType::HuntCreated,        [EXISTS,        EXISTS,        EXISTS,        EXISTS,        EXISTS,  EXISTS]),
     (EventType::HuntOpened,         [To(Open),      WRONG,         WRONG,         WRONG,         OVER,    OVER]),
@@ -102,6 +102,8 @@ const TABLE: [(EventType, [Step; 6]); 36] = [
     (EventType::PlayerErased,       [Stay,          Stay,          Stay,          Stay,          Stay,    Stay]),
     (EventType::HuntDeleted,        [Stay,          WRONG,         WRONG,         WRONG,         Stay,    Stay]),
     (EventType::PlayerReassessed,   [IDLE,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::AmendmentBegun,     [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
+    (EventType::AmendmentEnded,     [Stay,          Stay,          Stay,          Stay,          Stay,    OVER]),
 ];
 
 /// The scheduled events. Each row has the field of the hunt's definition that gives the due

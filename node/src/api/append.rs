@@ -10,14 +10,14 @@ use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
 use tokio::sync::oneshot;
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::partition::{Committed, Partition, WriteError, WriteResult};
-use crate::routing::{Call, NodeContext};
+use crate::routing::NodeContext;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
@@ -109,7 +109,7 @@ pub(super) fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
-    batch: v1::Batch,
+    mut batch: v1::Batch,
     bytes: usize,
 ) -> Result<NamedCommand, ApiError> {
     // Charge the quota first, so that a caller over its quota costs the leader little work.
@@ -118,15 +118,6 @@ pub(super) fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
-    command_of(partition, caller, batch)
-}
-
-/// Does the same as [`batch_to_propose`], without charging the quota.
-pub(super) fn command_of(
-    partition: &Partition,
-    caller: &Caller,
-    mut batch: v1::Batch,
-) -> Result<NamedCommand, ApiError> {
     let (identity, is_keyed) = (&caller.identity.name, !batch.idempotency_key.is_empty());
     // A keyed batch has no session, so that field carries a name derived from the caller and the key.
     if is_keyed {
@@ -156,9 +147,9 @@ pub(super) fn command_of(
 /// outcome is unknown here.
 pub(super) async fn committed(
     receiver: oneshot::Receiver<WriteResult>,
-    call: &Call,
+    deadline: Instant,
 ) -> Result<Committed, ApiError> {
-    match timeout_at(call.deadline, receiver).await {
+    match timeout_at(deadline, receiver).await {
         Ok(received) => received_result(received),
         Err(_) => Err(ApiError::Deadline),
     }
@@ -241,15 +232,17 @@ mod tests {
     use tonic::metadata::MetadataMap;
 
     use super::*;
-    use crate::limits;
+    use crate::routing::Call;
 
     /// I10: a command that was proposed and got no response in time may still be applied.
     #[tokio::test(start_paused = true)]
     async fn an_unanswered_proposal_fails_with_a_deadline_error() {
         let call = Call::new(&MetadataMap::new(), Caller::local());
-        let started = tokio::time::Instant::now();
+        let started = Instant::now();
         let (_sender, receiver) = oneshot::channel();
-        let error = committed(receiver, &call).await.expect_err("no answer");
+        let error = committed(receiver, call.deadline)
+            .await
+            .expect_err("no answer");
         assert!(matches!(error, ApiError::Deadline), "{error:?}");
         assert_eq!(started.elapsed(), limits::REQUEST_DEADLINE_DEFAULT);
     }
@@ -259,7 +252,9 @@ mod tests {
         let call = Call::new(&MetadataMap::new(), Caller::local());
         let (sender, receiver) = oneshot::channel();
         drop(sender);
-        let error = committed(receiver, &call).await.expect_err("no answer");
+        let error = committed(receiver, call.deadline)
+            .await
+            .expect_err("no answer");
         assert!(matches!(error, ApiError::Write(WriteError::NodeFailed)));
     }
 }

@@ -195,7 +195,7 @@ impl EventApi {
     }
 }
 
-pub(super) async fn open_session_here(
+async fn open_session_here(
     context: &NodeContext,
     partition: &Partition,
     call: &Call,
@@ -206,7 +206,7 @@ pub(super) async fn open_session_here(
     call.caller
         .charge_write(context.partitions(), 1, request.encoded_len())?;
     let receiver = partition.submit(command)?;
-    match committed(receiver, call).await?.result {
+    match committed(receiver, call.deadline).await?.result {
         CommandResult::SessionOpened {
             epoch,
             last_sequence,
@@ -282,7 +282,7 @@ async fn append_here(
     let order = DefinitionOrder::of(partition, &batch)?;
     let named = batch_to_propose(context, partition, &call.caller, batch, bytes)?;
     let receiver = order.submitted(partition.submit_traced(named.command, trace)?);
-    let committed = committed(receiver, call).await?;
+    let committed = committed(receiver, call.deadline).await?;
     batch_response(
         context,
         partition.id(),

@@ -266,7 +266,10 @@ impl GroupApi {
             group: group.clone(),
             change,
         });
-        match committed(partition.submit(command)?, call).await?.result {
+        match committed(partition.submit(command)?, call.deadline)
+            .await?
+            .result
+        {
             CommandResult::Group(Ok(changed)) => Ok(v1::PartitionChange {
                 partition: id.0,
                 changed,

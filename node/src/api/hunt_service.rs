@@ -66,7 +66,9 @@ impl HuntApi {
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let public = request.public_view;
         let seen = past::see(&self.context, partition, id, at, consistency, public, call).await?;
-        let mut response = match seen.as_of.frozen && seen.as_of.public_view {
+        // An unfinished amendment keeps its new definition from the public too.
+        let is_amending = seen.present.amending().is_some_and(|it| it.has_frozen);
+        let mut response = match seen.as_of.frozen && seen.as_of.public_view && !is_amending {
             true => frozen_hunt_to_proto(&seen.present, &seen.hunt),
             false => hunt_to_proto(&seen.hunt),
         };

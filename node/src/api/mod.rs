@@ -28,6 +28,7 @@ mod scoreboard_history;
 mod work_stream;
 
 pub(crate) use admin::AdminApi;
+pub(crate) use amendment::finish_amendments;
 pub(crate) use amendment_service::AmendmentApi;
 pub(crate) use debug_service::DebugApi;
 pub(crate) use event_service::EventApi;

@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use huntlog_machine::past::{self, Bounds, Comparison, Fold, Moment, Past, PastError, Point};
-use huntlog_machine::{Hunt, HuntState, View};
-use huntlog_proto::v1;
+use huntlog_machine::past::{self, Bounds, Comparison, Fold, Form, Moment, Past, PastError, Point};
+use huntlog_machine::{Hunt, View};
+use huntlog_proto::v1::{self, what_if_request::Change};
 use huntlog_raft::{PartitionId, Peers, blocking};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
@@ -22,8 +22,7 @@ use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
-    consistency_from_proto, find_hunt, listed_outcomes, timestamp_of_ms, timestamp_to_proto,
-    what_if_to_proto,
+    consistency_from_proto, find_hunt, listed_outcomes, timestamp_of_ms, what_if_to_proto,
 };
 
 pub(super) type Queried<T> = Result<T, QueryError>;
@@ -81,6 +80,7 @@ pub(super) async fn see(
     let present = find_hunt(&view, id).ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
     let mut hunt = present;
     as_of.frozen = hunt.frozen().is_some();
+    as_of.amendment_unfinished = hunt.amending().is_some();
     let visibility = Visibility::of(&call.caller.identity).or_public(public_view);
     as_of.public_view = visibility.is_public();
     if let Some(frozen) = visibility.frozen(hunt) {
@@ -120,6 +120,7 @@ pub(super) fn as_of_fold(
     v1::AsOf {
         provisional: matches!(asked, Some(Moment::TimeMs(time_ms)) if time_ms >= past.present().time_ms),
         frozen: fold.hunt().frozen().is_some(),
+        amendment_unfinished: fold.hunt().amending().is_some(),
         ..as_of_point(present, point, fold, past.changes_read())
     }
 }
@@ -150,11 +151,7 @@ pub(super) async fn what_if(
     );
     let judge = move |past: &mut Past<LogArchive>| {
         let (comparison, response) = compare(past, &partition, present, &request, &runtime)?;
-        if let Some(comparison) = comparison {
-            partition
-                .folds()
-                .keep_what_if(&request.hunt, comparison, &runtime);
-        }
+        (partition.folds()).keep_what_if(&request.hunt, comparison, &runtime);
         Ok(response)
     };
     question
@@ -170,7 +167,7 @@ pub(super) fn compare(
     present: v1::AsOf,
     request: &v1::WhatIfRequest,
     runtime: &Handle,
-) -> Result<(Option<Comparison>, v1::WhatIfResponse), ApiError> {
+) -> Result<(Comparison, v1::WhatIfResponse), ApiError> {
     let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
     let fold = past.fold_to(point)?;
@@ -186,20 +183,7 @@ pub(super) fn compare(
         // A new comparison is never outdated, so there are two rounds at most.
         let mut comparison = match kept.take() {
             Some(comparison) => comparison,
-            None => match past.begin_comparison(end, fold.hunt(), &asked) {
-                Err(PastError::NotKept { .. })
-                    if repeats_later_end(request, fold.hunt(), end.time_ms) =>
-                {
-                    let response = v1::WhatIfResponse {
-                        as_of: Some(as_of_fold(present, past, &fold, point, moment)),
-                        state_revision: fold.hunt().state_revision(),
-                        caveats: vec![UNCHECKED_CAVEAT.to_owned()],
-                        ..Default::default()
-                    };
-                    return Ok((None, response));
-                }
-                begun => begun?,
-            },
+            None => past.begin_comparison(end, fold.hunt(), &asked)?,
         };
         let is_current = past.advance_comparison(&mut comparison, end, fold.hunt());
         if let Err(error @ PastError::Abandoned) = is_current {
@@ -211,30 +195,9 @@ pub(super) fn compare(
         if is_current? {
             let as_of = as_of_fold(present, past, &fold, point, moment);
             let response = what_if_to_proto(&comparison, as_of);
-            return Ok((Some(comparison), response));
+            return Ok((comparison, response));
         }
     }
-}
-
-const UNCHECKED_CAVEAT: &str = "the hunt has this definition already; its standings were not checked, since this node no longer has its history";
-
-/// Returns whether a request asks only for an end that the hunt has, and that is still ahead. Other
-/// changes can precede their corrections, so only a replay can tell that they are complete.
-fn repeats_later_end(request: &v1::WhatIfRequest, hunt: &Hunt, time_ms: u64) -> bool {
-    let Some(end) = hunt
-        .definition()
-        .ends_at
-        .filter(|end| end.due_ms() > time_ms)
-    else {
-        return false;
-    };
-    let same_end = v1::Changes {
-        ends_at: Some(timestamp_to_proto(end)),
-        ..Default::default()
-    };
-    // A finished hunt gets a new end as a whole definition.
-    hunt.state() < HuntState::Finished
-        && request.change == Some(v1::what_if_request::Change::Changes(same_end))
 }
 
 pub(super) fn question_of(
@@ -242,9 +205,16 @@ pub(super) fn question_of(
     hunt: &Hunt,
 ) -> Result<past::Question, ApiError> {
     let (definition, named) = changed_definition(hunt, request.change.clone())?;
+    let form = match &request.change {
+        Some(Change::Definition(_)) => Form::File,
+        Some(Change::Changes(changes)) if *changes != v1::Changes::default() => Form::Options,
+        _ => Form::Repair,
+    };
     Ok(past::Question {
         definition,
+        form,
         named,
+        overrules: request.overrule,
         listed: listed_outcomes(request)?,
     })
 }
@@ -261,12 +231,12 @@ pub(super) fn now(past: &Past<LogArchive>, partition: &Partition) -> Point {
 pub(super) async fn await_records(
     partition: &Partition,
     view: &View,
-    call: &Call,
+    deadline: Instant,
 ) -> Result<(), ApiError> {
     if let Some(last) = view.last_applied() {
         let stored = partition
             .replica()
-            .wait_applied(last.index, call.deadline.into_std());
+            .wait_applied(last.index, deadline.into_std());
         stored.await.map_err(|_| ApiError::Deadline)?;
     }
     Ok(())
@@ -311,7 +281,7 @@ impl Question {
             });
         }
         let (view, as_of) = read_view(context, id, consistency, call).await?;
-        await_records(&partition, &view, call).await?;
+        await_records(&partition, &view, call.deadline).await?;
         check_not_pooled(&view, hunt)?;
         let hunt = find_hunt(&view, hunt).ok_or_else(|| ApiError::HuntUnknown(hunt.to_owned()))?;
 

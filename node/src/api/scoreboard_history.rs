@@ -265,7 +265,7 @@ impl FrameBuilder {
                 shown.note_mark(hunt, change, effects);
                 // Most changes are wrong answers, which move no row.
                 let is_wrong = matches!(effects.clone().next(), Some(Effect::AnswerWrong { .. }));
-                if follows_changes && !is_wrong {
+                if follows_changes && !is_wrong && hunt.amending().is_none() {
                     shown.add_change(hunt, change);
                 }
                 if shown.is_full() {
@@ -290,7 +290,12 @@ impl FrameBuilder {
             point,
             Some(Moment::TimeMs(time_ms)),
         );
-        let frame = self.shown.next_frame(self.fold.hunt());
+        // No frame shows a hunt that is half amended.
+        let hunt = self.fold.hunt();
+        let before = hunt
+            .frozen()
+            .filter(|_| hunt.amending().is_some_and(|it| it.has_frozen));
+        let frame = self.shown.next_frame(before.map_or(hunt, |it| &it.hunt));
         self.shown.push(frame, as_of, time_ms);
     }
 }
@@ -329,6 +334,8 @@ impl SentRows {
                         | EventType::ProgressCorrected
                         | EventType::PlayerRenamed
                         | EventType::PlayerReassessed
+                        | EventType::AmendmentBegun
+                        | EventType::AmendmentEnded
                 ) =>
             {
                 return;

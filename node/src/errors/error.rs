@@ -127,14 +127,7 @@ pub(crate) enum ApiError {
         /// One past the last event.
         end: u64,
     },
-    #[error("after the amendment, {count} players differ from its what-if, such as {first:?}")]
-    AmendmentDiffers {
-        count: usize,
-        first: Vec<std::sync::Arc<str>>,
-    },
-    #[error(
-        "the amendment's batches take too long for a hunt that is being played; pause the hunt"
-    )]
+    #[error("the amendment takes too long to compute for a hunt that is being played")]
     AmendmentTooSlow,
     #[error("there is no hunt `{0}`")]
     HuntUnknown(String),

@@ -207,9 +207,7 @@ impl ErrorMapping {
                 .with("hunt", hunt)
                 .with("player", player),
             ApiError::NoRoute => table::NOT_FOUND.with("missing", "route"),
-            ApiError::AmendmentDiffers { .. } | ApiError::AmendmentTooSlow => {
-                table::AMENDMENT_UNFINISHED.into()
-            }
+            ApiError::AmendmentTooSlow => table::AMENDMENT_TOO_SLOW.into(),
             ApiError::TooMuch { .. } => table::OVERLOADED.into(),
             ApiError::Stalled { next_offset } => table::STALLED.with("next_offset", next_offset),
             // Administration, and the cluster as a whole.

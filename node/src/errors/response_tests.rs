@@ -133,7 +133,7 @@ fn errors_of_reads() -> Vec<ApiError> {
         E::NoLeader, E::Deadline, E::ReplayUnfinished { progress_ppm: 420_000 }, E::Stalled { next_offset: 42 },
         E::BeyondEnd { asked: 9, end: 5 }, E::Behind { asked: 9, end: 5 },
         E::Thawed { partition: PartitionId(0), offset: 5 },
-        E::AmendmentDiffers { count: 2, first: vec!["p".into(), "q".into()] }, E::AmendmentTooSlow,
+        E::AmendmentTooSlow,
         E::HuntUnknown("h".into()), E::PlayerUnknown { hunt: "h".into(), player: "p".into() },
         E::ReadIndex(ReadIndexError::NoLeader), E::ReadIndex(ReadIndexError::Stopping),
         E::ReadIndex(ReadIndexError::Leader("no quorum".into())),

@@ -121,7 +121,7 @@ table! {
     MOMENT_TOO_EARLY: OutOfRange, OutOfRange, NOT, NEVER, "a read can name that moment or a later one, but a what-if or an amendment needs the history since the hunt's creation";
     MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
     REPLAY_UNFINISHED: Deadline, DeadlineExceeded, NOT, SOON, "repeat the request at this node, which then continues";
-    AMENDMENT_UNFINISHED: ChangeUnfinished, DeadlineExceeded, UNKNOWN, NEVER, "repeat the amendment, or ask for a what-if without changes to see what differs";
+    AMENDMENT_TOO_SLOW: HuntTooLarge, ResourceExhausted, NOT, NEVER, "pause the hunt, and repeat the amendment";
     HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and replay them yourself; to correct such a hunt, append `answers_changed` and use `huntctl player credit`";
 
     // An operator's requests about leadership, snapshots and time.

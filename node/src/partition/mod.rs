@@ -12,6 +12,7 @@
 
 mod activity;
 mod budgets;
+mod definitions;
 mod error;
 mod gate;
 mod gauges;
@@ -38,6 +39,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub(crate) use budgets::Budgets;
+pub(crate) use definitions::{DefinitionsInFlight, InFlight};
 pub(crate) use error::AdminError;
 pub(crate) use hosting::{Elsewhere, PartitionTotal};
 pub(crate) use leadership::{
@@ -78,8 +80,7 @@ pub(crate) struct Partition {
     replica: Arc<Replica>,
     lead: LeaderState,
     proposer: Proposer,
-    /// Each submitted batch that has a definition holds a clone until it is applied.
-    pub(crate) definitions_in_flight: Mutex<Arc<()>>,
+    pub(crate) definitions_in_flight: Mutex<DefinitionsInFlight>,
     read_index: ReadIndex,
     storage: Storage,
     metrics: PartitionMetrics,

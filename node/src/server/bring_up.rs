@@ -19,6 +19,7 @@ use super::watchers::{
     watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_tasks,
     watch_writes,
 };
+use crate::api::finish_amendments;
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
     follow_members, follow_pools, form, found_partition, greet_first_nodes, measure_disk,
@@ -270,6 +271,7 @@ impl BringUp {
             health(),
             metrics(),
         ));
+        tasks.spawn(finish_amendments(self.context.clone()));
         tasks.spawn(sample(self.context.clone()));
         tasks.spawn(keep_earlier_metrics(metrics()));
         // All partitions share the segments.

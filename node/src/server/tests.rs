@@ -18,6 +18,7 @@ use crate::config::Sources;
 use crate::partition::{Partition, WriteError};
 use huntlog_raft::{NodeId, PartitionId};
 
+mod amendment;
 mod clocks;
 mod digests;
 mod distance;

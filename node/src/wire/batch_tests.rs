@@ -174,7 +174,7 @@ fn every_ruling() -> Vec<v1::Event> {
         event(
             "",
             Kind::DefinitionAmended(v1::DefinitionAmended {
-                definition: Some(hashed),
+                definition: Some(hashed.clone()),
                 started_at: time,
                 reason: "r".into(),
             }),
@@ -201,6 +201,14 @@ fn every_ruling() -> Vec<v1::Event> {
                 win: true,
             }),
         ),
+        event(
+            "",
+            Kind::AmendmentBegun(v1::AmendmentBegun {
+                definition: Some(hashed),
+                reason: "r".into(),
+            }),
+        ),
+        event("", Kind::AmendmentEnded(v1::AmendmentEnded {})),
     ]
 }
 

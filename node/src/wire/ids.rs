@@ -148,6 +148,7 @@ fn check_definitions(batch: &Batch) -> Result<(), InvalidRequest> {
                 RulingKind::DefinitionAmended { definition, .. } => {
                     ("definition_amended", definition)
                 }
+                RulingKind::AmendmentBegun(definition) => ("amendment_begun", definition),
                 _ => continue,
             },
             _ => continue,
@@ -236,6 +237,16 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     let path = format!("{path}.{field}.definition");
                     settle_definition(definition, kept.unwrap_or(newest), &path, faults);
                 }
+            }
+            Some(Kind::AmendmentBegun(v1::AmendmentBegun {
+                definition: Some(definition),
+                ..
+            })) => {
+                let (rule, path) = (
+                    hunt.map_or(newest, Hunt::answer_rule),
+                    format!("{path}.amendment_begun.definition"),
+                );
+                settle_definition(definition, rule, &path, faults);
             }
             Some(kind) if ruling_field(kind).is_some() => {
                 if let Some(clue) = clue_of_ruling(kind) {

@@ -52,17 +52,16 @@ pub(crate) use page::foreign_token;
 pub(crate) use page::{encode_token, fill_page, merge_by_id, page, page_size_within};
 pub(crate) use past::{
     At, Frames, HistoryRequest, amendment_from_proto, as_of_point, at_from_proto,
-    changed_definition, corrections_to_proto, history_from_proto, listed_outcomes,
-    what_if_to_proto,
+    changed_definition, correction_to_proto, history_from_proto, listed_outcomes, what_if_to_proto,
 };
 pub(crate) use placement::{
     DEFAULT_POOL, check_new_pool, placement_from_proto, pool_to_proto, pools_to_proto,
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
 pub(crate) use session::{check_keyed, open_session_command, open_session_response, session_id};
+pub(crate) use time::duration_to_proto;
 pub(crate) use time::time_to_accept;
 pub use time::timestamp_of_ms;
-pub(crate) use time::{duration_to_proto, timestamp_to_proto};
 pub(crate) use views::{
     clue_stats_to_proto, frozen_hunt_to_proto, hunt_id, hunt_to_proto, player_id, player_to_proto,
     row_to_proto, rows_to_proto, session_to_proto, summary_to_proto,

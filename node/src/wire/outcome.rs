@@ -135,6 +135,9 @@ pub(crate) fn effect_to_proto(effect: Effect<'_>) -> v1::Effect {
             clue: clue.to_owned(),
         }),
         Effect::WinRevoked => Wire::WinRevoked(v1::WinRevoked {}),
+        Effect::TreasureRevoked { treasure } => Wire::TreasureRevoked(v1::TreasureRevoked {
+            treasure: treasure.to_owned(),
+        }),
     };
     v1::Effect {
         effect: Some(effect),

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use huntlog_machine::past::{
-    ChangedOutcome, Comparison, Fold, Moment, Origin, Place, Point, Setting, Verdict, WhatIf,
+    ChangedOutcome, Comparison, Fold, Moment, Origin, Place, Point, Verdict, WhatIf,
 };
-use huntlog_machine::{Event, EventKind, Hunt, HuntDefinition, composed};
+use huntlog_machine::{Event, EventKind, Hunt, HuntDefinition, Setting, composed};
 use huntlog_proto::v1::{self, what_if_request::Change};
 use huntlog_raft::PartitionId;
 use huntlog_validation::settle::settle_definition;
@@ -345,12 +345,7 @@ pub(crate) fn what_if_to_proto(comparison: &Comparison, as_of: v1::AsOf) -> v1::
     };
     let listed = ranks.iter().take(limits::WHAT_IF_RANKS_MAX);
     let refusals = first_keys(amendment.refusals);
-    let unchecked = "this hunt has results that its definition does not explain, so an amendment corrects only the players whom it alters, and is not checked; pause the hunt before a large amendment";
-    let caveats = amendment
-        .caveats
-        .iter()
-        .map(ToString::to_string)
-        .chain(comparison.is_unchecked().then(|| unchecked.to_owned()));
+    let caveats = amendment.caveats.iter().map(ToString::to_string);
     v1::WhatIfResponse {
         as_of: Some(as_of),
         matrix: matrix.into_iter().map(cell).collect(),
@@ -364,7 +359,7 @@ pub(crate) fn what_if_to_proto(comparison: &Comparison, as_of: v1::AsOf) -> v1::
         rank_count: ranks.len() as u64,
         outcomes: outcomes.into_iter().map(outcome_to_proto).collect(),
         outcome_count,
-        events: corrections_to_proto(&amendment.events, |_| ""),
+        events: listed_corrections(&amendment.events),
         event_count: amendment.event_count,
         state_revision: amendment.state_revision,
         caveats: refusals.iter().cloned().chain(caveats).collect(),
@@ -382,31 +377,32 @@ fn first_keys(mut keys: Vec<String>) -> Vec<String> {
     keys
 }
 
-/// Converts as many of an amendment's events as fit into a batch. `reason_for` gives the reason to
-/// record for a player.
-pub(crate) fn corrections_to_proto<'r>(
-    events: &[Event],
-    reason_for: impl Fn(&str) -> &'r str,
-) -> Vec<v1::Event> {
-    let convert = |event: &Event| {
-        let EventKind::Ruling(mut ruling) = event.kind.clone() else {
-            unreachable!("an amendment consists of rulings");
-        };
-        reason_for(&event.player).clone_into(&mut ruling.reason);
-        v1::Event {
-            hunt: event.hunt.clone(),
-            player: event.player.clone(),
-            occurred_at: event.occurred_at.map(timestamp_to_proto),
-            kind: Some(ruling_to_proto(*ruling)),
-        }
+/// Converts an event of an amendment.
+pub(crate) fn correction_to_proto(event: &Event) -> v1::Event {
+    let EventKind::Ruling(ruling) = event.kind.clone() else {
+        unreachable!("an amendment consists of rulings");
     };
+    v1::Event {
+        hunt: event.hunt.clone(),
+        player: event.player.clone(),
+        occurred_at: event.occurred_at.map(timestamp_to_proto),
+        kind: Some(ruling_to_proto(*ruling)),
+    }
+}
+
+/// Converts as many of an amendment's events as a what-if has room for.
+fn listed_corrections(events: &[Event]) -> Vec<v1::Event> {
     let mut bytes = 0;
     let has_room = |event: &v1::Event| {
         bytes += event.encoded_len();
         crossed!(WHAT_IF_EVENTS_BYTES_MAX if bytes > threshold!(WHAT_IF_EVENTS_BYTES_MAX));
         bytes <= threshold!(WHAT_IF_EVENTS_BYTES_MAX)
     };
-    events.iter().map(convert).take_while(has_room).collect()
+    events
+        .iter()
+        .map(correction_to_proto)
+        .take_while(has_room)
+        .collect()
 }
 
 fn outcome_to_proto(outcome: ChangedOutcome) -> v1::ChangedOutcome {

@@ -93,6 +93,7 @@ pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Op
             Kind::HuntCreated(_) => "HuntCreated".to_owned(),
             Kind::DefinitionReplaced(_) => "DefinitionReplaced".to_owned(),
             Kind::DefinitionAmended(_) => "DefinitionAmended".to_owned(),
+            Kind::AmendmentBegun(_) => "AmendmentBegun".to_owned(),
             Kind::PlayerRenamed(_) => "PlayerRenamed".to_owned(),
             Kind::AnswersChanged(it) => format!("AnswersChanged {{ clue: {:?} }}", it.clue),
             // The name of the variant repeats that of its message.
@@ -136,6 +137,7 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
         | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
         | Kind::DefinitionAmended(v1::DefinitionAmended { reason, .. })
+        | Kind::AmendmentBegun(v1::AmendmentBegun { reason, .. })
         | Kind::HuntReopened(v1::HuntReopened { reason, .. }) => Some(reason),
         Kind::HuntCreated(_)
         | Kind::HuntOpened(_)
@@ -156,6 +158,7 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::PlayerErased(_)
         | Kind::HuntDeleted(_)
         | Kind::PlayerReassessed(_)
+        | Kind::AmendmentEnded(_)
         | Kind::DefinitionReplaced(_)
         | Kind::PlayerRegistered(_)
         | Kind::PlayerWithdrawn(_)
@@ -197,6 +200,8 @@ fn is_of_organisers(kind: &Kind) -> bool {
         | Kind::PlayerErased(_)
         | Kind::HuntDeleted(_)
         | Kind::PlayerReassessed(_)
+        | Kind::AmendmentBegun(_)
+        | Kind::AmendmentEnded(_)
         | Kind::DefinitionReplaced(_) => true,
         Kind::PlayerRegistered(it) => it.hidden || it.early_by.is_some(),
         Kind::PlayerWithdrawn(_)
@@ -220,6 +225,8 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::AnswersChanged(_)
         | Kind::AttemptsGranted(_)
         | Kind::ProgressCorrected(_)
+        | Kind::AmendmentBegun(_)
+        | Kind::AmendmentEnded(_)
         | Kind::PlayerVisibilityChanged(_) => false,
         Kind::ClueChanged(_)
         | Kind::PlayerReinstated(_)
@@ -491,6 +498,7 @@ impl<'a> Visibility<'a> {
             }
             Kind::HuntCreated(v1::HuntCreated { definition })
             | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
+            | Kind::AmendmentBegun(v1::AmendmentBegun { definition, .. })
             | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }) => {
                 self.redact_definition(definition);
                 if let Some(hunt) = shown.filter(|_| self.public) {
@@ -529,6 +537,7 @@ impl<'a> Visibility<'a> {
             | Kind::PlayerErased(_)
             | Kind::HuntDeleted(_)
             | Kind::PlayerReassessed(_)
+            | Kind::AmendmentEnded(_)
             | Kind::PlayerRegistered(_)
             | Kind::PlayerWithdrawn(_)
             | Kind::ClueAttempted(_)

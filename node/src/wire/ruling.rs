@@ -48,6 +48,8 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool)> {
         Kind::PlayerErased(_) => ("player_erased", true),
         Kind::HuntDeleted(_) => ("hunt_deleted", false),
         Kind::PlayerReassessed(_) => ("player_reassessed", true),
+        Kind::AmendmentBegun(_) => ("amendment_begun", false),
+        Kind::AmendmentEnded(_) => ("amendment_ended", false),
         _ => return None,
     })
 }
@@ -244,6 +246,12 @@ pub(super) fn ruling_from_proto(
             };
             (kind, it.reason, true)
         }
+        Kind::AmendmentBegun(it) => (
+            RulingKind::AmendmentBegun(whole(it.definition)),
+            it.reason,
+            true,
+        ),
+        Kind::AmendmentEnded(_) => (RulingKind::AmendmentEnded, String::new(), true),
         Kind::PlayerRenamed(v1::PlayerRenamed { display_name }) => {
             let path = format_args!("{path}.display_name");
             faults.bytes(display_name.len(), limits::TEXT_BYTES_MAX, path);
@@ -388,6 +396,11 @@ pub(super) fn ruling_to_proto(
         RulingKind::PlayerReassessed { clues, win } => {
             Kind::PlayerReassessed(v1::PlayerReassessed { clues, win })
         }
+        RulingKind::AmendmentBegun(target) => Kind::AmendmentBegun(v1::AmendmentBegun {
+            definition: Some(definition_to_proto(&target)),
+            reason,
+        }),
+        RulingKind::AmendmentEnded => Kind::AmendmentEnded(v1::AmendmentEnded {}),
         RulingKind::HuntDeleted => Kind::HuntDeleted(v1::HuntDeleted {}),
         RulingKind::HuntReopened { ends_at } => Kind::HuntReopened(v1::HuntReopened {
             ends_at: Some(timestamp_to_proto(ends_at)),

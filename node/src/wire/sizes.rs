@@ -235,6 +235,7 @@ fn the_largest_responses_are_within_their_bounds() {
         revision: u64::MAX,
         provisional: true,
         frozen: true,
+        amendment_unfinished: true,
         public_view: true,
         fold: Some(v1::Fold {
             origin: i32::MAX,

@@ -107,6 +107,8 @@ kinds! {
     player_erased: PlayerErased,
     hunt_deleted: HuntDeleted,
     player_reassessed: PlayerReassessed,
+    amendment_begun: AmendmentBegun,
+    amendment_ended: AmendmentEnded,
 }
 
 /// Returns the JSON Schemas of [`Event`] and its parts by name, for `/components/schemas` of an

@@ -53,6 +53,7 @@ impl Serialize for EffectShape<'_> {
             Effect::FurtherCluesLocked(e) => tagged! { further_clues_locked { count: e.count } },
             Effect::SolveRevoked(e) => tagged! { solve_revoked { clue: &e.clue } },
             Effect::WinRevoked(_) => tagged! { win_revoked {} },
+            Effect::TreasureRevoked(e) => tagged! { treasure_revoked { treasure: &e.treasure } },
         }
     }
 }

@@ -71,6 +71,7 @@ pub fn as_of(as_of: Option<&proto::AsOf>) -> Value {
 
 pub(crate) fn as_of_shape(as_of: &proto::AsOf) -> impl Serialize {
     object! {
+        amendment_unfinished: as_of.amendment_unfinished,
         fold: as_of.fold.map(|fold| object! {
             changes: fold.changes,
             first_log_index: fold.first_log_index,

@@ -120,7 +120,7 @@ fn print_csv(rows: &[proto::ScoreboardRow]) -> Result<(), Failure> {
     file.finish()
 }
 
-/// Says on standard error if a table shows a past moment, or a frozen hunt.
+/// Says on standard error if a table shows a past moment, or a hunt that is frozen or half amended.
 pub(super) fn note_moment(as_of: Option<proto::AsOf>) {
     let as_of = as_of.unwrap_or_default();
     if as_of.fold.is_some() {
@@ -131,7 +131,10 @@ pub(super) fn note_moment(as_of: Option<proto::AsOf>) {
         );
         output::print_message(&format!("as of {time}, offset:{offset}, rev:{revision}"));
     }
-    if as_of.frozen {
+    if as_of.amendment_unfinished {
+        let text = "an amendment of this hunt has not ended yet; the public sees the hunt as it was before";
+        output::print_message(text);
+    } else if as_of.frozen {
         output::print_message("the public's view of this hunt is frozen");
     }
 }

@@ -63,6 +63,7 @@ fn conditions_that_cannot_be_provoked_are_found() {
         let node = &mut sample.nodes[1];
         match condition {
             Condition::Failed => report(node, "failed"),
+            Condition::AmendmentUnfinished => report(node, "amendment_unfinished"),
             Condition::DigestsDiffer => node.status.partitions[0].digest = vec![2].into(),
             Condition::ScrubStalled => {
                 node.metrics = Exposition::parse("huntlog_storage_scrub_idle_seconds 300000");

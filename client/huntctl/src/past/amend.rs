@@ -2,10 +2,9 @@
 
 use huntlog_client::proto::HuntState::{Draft, Open};
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_client::{CallError, Client, Producer, event};
+use huntlog_client::{Client, event};
 use huntlog_ids::composed;
 use serde_json::json;
-use tonic::Code;
 
 use super::args::AmendArguments;
 use super::what_if::{note_cuts, print, request_of, to_json};
@@ -116,14 +115,7 @@ impl Amendment<'_> {
             if appended == 0 {
                 return failure;
             }
-            let repeat = match failure {
-                Failure::Refused(_) | Failure::Conflict(_) => "",
-                _ => "repeat the command to complete it, or ",
-            };
-            output::print_message(&format!(
-                "the amendment is unfinished; {repeat}run `hunt amend` without changes to make the standings agree with the present definition, which may lack your change"
-            ));
-            failure.after("some of its events are appended")
+            failure.after("the amendment has begun, and the cluster finishes it by itself")
         })?;
         let (hunt, mut events) = (&self.request.hunt, output::counted(appended, "event"));
         if was_repeated(self.client) {
@@ -146,32 +138,18 @@ impl Amendment<'_> {
         }
     }
 
-    /// Returns the what-if, and its confirmation if the leader can append the events. A leader cannot if
-    /// only another node keeps the hunt's history.
-    async fn preview(&self) -> Result<(proto::WhatIfResponse, Option<Vec<u8>>), Failure> {
+    /// Returns the what-if, and its confirmation.
+    async fn preview(&self) -> Result<(proto::WhatIfResponse, Vec<u8>), Failure> {
         let observe =
             |report: &proto::AmendResponse| progress::show_replay(report.progress_ppm / 10_000);
-        match self
-            .client
-            .amend(self.leader_request(Vec::new()), observe)
-            .await
-        {
-            Ok(response) => Ok((
-                response.what_if.unwrap_or_default(),
-                Some(response.confirmation.into()),
-            )),
-            // A refusal of rights has more advice if it comes from the step that needs them.
-            Err(CallError::Refused(refusal))
-                if matches!(refusal.code, Code::OutOfRange | Code::PermissionDenied) =>
-            {
-                Ok((self.client.what_if(self.request.clone()).await?, None))
-            }
-            Err(error) => Err(error.into()),
-        }
+        let request = self.leader_request(Vec::new());
+        let response = self.client.amend(request, observe).await?;
+        let what_if = response.what_if.unwrap_or_default();
+        Ok((what_if, response.confirmation.into()))
     }
 
     /// Lets the leader bring about a confirmed what-if. Returns its own, if the amendment is complete.
-    async fn append_by_leader(
+    async fn append(
         &self,
         confirmation: Vec<u8>,
         event_count: u64,
@@ -196,14 +174,9 @@ impl Amendment<'_> {
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
     /// confirmed again unless they and the definition are the same.
     async fn append_all(&self, appended: &mut u64) -> Result<proto::WhatIfResponse, Failure> {
-        let (client, request, hunt) = (self.client, &self.request, &self.request.hunt);
-        let (mut producer, mut confirmed, mut conflicts) = (None, None, 0);
-        loop {
-            if conflicts == TRIES_MAX {
-                return Err(Failure::Conflict(format!(
-                    "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again"
-                )));
-            }
+        let (request, hunt) = (&self.request, &self.request.hunt);
+        let mut confirmed = None;
+        for conflicts in 0..TRIES_MAX {
             if conflicts > 0 {
                 output::print_message(
                     "the hunt has changed meanwhile; computing the amendment again",
@@ -230,35 +203,15 @@ impl Amendment<'_> {
                 let events = output::counted(response.event_count, "event");
                 confirm::ask(self.yes, &format!("Append {events} to {hunt}?")).await?;
                 confirmed = proposed;
-                // A new start or end may have passed while the question was open.
-                if !self.yes && confirmation.is_none() {
-                    continue;
-                }
             }
-            if let Some(confirmation) = confirmation {
-                match self
-                    .append_by_leader(confirmation, response.event_count, appended)
-                    .await?
-                {
-                    Some(last) => return Ok(last),
-                    None => conflicts += 1,
-                }
-                continue;
-            }
-
-            let producer = match &producer {
-                Some(producer) => producer,
-                None => producer.insert(open(client, self.session, hunt).await?),
-            };
-            if !self.append_by_client(producer, &response).await? {
-                conflicts += 1;
-                continue;
-            }
-            (*appended, conflicts) = (*appended + response.events.len() as u64, 0);
-            if response.event_count == response.events.len() as u64 {
-                return Ok(response);
+            let last = self.append(confirmation, response.event_count, appended);
+            if let Some(last) = last.await? {
+                return Ok(last);
             }
         }
+        Err(Failure::Conflict(format!(
+            "the hunt changed {TRIES_MAX} times during the amendment; pause it, then amend it again"
+        )))
     }
 
     /// Fails if `--yes` would take back a change that somebody else has made since the command began.
@@ -274,27 +227,6 @@ impl Amendment<'_> {
         }
         let why = "somebody else has changed the definition meanwhile, and that change stays; see with `hunt whatif` what a repeat of this command would take back";
         Err(Failure::Conflict(why.to_owned()))
-    }
-
-    /// Appends the events of a what-if. Returns `false` if the hunt has moved on since.
-    async fn append_by_client(
-        &self,
-        producer: &Producer,
-        response: &proto::WhatIfResponse,
-    ) -> Result<bool, Failure> {
-        let events = response.events.iter().cloned();
-        let events = events.map(|event| with_reason(event, &self.reason));
-        let expected = event::expect_state_revision(&self.request.hunt, response.state_revision);
-        let ticket = producer.append_batch_expecting(events.collect(), vec![expected]);
-        match ticket.await?.await.map_err(Failure::from) {
-            Ok(outcomes) => {
-                // The clock may have passed a new end meanwhile.
-                check_none_rejected(count_rejected(&outcomes), response.events.len())?;
-                Ok(true)
-            }
-            Err(Failure::Conflict(_)) => Ok(false),
-            Err(failure) => Err(failure),
-        }
     }
 
     /// Replaces the definition of a hunt that nobody has played, so there is nothing to judge again.
@@ -327,7 +259,7 @@ fn refuse_if_impossible(response: &proto::WhatIfResponse) -> Result<(), Failure>
     }
     let keys = response.refusals.join("\n");
     Err(Failure::Refused(format!(
-        "the amendment is refused, since these keys cannot change:\n{keys}"
+        "the amendment is refused:\n{keys}"
     )))
 }
 
@@ -356,20 +288,4 @@ fn part_to_change(
         ends_at: changes.ends_at.and(definition.ends_at),
         ..Default::default()
     }
-}
-
-fn with_reason(mut event: proto::Event, why: &str) -> proto::Event {
-    if let Some(
-        Kind::ClueCredited(proto::ClueCredited { reason, .. })
-        | Kind::ClueRevoked(proto::ClueRevoked { reason, .. })
-        | Kind::PointsAdjusted(proto::PointsAdjusted { reason, .. })
-        | Kind::ProgressCorrected(proto::ProgressCorrected { reason, .. })
-        | Kind::TreasureCorrected(proto::TreasureCorrected { reason, .. })
-        | Kind::DefinitionAmended(proto::DefinitionAmended { reason, .. })
-        | Kind::HuntRescheduled(proto::HuntRescheduled { reason, .. }),
-    ) = &mut event.kind
-    {
-        why.clone_into(reason);
-    }
-    event
 }

@@ -73,6 +73,9 @@ pub(crate) struct ChangeArguments {
     /// A whole definition, in TOML or JSON, instead of single changes.
     #[arg(long, conflicts_with_all = ["accept", "reject", "points", "attempts", "treasure_limit", "treasure_points", "starts_at", "ends_at"])]
     pub file: Option<PathBuf>,
+    /// Allow a file that reverts an earlier correction, or a change that overrules one by hand.
+    #[arg(long)]
+    pub overrule: bool,
     /// The most changed outcomes to list.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub outcomes: u32,

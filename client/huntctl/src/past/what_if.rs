@@ -120,6 +120,7 @@ pub(super) async fn request_of(
         change: Some(change),
         outcomes_max: arguments.outcomes,
         outcomes_skip: arguments.skip,
+        overrule: arguments.overrule,
         ..Default::default()
     })
 }

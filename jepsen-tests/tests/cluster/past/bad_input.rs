@@ -130,13 +130,13 @@ async fn after_retention_the_earliest_moment_is_a_snapshot() {
 
     // A later end needs no history, and neither does its repeat. A check of the standings does.
     let later_end = "hunt amend h --ends-at 2126-01-01T00:00Z --yes";
-    assert_eq!(run(&played.cluster, later_end).await.done()["appended"], 1);
+    assert_eq!(run(&played.cluster, later_end).await.done()["appended"], 3);
     let repeated = run(&played.cluster, later_end).await;
-    assert_eq!(repeated.done_saying("were not checked")["appended"], 0);
+    assert_eq!(repeated.done()["appended"], 0);
     let repair = run(&played.cluster, "hunt amend h --yes").await;
     repair.refused("since the hunt's creation");
 
-    // A whole definition comes before its corrections, so its amendment may be unfinished.
+    // An older release may have stored a whole definition without all of its corrections.
     let mut present = definition();
     present.ends_at = Some("2126-01-01T00:00:00Z".parse().expect("a time"));
     let repeated = proto::AmendRequest {

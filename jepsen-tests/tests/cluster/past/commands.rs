@@ -95,7 +95,7 @@ async fn an_overlooked_answer_can_be_amended_after_the_hunt_ends() {
     );
 
     let amend = "hunt amend h --accept a=aye --reason typo --yes";
-    assert_eq!(run(&played.cluster, amend).await.done()["appended"], 4);
+    assert_eq!(run(&played.cluster, amend).await.done()["appended"], 6);
     assert_eq!(played.scoreboard("").await, "ann=2 bob=2", "ann was first");
     assert_eq!(played.scoreboard("--at offset:10").await, "bob=2 ann=0");
     assert_eq!(run(&played.cluster, amend).await.done()["appended"], 0);

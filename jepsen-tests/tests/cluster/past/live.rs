@@ -1,5 +1,6 @@
-//! Amendments of several batches during play, with deaths and with two organisers.
+//! Large amendments: during play, with deaths, and with two organisers.
 
+use std::collections::BTreeSet;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -14,15 +15,17 @@ use tonic_types::StatusExt as _;
 use super::{Played, definition};
 use crate::support::{
     append, channel_to, direct_client, hunt_request, huntctl_on, metric_of, run, run_text,
-    scoreboard_request, spec_of, until,
+    scoreboard_request, spec_of, start_nodes, until,
 };
 
-/// A change of points takes two events for each player, which is more than one batch.
+/// A change of points takes two events for each player, which is more than a what-if lists.
 const PLAYERS: usize = 2_100;
+/// With so many, it takes more than one entry.
+const MANY_PLAYERS: usize = 13_100;
 const FOLDED: &str = "huntlog_changes_folded_total";
 
 /// Starts the hunt `big`. Everybody has solved `a`, and has then answered `aye` to `b`.
-async fn start(nodes: u64) -> Played {
+async fn start(nodes: u64, players: usize) -> Played {
     let played = Played::start(nodes, "").await;
     let opening = vec![
         event::hunt_created("big", definition()),
@@ -31,14 +34,14 @@ async fn start(nodes: u64) -> Played {
     ];
     append(&played.client, opening).await;
     let mut events = Vec::new();
-    for id in (0..PLAYERS).map(|number| format!("p{number}")) {
+    for id in (0..players).map(|number| format!("p{number}")) {
         events.push(event::player_registered("big", &id, ""));
         events.extend(
             [("a", "yes"), ("b", "aye")]
                 .map(|(clue, answer)| event::clue_attempted("big", &id, clue, answer)),
         );
     }
-    for events in events.chunks(300) {
+    for events in events.chunks(3_000) {
         append(&played.client, events.to_vec()).await;
     }
     played
@@ -76,7 +79,7 @@ async fn check_standings(client: &Client, points: u64) {
         ..scoreboard_request("big")
     };
     let rows = client.scoreboard(request).await.expect("read").rows;
-    assert!(rows.len() > PLAYERS);
+    assert!(rows.len() >= PLAYERS);
     for (number, row) in rows.into_iter().enumerate() {
         assert_eq!((row.player, row.points), (format!("p{number}"), points));
     }
@@ -111,7 +114,7 @@ async fn confirmed(client: &Client) -> proto::AmendRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_organisers_amend_at_once_during_play() {
-    let Played { cluster, client } = start(1).await;
+    let Played { cluster, client } = start(1, PLAYERS).await;
     let outdated = confirmed(&client).await;
     let commands = async {
         tokio::join!(
@@ -129,42 +132,30 @@ async fn two_organisers_amend_at_once_during_play() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_replays_once_and_finishes_without_its_caller() {
-    let Played { cluster, client } = start(1).await;
-    let request = confirmed(&client).await;
-
-    let begun = Notify::new();
-    let work = async {
-        let observe = |report: &proto::AmendResponse| {
-            if report.appended > 0 {
-                begun.notify_one()
-            }
-        };
-        tokio::select! {
-            ended = client.amend(request, observe) => panic!("{ended:?}"),
-            () = begun.notified() => {}
-        }
-        let is_amended = async || {
-            let hunt = client.hunt(hunt_request("big")).await.expect("read").hunt;
-            hunt.and_then(|hunt| hunt.definition)
-                .expect("a definition")
-                .clues[0]
-                .points
-                == 7
-        };
-        let wait = async {
-            while !is_amended().await {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_mins(2), wait)
-            .await
-            .expect("amended");
-        run(&cluster, "hunt amend big --ends-at 2126-01-01T00:00Z --yes")
-            .await
-            .done();
+async fn the_leader_replays_once_and_no_reader_sees_half_an_amendment() {
+    let Played { cluster, client } = start(1, PLAYERS).await;
+    // Repeated in every correction, this reason would not fit into an entry.
+    let request = proto::AmendRequest {
+        reason: "r".repeat(1_024),
+        ..confirmed(&client).await
     };
-    during_play(&client, work).await;
+    let watch = async {
+        loop {
+            let request = proto::GetScoreboardRequest {
+                page_size: 10_000,
+                ..scoreboard_request("big")
+            };
+            let rows = client.scoreboard(request).await.expect("read").rows;
+            let points = BTreeSet::from_iter(rows.iter().map(|row| row.points));
+            match Vec::from_iter(points)[..] {
+                [1] => {}
+                [7] => break,
+                ref mixed => panic!("I36: a reader sees {mixed:?}"),
+            }
+        }
+    };
+    let work = async { tokio::join!(client.amend(request, |_| {}), watch).0 };
+    assert!(during_play(&client, work).await.expect("amended").complete);
     check_standings(&client, 7).await;
     let events = run(&cluster, "hunt get big").await.done()["revision"]
         .as_f64()
@@ -177,11 +168,14 @@ async fn the_leader_replays_once_and_finishes_without_its_caller() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_completes_an_amendment_through_a_follower() {
+async fn a_large_amendment_needs_a_pause_and_the_next_leader_completes_it() {
     let Played {
         mut cluster,
         client,
-    } = start(3).await;
+    } = start(3, MANY_PLAYERS).await;
+    let refused = run(&cluster, "hunt amend big --points a=7 --yes --timeout 60s").await;
+    refused.refused("takes 26203 events");
+    run(&cluster, "hunt pause big").await.done();
     let request = confirmed(&client).await;
     let leader = cluster.leader().await.expect("elected");
     let follower = direct_client(&cluster.endpoints()[usize::from(leader == 1)]);
@@ -195,14 +189,9 @@ async fn the_next_leader_completes_an_amendment_through_a_follower() {
         begun.notified().await;
         cluster.node(leader).kill().await.expect("killed");
     };
-    let work = async { tokio::join!(follower.amend(request, observe), kill).0 };
-    let last = during_play(&client, work).await.expect("amended");
-    let rest = last.what_if.expect("the last report").event_count;
-    assert!(
-        last.complete && (1..last.appended).contains(&rest),
-        "{rest} of {}",
-        last.appended
-    );
+    let (last, ()) = tokio::join!(follower.amend(request, observe), kill);
+    assert!(last.expect("amended").complete);
+    run(&cluster, "hunt resume big").await.done();
     check_standings(&client, 7).await;
 }
 
@@ -250,45 +239,66 @@ async fn yes_never_takes_back_a_change_that_came_after_the_command() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_abandoned_amendment_is_logged_shown_and_repaired() {
-    let Played { cluster, client } = start(1).await;
-    let request = confirmed(&client).await;
-    let begun = Notify::new();
-    let observe = |report: &proto::AmendResponse| {
-        if report.appended > 0 {
-            begun.notify_one()
-        }
-    };
-    let change_by_hand = async {
-        begun.notified().await;
-        let changed = proto::event::Kind::ClueChanged(proto::ClueChanged {
-            clue: "b".to_owned(),
-            points: Some(2),
-            ..Default::default()
-        });
-        let events = vec![event::of_kind("big", "", changed)];
-        client.append_keyed("key", events).await.expect("appended");
-    };
-    let (last, ()) = tokio::join!(client.amend(request, observe), change_by_hand);
-    assert!(!last.expect("it ends").complete);
-    let is_logged = async || cluster.nodes()[0].log().find("may be half applied");
-    until(&cluster, "a log line", is_logged).await;
+async fn a_begun_amendment_finishes_by_itself_after_a_restart() {
+    let Played {
+        mut cluster,
+        client,
+    } = start(1, PLAYERS).await;
+    run(&cluster, "hunt pause big").await.done();
+    let what_if = client.what_if(seven_points().what_if.expect("set")).await;
+    let mut events = what_if.expect("computed").events;
+    events.truncate(1_000);
+    events.push(event::hunt_resumed("big"));
+    let outcomes = client.append_keyed("half", events).await.expect("appended");
+    let resumed = format!("{:?}", outcomes.outcomes.expect("kept").last());
+    assert!(resumed.contains("AmendmentUnfinished"), "{resumed}");
+    cluster.node(1).kill().await.expect("killed");
+    start_nodes(&mut cluster).await;
 
-    let what_if = run(&cluster, "hunt whatif big").await.done();
-    assert!(what_if["rank_count"].as_u64() > Some(0), "{what_if}");
-    let repair = run(&cluster, "hunt amend big --yes").await;
-    repair.done_saying("as after an unfinished amendment");
-    let request = proto::GetScoreboardRequest {
-        page_size: 10_000,
-        ..scoreboard_request("big")
+    let has_ended = async || {
+        let as_of = client.hunt(hunt_request("big")).await.ok()?.as_of?;
+        (!as_of.amendment_unfinished).then_some(())
     };
-    let rows = client.scoreboard(request).await.expect("read").rows;
-    assert!(rows.iter().all(|row| row.points == 1));
+    until(&cluster, "the amendment's end", has_ended).await;
+    check_standings(&client, 7).await;
+    run(&cluster, "hunt resume big").await.done();
+    let repair = run(&cluster, "hunt whatif big").await.done();
+    assert_eq!(repair["event_count"], 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_brings_a_replaced_answer_back_only_if_asked_to() {
+    let played = Played::start(1, "").await;
+    let cluster = &played.cluster;
+    let replaced = r#"{"hunt":"h","answers_changed":{"clue":"a","remove":["yes"],"add":["new"]}}"#;
+    run(cluster, &format!("event append {replaced}"))
+        .await
+        .done();
+    append(
+        &played.client,
+        vec![event::clue_attempted("h", "ann", "a", "yes")],
+    )
+    .await;
+    let file = "clues = [{ id = 'a', answers = ['yes'], points = 1 }, \
+        { id = 'b', answers = ['yes'], points = 1, requires = ['a'] }, { id = 'c', answers = ['c'] }]";
+    played.file("h.toml", file);
+
+    let refused = run(cluster, "hunt amend h --file h.toml --yes").await;
+    refused.refused("clues[a].answers: the file reverts an earlier correction");
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=0");
+    run(cluster, "hunt amend h --file h.toml --overrule --yes")
+        .await
+        .done();
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=1");
+    run(cluster, "hunt amend h --reject a=yes --accept a=new --yes")
+        .await
+        .done();
+    assert_eq!(played.scoreboard("").await, "bob=2 ann=0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lost_solves_are_counted_beyond_the_listed_events() {
-    let Played { cluster, client } = start(1).await;
+    let Played { cluster, client } = start(1, PLAYERS).await;
     let solve = |number| event::clue_attempted("big", &format!("p{number}"), "b", "yes");
     append(&client, (0..PLAYERS).map(solve).collect()).await;
     let what_if = "hunt whatif big --reject a=yes --accept a=no --timeout 60s";
@@ -337,7 +347,7 @@ async fn a_file_that_is_too_large_for_a_what_if_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_what_if_goes_on_after_its_deadline() {
-    let Played { cluster, client } = start(1).await;
+    let Played { cluster, client } = start(1, PLAYERS).await;
     let what_if = seven_points().what_if.expect("set");
     let mut hunts = HuntServiceClient::new(channel_to(&cluster, 1).await);
     // The deadline grows until it interrupts the replay itself.
@@ -356,7 +366,7 @@ async fn a_what_if_goes_on_after_its_deadline() {
         }
     }
     let response = client.what_if(what_if).await.expect("computed");
-    assert_eq!(response.event_count, 2 * PLAYERS as u64 + 1);
+    assert_eq!(response.event_count, 2 * PLAYERS as u64 + 3);
     assert!(
         response
             .as_of

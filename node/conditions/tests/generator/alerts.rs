@@ -14,7 +14,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         Failed | DigestsDiffer => return None,
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
         KeysFull => ("1m", &format!("max by (job) ({reported})")),
-        KeysFilling => ("10m", &format!("max by (job) ({reported})")),
+        KeysFilling | AmendmentUnfinished => ("10m", &format!("max by (job) ({reported})")),
         DnsFailing => ("5m", &reported),
         PartitionQuarantined => ("0m", &reported),
         // The delay lets a rolling restart pass.

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::ApplyContext;
 use crate::level::{
-    LEVEL_AMENDMENTS, LEVEL_GROUPS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS, LEVEL_RULINGS,
+    LEVEL_AMENDMENTS, LEVEL_GROUPS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS,
+    LEVEL_RECORDED_AMENDMENTS, LEVEL_RULINGS,
 };
 use crate::pools::Pools;
 use crate::sessions::{Opened, Opening};
@@ -35,22 +36,17 @@ impl<'e> ApplyContext<'_, 'e> {
     /// Raises the feature level. The rest of this entry is applied at the new level.
     pub(super) fn raise_level(&mut self, level: u32) -> CommandResult {
         self.view.level = self.view.level.max(level);
-        if self.view.level >= LEVEL_GROUPS {
-            self.view
-                .topics
-                .first_index
-                .get_or_insert(self.log_id.index + 1);
-        }
-        if self.view.level >= LEVEL_RULINGS {
-            self.view.tracked_from.get_or_insert(self.log_id.index + 1);
-        }
-        if self.view.level >= LEVEL_RANKS {
-            self.view.ranks_from.get_or_insert(self.log_id.index + 1);
-        }
-        if self.view.level >= LEVEL_AMENDMENTS {
-            self.view
-                .amendable_from
-                .get_or_insert(self.log_id.index + 1);
+        let view = &mut *self.view;
+        for (level, first_index) in [
+            (LEVEL_GROUPS, &mut view.topics.first_index),
+            (LEVEL_RULINGS, &mut view.tracked_from),
+            (LEVEL_RANKS, &mut view.ranks_from),
+            (LEVEL_AMENDMENTS, &mut view.amendable_from),
+            (LEVEL_RECORDED_AMENDMENTS, &mut view.recorded_from),
+        ] {
+            if view.level >= level {
+                first_index.get_or_insert(self.log_id.index + 1);
+            }
         }
         if self.view.level >= LEVEL_REACHABLE_RESULTS {
             self.sessions().keep_only_reachable_results();

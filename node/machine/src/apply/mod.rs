@@ -162,6 +162,7 @@ impl<'e> ApplyContext<'_, 'e> {
             tracks_changes: self.has_reached(self.view.tracked_from),
             has_ranks: self.has_reached(self.view.ranks_from),
             is_amendable: self.has_reached(self.view.amendable_from),
+            records_amendments: self.has_reached(self.view.recorded_from),
         }
     }
 

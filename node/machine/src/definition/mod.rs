@@ -1,10 +1,12 @@
 //! Definitions of hunts: mirrors of `huntlog.v1.HuntDefinition` and its parts, with the
 //! answers already hashed.
 
-mod differences;
 mod faults;
+mod keys;
 
 pub(crate) use faults::DefinitionFault;
+pub use keys::Setting;
+pub(crate) use keys::{Key, Part};
 
 use bytes::Bytes;
 

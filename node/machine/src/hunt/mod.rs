@@ -1,6 +1,7 @@
 //! One hunt: its definition, its state, its players, and the rules that decide their
 //! events.
 
+mod amending;
 mod correction_effects;
 mod entry_index;
 mod places;
@@ -17,6 +18,7 @@ mod tests;
 mod unlocked;
 mod view;
 
+pub use amending::Amending;
 pub(crate) use entry_index::EntryIndex;
 pub(crate) use player::LastSolve;
 pub use player::PlayerStatus;
@@ -24,7 +26,7 @@ pub use view::{ClueStats, PlayerRef, ScoreboardRow, TreasureStats};
 
 pub(crate) use places::Ranks;
 pub(crate) use player::{Allowance, Gains, LogOrder, PLAYER_BYTES, Player, Solve};
-pub(crate) use rules::{ClueIndex, Rules};
+pub(crate) use rules::{ClueIndex, Rules, has_bit};
 pub(crate) use rulings::Freeze;
 pub use rulings::Frozen;
 pub(crate) use schedule::Schedule;
@@ -70,6 +72,8 @@ pub struct Hunt {
     /// A bit for each part of each clue that an amendment has changed. It is empty until the first
     /// event that a what-if has to know of beforehand.
     pub(crate) amended: Vec<u64>,
+    /// The amendment that has begun and not ended.
+    pub(crate) amending: Option<Amending>,
     pub(crate) erased: ErasedPlayers,
     /// Whether the entry that is being applied has deleted the hunt.
     pub(crate) is_deleted: bool,
@@ -93,6 +97,8 @@ pub(crate) struct Position {
     pub(crate) has_ranks: bool,
     /// From feature level 11: a hunt can be redefined or reopened, and tracks what erasure needs.
     pub(crate) is_amendable: bool,
+    /// From feature level 13: an amendment has events for its beginning and its end.
+    pub(crate) records_amendments: bool,
 }
 
 impl Position {
@@ -124,6 +130,7 @@ impl Hunt {
             schedule: Schedule::default(),
             freeze: Freeze::Ahead,
             amended: Vec::new(),
+            amending: None,
             erased: ErasedPlayers::default(),
             is_deleted: false,
             entries: EntryIndex::default(),
@@ -189,6 +196,7 @@ impl Hunt {
         {
             return Err(reason.into());
         }
+        self.check_not_amending(event)?;
 
         match event.kind {
             KindRef::PlayerRegistered {
@@ -216,6 +224,7 @@ impl Hunt {
             KindRef::HintTaken { clue, hint } => {
                 self.take_hint(event.player, clue, hint, at, effects)?
             }
+            KindRef::HuntCancelled { .. } => self.amending = None,
             KindRef::Announced { clue, .. } if !clue.is_empty() => {
                 self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
             }

@@ -39,7 +39,7 @@ impl Hunt {
     }
 
     /// Replaces the definition of a hunt that nobody has played, so there is nothing to judge again.
-    pub(super) fn replace(
+    pub(crate) fn replace(
         &mut self,
         definition: &HuntDefinition,
         at: Position,
@@ -68,7 +68,7 @@ impl Hunt {
         Ok(())
     }
 
-    pub(super) fn amend(
+    pub(crate) fn amend(
         &mut self,
         definition: &HuntDefinition,
         started_ms: Option<u64>,

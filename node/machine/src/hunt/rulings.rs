@@ -101,8 +101,10 @@ impl Hunt {
                         self.note_amended(clue, part, ruling);
                     }
                 }
-                // The clue's points no longer tell what its earlier solves are worth.
-                if points.is_some() && !ruling.of_amendment && at.has_ranks {
+                // The clue's points no longer tell what its earlier solves are worth. After a recorded
+                // amendment, every solve knows that itself.
+                let solves_differ = !ruling.of_amendment || at.records_amendments;
+                if points.is_some() && solves_differ && at.has_ranks {
                     clear_bit(&mut self.amended, CluePart::Points.bit(clue));
                 }
             }
@@ -211,7 +213,14 @@ impl Hunt {
                 if let Some(claim) = &mut claim {
                     claim.offset = claim.offset.min(at.offset);
                 }
-                deduction = self.correct_treasure(event.player, &ruling.clue, claim, effects)?;
+                let (player, treasure) = (event.player, &ruling.clue);
+                let index = self.rules.treasure(treasure).filter(|_| claim.is_none());
+                let holder = self.players.get(player).zip(index);
+                let is_revoked = holder.is_some_and(|(it, index)| it.treasures.contains(&index));
+                deduction = self.correct_treasure(player, treasure, claim, effects)?;
+                if is_revoked && at.records_amendments {
+                    put_effect(effects, &Effect::TreasureRevoked { treasure });
+                }
             }
             RulingKind::HuntRescheduled { ends_at } => self.reschedule(ends_at, at)?,
             RulingKind::DefinitionReplaced(ref definition) => self.replace(definition, at)?,
@@ -230,6 +239,8 @@ impl Hunt {
                     self.reassess(event.player, clues, win, at, names, effects)?;
                 }
             }
+            RulingKind::AmendmentBegun(ref target) => self.begin_amendment(target, at)?,
+            RulingKind::AmendmentEnded => self.end_amendment()?,
         }
         if reranks_wins && self.finishers != finishers_before {
             self.recount_wins();
@@ -347,7 +358,7 @@ impl Hunt {
         }))
     }
 
-    fn freeze(&mut self, at: Position) -> Result<(), RejectReason> {
+    pub(super) fn freeze(&mut self, at: Position) -> Result<(), RejectReason> {
         if self.frozen().is_some() {
             return Err(RejectReason::IllegalTransition);
         }

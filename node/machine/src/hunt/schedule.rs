@@ -65,6 +65,10 @@ impl Schedule {
 impl Hunt {
     /// Returns the time and the type of the next event that the clock brings.
     pub(crate) fn due(&self) -> Option<(u64, EventType)> {
+        // A start, a freeze or a release would act on a hunt that is half amended.
+        if self.amending.is_some() {
+            return None;
+        }
         let (clock, kind) = workflow::awaited(self.state)?;
         let definition = &self.rules.definition;
         let scheduled = |time: Option<Timestamp>, kind| Some((time?.due_ms(), kind));

@@ -114,6 +114,7 @@ fn position(offset: u64, level: u32) -> Position {
         tracks_changes: level >= 6,
         has_ranks: level >= 8,
         is_amendable: level >= 11,
+        records_amendments: level >= 13,
     }
 }
 

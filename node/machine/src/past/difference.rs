@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::settings::{Setting, Settings};
 use crate::hunt::{ClueIndex, LogOrder, Player, Solve};
 use crate::{Hunt, Progress};
 
@@ -40,7 +39,7 @@ fn same_clue(clue: ClueIndex, from: &Hunt, to: &Hunt) -> Option<ClueIndex> {
 }
 
 /// Some of a wanted player's solves: the place of each in the log, and its index in [`Player::solved`].
-type Solves = BTreeSet<(LogOrder, usize)>;
+type Solves = Vec<(LogOrder, usize)>;
 
 /// The way from a real player to the `wanted` one.
 #[derive(Debug)]
@@ -60,7 +59,7 @@ pub(super) struct Difference {
 
 impl Difference {
     /// Returns `None` if the player has the same results in both hunts, or if one lacks the player.
-    fn between(id: &str, [real, target]: [&Hunt; 2], time_ms: u64) -> Option<Self> {
+    pub(super) fn between(id: &str, [real, target]: [&Hunt; 2], time_ms: u64) -> Option<Self> {
         let (player, wanted) = (real.players.get(id)?, target.players.get(id)?);
         let real_result = |clue| ClueResult::of(real, player, clue, time_ms);
 
@@ -104,7 +103,7 @@ impl Difference {
                 solves.push((order, number));
             }
             if known.is_some_and(|known| known < order) {
-                postponed.insert((order, number));
+                postponed.push((order, number));
             }
         }
 
@@ -122,79 +121,48 @@ impl Difference {
                 .collect(),
             lost_treasures: lost_treasures.map(ToString::to_string).collect(),
             has_other_claims: claims != wanted_claims,
-            solves: solves.into_iter().collect(),
+            solves,
             postponed,
             clues,
         })
     }
-}
 
-/// The [`Solves`] of all players, in the order of the log.
-#[derive(Debug, Default)]
-struct SolveQueue(BTreeSet<(LogOrder, Arc<str>, usize)>);
+    /// Returns whether the player of the `real` hunt loses a solve, a treasure or points.
+    pub(super) fn is_loss(&self, real: &Hunt) -> bool {
+        !self.lost_solves.is_empty()
+            || !self.lost_treasures.is_empty()
+            || self.wanted.points < real.players[&self.wanted.id].points
+    }
 
-impl SolveQueue {
-    fn replace(&mut self, id: &Arc<str>, old_and_new: [Option<&Solves>; 2]) {
-        let none = Solves::new();
-        let [old, new] = old_and_new.map(|solves| solves.unwrap_or(&none));
-        let key = |&(order, number): &(LogOrder, usize)| (order, Arc::clone(id), number);
-        for solve in old.difference(new) {
-            self.0.remove(&key(solve));
-        }
-        self.0.extend(new.difference(old).map(key));
+    /// Returns whether the player's points, solves or treasures differ, and not only their details.
+    pub(super) fn is_of_standing(&self, real: &Hunt) -> bool {
+        let counts = |it: &Player| (it.points, it.solved.len(), it.treasures.len());
+        self.is_loss(real) || counts(&self.wanted) != counts(&real.players[&self.wanted.id])
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Differences {
-    /// The players who differ from the target, or have done so during this comparison.
+    /// The players whose places the change alters, or has done so during this comparison.
     pub(super) affected: BTreeSet<Arc<str>>,
     /// Those of them who still need corrections.
     pub(super) pending: BTreeMap<Arc<str>, Difference>,
-
-    // Each kind of correction has an index of `pending`, so that a batch does not look at those of
-    // later batches.
-    with_lost_solves: BTreeSet<Arc<str>>,
-    with_other_claims: BTreeSet<Arc<str>>,
-    solves: SolveQueue,
-    postponed: SolveQueue,
+    /// The players whose results neither the hunt's definition nor the changed one explains.
+    pub(super) unexplained: BTreeSet<Arc<str>>,
 }
 
 impl Differences {
-    /// Compares a player in the `real` hunt with the `target`.
-    pub(super) fn update(&mut self, id: &Arc<str>, [real, target]: [&Hunt; 2], time_ms: u64) {
-        let old = match Difference::between(id, [real, target], time_ms) {
-            Some(new) => self.pending.insert(Arc::clone(id), new),
-            None => self.pending.remove(id),
-        };
-        let new = self.pending.get(id);
-        let is_ranked = |hunt: &Hunt| hunt.players.get(id).map(|player| player.is_ranked());
-        if new.is_some() || is_ranked(real) != is_ranked(target) {
-            self.affected.insert(Arc::clone(id));
-        }
-
-        let both = [old.as_ref(), new];
-        self.solves
-            .replace(id, both.map(|difference| Some(&difference?.solves)));
-        self.postponed
-            .replace(id, both.map(|difference| Some(&difference?.postponed)));
-        let has_lost_solves = new.is_some_and(|new| !new.lost_solves.is_empty());
-        let has_other_claims = new.is_some_and(|new| new.has_other_claims);
-        set_membership(&mut self.with_lost_solves, id, has_lost_solves);
-        set_membership(&mut self.with_other_claims, id, has_other_claims);
-    }
-
     pub(super) fn with_lost_solves(&self) -> impl Iterator<Item = &Difference> {
-        self.with_lost_solves.iter().map(|id| &self.pending[id])
+        (self.pending.values()).filter(|difference| !difference.lost_solves.is_empty())
     }
 
     pub(super) fn with_other_claims(&self) -> impl Iterator<Item = &Difference> {
-        self.with_other_claims.iter().map(|id| &self.pending[id])
+        (self.pending.values()).filter(|difference| difference.has_other_claims)
     }
 
     /// Returns the pending solves, earliest first, each with its player and its clue.
     pub(super) fn solves<'a>(&'a self, target: &'a Hunt) -> impl Iterator<Item = WantedSolve<'a>> {
-        self.resolve(&self.solves, target)
+        self.in_order(|difference| &difference.solves, target)
     }
 
     /// Returns those of [`Self::solves`] that move to a later attempt, latest first.
@@ -202,17 +170,23 @@ impl Differences {
         &'a self,
         target: &'a Hunt,
     ) -> impl Iterator<Item = WantedSolve<'a>> {
-        self.resolve(&self.postponed, target).rev()
+        self.in_order(|difference| &difference.postponed, target)
+            .rev()
     }
 
-    fn resolve<'a>(
+    fn in_order<'a>(
         &'a self,
-        queue: &'a SolveQueue,
+        solves_of: fn(&Difference) -> &Solves,
         target: &'a Hunt,
     ) -> impl DoubleEndedIterator<Item = WantedSolve<'a>> {
-        queue.0.iter().filter_map(|(_, id, number)| {
-            let wanted = &*self.pending[id].wanted;
-            let (clue, solve) = wanted.solves(&target.rules).nth(*number)?;
+        let mut all = Vec::new();
+        for difference in self.pending.values() {
+            let solves = solves_of(difference).iter();
+            all.extend(solves.map(|&(order, number)| (order, &*difference.wanted, number)));
+        }
+        all.sort_by_key(|(order, ..)| *order);
+        all.into_iter().filter_map(|(_, wanted, number)| {
+            let (clue, solve) = wanted.solves(&target.rules).nth(number)?;
             Some((wanted, clue, solve?))
         })
     }
@@ -227,30 +201,6 @@ pub(super) fn set_membership(players: &mut BTreeSet<Arc<str>>, id: &Arc<str>, is
     } else {
         players.remove(id);
     }
-}
-
-/// Returns whether the change alters a player's results, given the `real` hunt, the hunt under its `own`
-/// definition, and the `target`. It also counts solves that an interrupted amendment may have left.
-pub(super) fn is_altered<'a>(
-    id: &str,
-    [real, own, target]: [&'a Hunt; 3],
-    changed: &Settings,
-    time_ms: u64,
-) -> bool {
-    // The solves of the changed clues, each with its worth if the clue's points change.
-    let changed_solves = |hunt: &'a Hunt| -> Option<BTreeMap<_, _>> {
-        let solves = hunt.players.get(id)?.solves(&hunt.rules);
-        let solves = solves
-            .filter(|(clue, _)| changed.has_clue(clue))
-            .map(|(clue, solve)| {
-                let worth = solve.map_or(0, |solve| solve.points);
-                (clue, changed.value(clue, Setting::Points).and(Some(worth)))
-            });
-        Some(solves.collect())
-    };
-    own.players.contains_key(id) != target.players.contains_key(id)
-        || Difference::between(id, [own, target], time_ms).is_some()
-        || changed_solves(real) != changed_solves(target)
 }
 
 /// Returns the ids of a player's treasures, each with its claim if that matters for ties.

@@ -361,6 +361,7 @@ impl<A> Past<A> {
             tracks_changes: change.log_index >= self.tracked_from,
             has_ranks: change.log_index >= self.ranks_from,
             is_amendable: change.log_index >= self.amendable_from,
+            records_amendments: change.log_index >= self.recorded_from,
         }
     }
 }

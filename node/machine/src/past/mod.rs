@@ -8,9 +8,11 @@
 //! |---|---|
 //! | `moment` | from an offset, a revision or a time to a point in the log |
 //! | `fold` | the state at a point |
-//! | `settings` | the answers, points and attempts that amendments make hold from the start |
+//! | `question` | the change that a what-if asks about |
+//! | `timeline` | the definition at each moment, with the keys that amendments make hold from the start |
 //! | `survey` | the organisers' events that affect how earlier play is judged |
-//! | `world` | the recorded events under one definition |
+//! | `inferred` | guesses about amendments from below feature level 13; frozen |
+//! | `world` | the recorded events under one timeline |
 //! | `comparison` | two worlds in step, which can go on to later events |
 //! | `outcomes` | the events that the two worlds judge differently |
 //! | `difference` | the corrections that each player needs |
@@ -23,12 +25,14 @@ mod amendment;
 mod comparison;
 mod difference;
 mod fold;
+mod inferred;
 mod moment;
 mod outcomes;
+mod question;
 mod redefinition;
 mod refusal;
-mod settings;
 mod survey;
+mod timeline;
 mod what_if;
 mod world;
 
@@ -37,7 +41,7 @@ pub use comparison::Comparison;
 pub use fold::{Checkpoint, Fold, Origin};
 pub use moment::{Moment, Point};
 pub use outcomes::{ChangedOutcome, Verdict};
-pub use settings::{Question, Setting};
+pub use question::{Form, Question};
 pub use what_if::{Place, WhatIf};
 
 pub use crate::record::changes::Change;
@@ -161,6 +165,7 @@ pub struct Past<A> {
     tracked_from: u64,
     ranks_from: u64,
     amendable_from: u64,
+    recorded_from: u64,
     topics: Topics,
     bounds: Bounds,
     changes: u64,
@@ -182,6 +187,7 @@ impl<A: Archive> Past<A> {
             tracked_from: view.tracked_from.unwrap_or(u64::MAX),
             ranks_from: view.ranks_from.unwrap_or(u64::MAX),
             amendable_from: view.amendable_from.unwrap_or(u64::MAX),
+            recorded_from: view.recorded_from.unwrap_or(u64::MAX),
             topics: view.topics.clone(),
             bounds,
             changes: 0,

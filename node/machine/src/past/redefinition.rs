@@ -2,12 +2,65 @@
 //!
 //! An effect concerns the player of its event, and `DefinitionAmended` has no player. So an amendment
 //! follows that event with a `PlayerReassessed` for each such player (D105). These can take several
-//! batches, so each what-if first looks for the ones that the last amendment still lacks.
+//! entries, so a what-if first looks for the ones that an unfinished amendment still lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::{Clue, Hunt, HuntDefinition, RulingKind};
+use crate::{Clue, Hunt, HuntDefinition, Ruling, RulingKind};
+
+/// The events that tell which effects an amendment without a recorded end may still owe.
+#[derive(Debug, Default)]
+pub(super) struct OwedEffects {
+    /// The offset of the last change of the whole definition that can have opened or closed a clue.
+    pub(super) redefined_offset: Option<u64>,
+    /// The players who have been reassessed since.
+    pub(super) reassessed: BTreeSet<String>,
+    /// The clue and the offset of each player's last credit, until the win is reassessed.
+    credited: BTreeMap<String, (String, u64)>,
+}
+
+impl OwedEffects {
+    /// Notes an event of an amendment, which `recorded` has not followed yet.
+    pub(super) fn see(&mut self, ruling: &Ruling, player: &str, recorded: &Hunt, offset: u64) {
+        match &ruling.kind {
+            RulingKind::DefinitionAmended {
+                definition,
+                started_ms,
+            } => {
+                let old = recorded.definition();
+                if !clues_opened_otherwise(&old, definition, started_ms.is_some()).is_empty() {
+                    self.redefined_offset = Some(offset);
+                    self.reassessed.clear();
+                }
+            }
+            RulingKind::PlayerReassessed { win, .. } => {
+                self.reassessed.insert(player.to_owned());
+                if *win {
+                    self.credited.remove(player);
+                }
+            }
+            RulingKind::ClueCredited { .. } => {
+                (self.credited).insert(player.to_owned(), (ruling.clue.clone(), offset));
+            }
+            RulingKind::AmendmentEnded => *self = Self::default(),
+            _ => {}
+        }
+    }
+
+    /// Returns whether a finisher's last credit was not of the last solve, and so had no effect of a win.
+    pub(super) fn is_credited_early(&self, id: &str, real: &Hunt) -> bool {
+        let (Some((credited, offset)), Some(player)) =
+            (self.credited.get(id), real.players.get(id))
+        else {
+            return false;
+        };
+        let Some((clue, Some(solve))) = player.solves(&real.rules).last() else {
+            return false;
+        };
+        player.has_finished(&real.rules) && clue != credited && solve.at.offset <= *offset
+    }
+}
 
 /// A hunt just before and just after its definition changed.
 #[derive(Debug)]

@@ -2,18 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use super::redefinition::clues_opened_otherwise;
-use super::settings::{SETTING_BYTES, Setting, Settings, Values, values, values_of_ruling};
-use super::world::changes_definition;
-use super::{Archive, Change, Past, PastError, Point, Visitor};
-use crate::hunt::LogOrder;
+use super::inferred::OldAmendments;
+use super::redefinition::OwedEffects;
+use super::timeline::{Recorded, Timeline, changes_definition};
+use super::{Archive, Change, Form, Past, PastError, Point, Question, Visitor};
+use crate::definition::Key;
+use crate::hunt::Position;
 use crate::{
-    DecodeError, Effect, EventType, Hunt, HuntDefinition, KindRef, Ruling, RulingKind, Timestamp,
+    DecodeError, Effect, EventType, Hunt, HuntDefinition, KindRef, Limits, Ruling, RulingKind,
+    Setting, Timestamp,
 };
 
 /// The kinds of rulings that [`Survey::see_ruling`] acts on.
-const SURVEYED: [EventType; 8] = [
+const SURVEYED: [EventType; 10] = [
+    EventType::AmendmentBegun,
+    EventType::AmendmentEnded,
     EventType::AnswersChanged,
     EventType::ClueChanged,
     EventType::ClueCredited,
@@ -65,72 +70,83 @@ impl<A: Archive> Past<A> {
     }
 }
 
+/// An amendment whose end the survey has not reached.
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    pub(super) before: Arc<HuntDefinition>,
+    /// `None` below feature level 13. Such an amendment is taken to end with its entry.
+    target: Option<HuntDefinition>,
+    /// The settings that its events have named so far.
+    named: BTreeSet<(String, Setting)>,
+}
+
+impl Unfinished {
+    /// Returns the question that the amendment answers, in place of `asked`.
+    pub(super) fn question(&self, asked: &Question) -> Question {
+        let definition = self
+            .target
+            .clone()
+            .expect("older ones end with their entries");
+        let is_repair = self.named.is_empty() && self.before.changed_keys(&definition).is_empty();
+        Question {
+            definition,
+            form: if is_repair {
+                Form::Repair
+            } else {
+                Form::Options
+            },
+            named: self.named.clone(),
+            ..asked.clone()
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The events below this offset have been seen.
     next_offset: u64,
     end_offset: u64,
-    /// The number of events that have changed the definition.
-    pub(super) definition_changes: usize,
-    /// The last definition that an event has given whole.
-    definition: HuntDefinition,
-    /// The answers to be made wrong that the hunt has not had so far, with their clues.
-    pub(super) unseen: BTreeSet<(String, Setting)>,
+    state_bytes: u64,
+    recorded: Recorded,
+    /// The changes by hand, and the amendments that have ended.
+    pub(super) timeline: Timeline,
+    pub(super) unfinished: Option<Unfinished>,
+    /// The number of events that have changed `timeline`, or have begun an amendment.
+    pub(super) timeline_changes: usize,
     /// The offsets of the credits by hand that have only moved a solve.
     pub(super) moves: BTreeSet<u64>,
-    state_bytes: u64,
-    /// The settings that amendments have fixed.
-    pub(super) settings: Settings,
-    /// The last settings of each clue, also of a removed one.
-    latest: BTreeMap<String, Values>,
     /// The offset of the last replacement of the definition.
     pub(super) replaced_offset: Option<u64>,
     /// The offset of each reopening, with the end that it has replaced.
     reopenings: BTreeMap<u64, Timestamp>,
-    /// The last end.
-    ends_at: Option<Timestamp>,
-    /// Whether the whole definition has been amended.
-    pub(super) is_redefined: bool,
-    /// The offset of the last such amendment that can have opened or closed a clue.
-    pub(super) redefined_offset: Option<u64>,
-    /// The players who have been reassessed since.
-    pub(super) reassessed: BTreeSet<String>,
-    /// The attempts at clues with a limit that amendments have credited, if no change of the
-    /// rules has followed. A raise of `max_attempts` that has stopped halfway leaves such credits.
-    pub(super) unconfirmed_credits: BTreeSet<LogOrder>,
-    /// The offset of the last amendment of each clue's `max_attempts`.
-    limit_offsets: BTreeMap<String, u64>,
-    /// The clue and the offset of each player's last credit by an amendment, until the win is reassessed.
-    credited: BTreeMap<String, (String, u64)>,
+    pub(super) owed: OwedEffects,
+    pub(super) old: OldAmendments,
+
+    /// The definition that the question asks for.
+    wanted: HuntDefinition,
+    /// The keys that a correction has changed from their wanted value to another.
+    pub(super) corrected: BTreeSet<Key>,
+    /// The answers that the question names as wrong, and that have not been right so far.
+    pub(super) unseen: BTreeSet<(String, [u8; 32])>,
 }
 
 impl Survey {
-    /// Returns a survey that has seen no event. `changed` are the settings to be amended in `real`.
-    pub(super) fn new(real: &Hunt, changed: &Settings) -> Self {
-        let wrong = changed
-            .all()
-            .filter(|setting| matches!(setting, (_, Setting::Answer(_), 0)));
+    /// Returns a survey that has seen no event, and can also go on from the `real` hunt at `at`.
+    pub(super) fn new(real: &Hunt, question: &Question, at: Position) -> Self {
+        let answers = question.named.iter().filter_map(|named| match named {
+            (clue, Setting::Answer(hash)) => Some((clue.clone(), *hash)),
+            _ => None,
+        });
         let mut survey = Self {
-            unseen: wrong
-                .map(|(clue, setting, _)| (clue.to_owned(), setting))
-                .collect(),
+            recorded: Recorded::new(real.id(), real.definition(), at)
+                .expect("the hunt has this definition"),
+            wanted: question.definition.clone(),
+            unseen: answers.collect(),
             ..Self::default()
         };
-        survey.see_definition(&real.rules.definition);
+        survey.see_answers(&question.definition);
+        survey.see_answers(&real.rules.definition);
         survey
-    }
-
-    /// Returns whether a finisher's last credit was not of the last solve, and so had no effect of a win.
-    pub(super) fn is_credited_early(&self, id: &str, real: &Hunt) -> bool {
-        let (Some((credited, offset)), Some(player)) =
-            (self.credited.get(id), real.players.get(id))
-        else {
-            return false;
-        };
-        let Some((clue, Some(solve))) = player.solves(&real.rules).last() else {
-            return false;
-        };
-        player.has_finished(&real.rules) && clue != credited && solve.at.offset <= *offset
     }
 
     /// Returns whether `change` came after the hunt's end, and before that was reopened.
@@ -139,141 +155,122 @@ impl Survey {
         next.is_some_and(|(_, ended_at)| ended_at.due_ms() <= change.time_ms)
     }
 
-    /// Returns the settings after an amendment of `real` to `definition`.
-    pub(super) fn settings_after(
-        &self,
-        real: &Hunt,
-        definition: &HuntDefinition,
-        changed: &Settings,
-    ) -> Settings {
-        let (mut settings, none) = (self.settings.clone(), Values::new());
-        for clue in definition.clues.iter().filter(|it| !real.has_clue(&it.id)) {
-            settings.fix_changes(self.latest.get(&clue.id).unwrap_or(&none), clue, u64::MAX);
+    fn see_answers(&mut self, definition: &HuntDefinition) {
+        self.unseen.retain(|(id, hash)| {
+            let mut clues = definition.clues.iter();
+            !clues.any(|clue| clue.id == *id && clue.answer_hashes.contains(hash))
+        });
+    }
+
+    /// Notes a change from `before` to the recorded definition. Returns that, and the changed keys.
+    fn see_change(&mut self, before: &HuntDefinition) -> (HuntDefinition, Vec<Key>) {
+        let after = self.recorded.hunt().definition();
+        let keys = before.changed_keys(&after);
+        let unwanted = BTreeSet::from_iter(before.changed_keys(&self.wanted));
+        let corrected = keys.iter().filter(|key| !unwanted.contains(key));
+        self.corrected.extend(corrected.cloned());
+        self.see_answers(before);
+        self.timeline_changes += 1;
+        (after, keys)
+    }
+
+    fn begin_amendment(&mut self, target: Option<HuntDefinition>) {
+        self.timeline_changes += 1;
+        self.unfinished = Some(Unfinished {
+            before: self.recorded.hunt().definition().into(),
+            target,
+            named: BTreeSet::new(),
+        });
+    }
+
+    /// Adds the unfinished amendment to the timeline, as far as it has changed the definition.
+    fn end_amendment(&mut self, offset: u64) {
+        let Some(Unfinished { before, named, .. }) = self.unfinished.take() else {
+            return;
+        };
+        let (after, _) = self.see_change(&before);
+        let named = named.iter().map(|it| Key::of_setting(&it.0, it.1));
+        (self.timeline).note_amendment([before, after.into()], &named.collect(), offset);
+        self.state_bytes += 2 * self.recorded.hunt().size_bytes();
+    }
+
+    fn see_ruling(&mut self, ruling: &Ruling, player: &str, at: Position, limits: &Limits) {
+        if self.recorded.is_of_amendment(ruling, at) {
+            self.see_amendment(ruling, player, at);
+            self.recorded.follow(ruling, at, limits);
+        } else if changes_definition(&ruling.kind) {
+            self.see_change_by_hand(ruling, at, limits);
+        } else if let RulingKind::ClueCredited {
+            attempt_offset: Some(_),
+            ..
+        } = ruling.kind
+        {
+            self.moves.insert(at.offset);
         }
-        for (clue, setting, value) in changed.all() {
-            settings.fix(clue, setting, value, u64::MAX);
-        }
-        settings
     }
 
-    fn see(&mut self, clue: &str, setting: Setting) {
-        self.unseen.remove(&(clue.to_owned(), setting));
-    }
-
-    fn see_definition(&mut self, definition: &HuntDefinition) {
-        self.definition = definition.clone();
-        self.ends_at = definition.ends_at;
-        for clue in &definition.clues {
-            for hash in &clue.answer_hashes {
-                self.see(&clue.id, Setting::Answer(*hash));
-            }
-        }
-    }
-
-    /// Notes the definition that a hunt has from its beginning.
-    fn begin(&mut self, definition: &HuntDefinition) {
-        self.see_definition(definition);
-        let clues = definition.clues.iter();
-        self.latest = clues.map(|it| (it.id.clone(), values(it))).collect();
-        self.settings = Settings::default();
-    }
-
-    fn see_ruling(&mut self, ruling: &Ruling, player: &str, offset: u64) {
-        self.definition_changes += usize::from(changes_definition(&ruling.kind));
+    fn see_amendment(&mut self, ruling: &Ruling, player: &str, at: Position) {
         match &ruling.kind {
-            RulingKind::DefinitionReplaced(definition) => {
-                self.begin(definition);
-                self.replaced_offset = Some(offset);
-            }
-            RulingKind::DefinitionAmended {
-                definition,
-                started_ms,
-            } => {
-                if !clues_opened_otherwise(&self.definition, definition, started_ms.is_some())
-                    .is_empty()
-                {
-                    self.redefined_offset = Some(offset);
-                    self.reassessed.clear();
-                    self.unconfirmed_credits.clear();
-                }
-                // A lockout is a rule too, but no `Setting`, so the loop below misses its change.
-                let old_lockouts = self.definition.clues.iter().map(|clue| &clue.lockout);
-                if old_lockouts.ne(definition.clues.iter().map(|clue| &clue.lockout)) {
-                    self.unconfirmed_credits.clear();
-                }
-                self.is_redefined = true;
-                self.see_definition(definition);
-                for clue in &definition.clues {
-                    let new = values(clue);
-                    let old = self.latest.entry(clue.id.clone()).or_default();
-                    self.settings.fix_changes(old, clue, offset);
-                    let added = new.keys().filter(|it| !old.contains_key(it));
-                    self.state_bytes += added.count() as u64 * SETTING_BYTES;
-                    if *old != new {
-                        self.unconfirmed_credits.clear();
-                    }
-                    if old.get(&Setting::Attempts) != new.get(&Setting::Attempts) {
-                        self.limit_offsets.insert(clue.id.clone(), offset);
-                    }
-                    *old = new;
-                }
-            }
-            RulingKind::PlayerReassessed { win, .. } => {
-                self.reassessed.insert(player.to_owned());
-                if *win {
-                    self.credited.remove(player);
-                }
-            }
-            &RulingKind::ClueCredited {
-                attempt_offset,
-                rejected_position,
-                ..
-            } if ruling.of_amendment => {
-                let limit = self
-                    .latest
-                    .get(&ruling.clue)
-                    .and_then(|values| values.get(&Setting::Attempts));
-                // An accepted attempt can be beyond a limit that was amended later.
-                let is_limit_newer = self.limit_offsets.get(&ruling.clue).copied() > attempt_offset;
-                if let (Some(attempt_offset), Some(1..)) = (attempt_offset, limit)
-                    && (rejected_position > 0 || is_limit_newer)
-                {
-                    self.unconfirmed_credits
-                        .insert(LogOrder::new(attempt_offset, rejected_position));
-                }
-                self.credited
-                    .insert(player.to_owned(), (ruling.clue.clone(), offset));
-            }
-            RulingKind::ClueCredited {
-                attempt_offset: Some(_),
-                ..
-            } => _ = self.moves.insert(offset),
-            RulingKind::HuntRescheduled { ends_at } => self.ends_at = Some(*ends_at),
-            RulingKind::HuntReopened { ends_at } => {
-                let ended_at = self.ends_at.replace(*ends_at);
-                self.reopenings.extend(ended_at.map(|it| (offset, it)));
+            RulingKind::AmendmentBegun(target) => self.begin_amendment(Some((**target).clone())),
+            RulingKind::AmendmentEnded => self.end_amendment(at.offset),
+            kind if changes_definition(kind) && self.unfinished.is_none() => {
+                self.begin_amendment(None);
             }
             _ => {}
         }
-        for (setting, value) in values_of_ruling(&ruling.kind) {
-            self.see(&ruling.clue, setting);
-            let latest = self.latest.entry(ruling.clue.clone()).or_default();
-            let old = match setting {
-                Setting::Answer(_) if value == 0 => latest.remove(&setting),
-                _ => latest.insert(setting, value),
-            };
-            if ruling.of_amendment {
-                self.unconfirmed_credits.clear();
-                self.settings.fix(&ruling.clue, setting, value, offset);
-                if setting == Setting::Attempts {
-                    self.limit_offsets.insert(ruling.clue.clone(), offset);
-                }
-            } else if old.unwrap_or(0) != value {
-                self.settings
-                    .note_change_by_hand(&ruling.clue, setting, value);
-            }
-            self.state_bytes += SETTING_BYTES;
+        if let Some(unfinished) = &mut self.unfinished {
+            let named = settings_of(&ruling.kind).into_iter();
+            (unfinished.named).extend(named.map(|setting| (ruling.clue.clone(), setting)));
         }
+        (self.owed).see(ruling, player, self.recorded.hunt(), at.offset);
+        if !at.records_amendments {
+            self.old.see(ruling, self.recorded.hunt(), at.offset);
+        }
+    }
+
+    fn see_change_by_hand(&mut self, ruling: &Ruling, at: Position, limits: &Limits) {
+        self.end_amendment(at.offset - 1);
+        let before = self.recorded.hunt().definition();
+        self.recorded.follow(ruling, at, limits);
+        let (after, keys) = self.see_change(&before);
+        match ruling.kind {
+            RulingKind::DefinitionReplaced(_) => {
+                self.replaced_offset = Some(at.offset);
+                self.timeline = Timeline::starting_at(at.offset);
+                self.corrected.clear();
+            }
+            // Play that an earlier end has taken away counts again.
+            RulingKind::HuntReopened { .. } => {
+                (self.reopenings).extend(before.ends_at.map(|it| (at.offset, it)));
+                let definitions = [before, after].map(Arc::new);
+                (self.timeline).note_amendment(definitions, &BTreeSet::new(), at.offset);
+                self.state_bytes += 2 * self.recorded.hunt().size_bytes();
+            }
+            _ => {
+                self.state_bytes += size_of_val(&keys[..]) as u64;
+                self.timeline.note_change_by_hand(keys);
+            }
+        }
+    }
+}
+
+/// Returns the settings that a ruling names.
+fn settings_of(kind: &RulingKind) -> Vec<Setting> {
+    match kind {
+        RulingKind::AnswersChanged { add, remove } => {
+            let hashes = add.iter().chain(remove);
+            hashes.map(|hash| Setting::Answer(*hash)).collect()
+        }
+        RulingKind::ClueChanged {
+            points,
+            max_attempts,
+        } => {
+            let points = points.map(|_| Setting::Points).into_iter();
+            points
+                .chain(max_attempts.map(|_| Setting::Attempts))
+                .collect()
+        }
+        _ => Vec::new(),
     }
 }
 
@@ -282,16 +279,29 @@ impl<A: Archive> Visitor<A> for Survey {
         change.rejected.is_some() || !(self.next_offset..self.end_offset).contains(&change.offset)
     }
 
-    fn visit(&mut self, _: &Past<A>, change: &Change<'_>) -> Result<ControlFlow<()>, DecodeError> {
+    fn visit(
+        &mut self,
+        past: &Past<A>,
+        change: &Change<'_>,
+    ) -> Result<ControlFlow<()>, DecodeError> {
         self.next_offset = change.offset + 1;
+        let at = past.position(change);
         match change.event.kind {
-            KindRef::HuntCreated(definition) => self.begin(&definition.decode()?),
+            KindRef::HuntCreated(definition) => {
+                self.recorded = Recorded::new(change.event.hunt, definition.decode()?, at)?;
+            }
             KindRef::Ruling(ruling) => {
-                self.see_ruling(&ruling.decode()?, change.event.player, change.offset)
+                self.see_ruling(&ruling.decode()?, change.event.player, at, &past.limits);
             }
             _ => {}
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn leave_entry(&mut self, _: &mut Past<A>, _: u64) {
+        if !self.recorded.is_amending {
+            self.end_amendment(self.next_offset.saturating_sub(1));
+        }
     }
 
     fn state_bytes(&self) -> u64 {

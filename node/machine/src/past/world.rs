@@ -1,26 +1,25 @@
-//! The recorded events of a hunt, judged under one definition.
+//! The recorded events of a hunt, judged under one timeline of definitions.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::fold::Folded;
-use super::settings::Settings;
+use super::timeline::Timeline;
 use super::{Change, Verdict};
-use crate::hunt::{Position, Solve};
+use crate::hunt::{Position, Rules, Solve};
 use crate::{
-    DecodeError, Effect, EventRef, EventType, Hunt, HuntDefinition, HuntState, KindRef, LastSolve,
-    Limits, RejectReason, Ruling, RulingKind,
+    Clue, DecodeError, Effect, EventRef, EventType, Hunt, HuntDefinition, HuntState, KindRef,
+    LastSolve, Limits, RejectReason, Ruling, RulingKind,
 };
 
-/// The hunt under one definition.
+/// The hunt under one timeline.
 #[derive(Debug)]
 pub(super) struct World {
-    definition: HuntDefinition,
-    /// The settings that hold from the start. Others change when a ruling says so.
-    fixed: Settings,
+    timeline: Timeline,
     /// Whether `max_players` decides who is admitted. Otherwise the record does.
     pub(super) judges_limit: bool,
-    /// The time of the real start, if this world has the same `starts_at`.
-    started_ms: Option<u64>,
+    /// Whether an amended key does not fit a definition that the hunt once had. The world is then wrong.
+    pub(super) has_clash: bool,
     pub(super) folded: Folded,
     /// The log's time of the last entry.
     time_ms: u64,
@@ -30,31 +29,22 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(
-        definition: HuntDefinition,
-        fixed: Settings,
-        real: &Hunt,
-        judges_limit: bool,
-    ) -> Self {
-        let starts_alike = definition.starts_at == real.rules.definition.starts_at;
+    pub(super) fn new(timeline: Timeline, judges_limit: bool) -> Self {
         Self {
-            definition,
-            fixed,
+            timeline,
             judges_limit,
-            started_ms: real.started_ms().filter(|_| starts_alike),
+            has_clash: false,
             folded: Folded::default(),
             time_ms: 0,
             needless_credits: BTreeMap::new(),
         }
     }
 
-    /// Returns the world's definition, with the first settings of the clues that were `created`.
-    fn first_definition(&self, created: &HuntDefinition) -> HuntDefinition {
-        let clues: BTreeMap<_, _> = created.clues.iter().map(|clue| (&clue.id, clue)).collect();
-        let mut definition = self.definition.clone();
-        for clue in &mut definition.clues {
-            let created = clues.get(&clue.id).copied();
-            self.fixed.initialise(clue, created);
+    /// Returns this world's definition from `at` on, where the hunt had that of `recorded`.
+    fn definition(&mut self, recorded: &Hunt, at: Position) -> HuntDefinition {
+        let mut definition = (self.timeline).definition_at(at.offset, recorded.definition());
+        if !definition.faults().is_empty() {
+            (self.has_clash, definition) = (true, recorded.definition());
         }
         if !self.judges_limit {
             definition.max_players = 0;
@@ -62,22 +52,45 @@ impl World {
         definition
     }
 
-    /// Applies the events that are due before an entry. They happen at their due time, unless the
-    /// `real` hunt's clock had the same schedule: then they happen with the entry, as they did.
-    pub(super) fn run_clock(
-        &mut self,
-        at: Position,
-        real: Option<&[(u64, EventType)]>,
-        limits: &Limits,
-    ) {
-        while let Some(due @ (due_ms, kind)) = self.folded.hunt.as_ref().and_then(Hunt::due)
+    pub(super) fn create(&mut self, recorded: &Hunt, at: Position) -> Result<(), DecodeError> {
+        let definition = self.definition(recorded, at);
+        self.folded = Folded::created(recorded.id(), definition, at)?;
+        self.time_ms = at.time_ms;
+        Ok(())
+    }
+
+    /// Follows a change by hand, after which the hunt had the definition of `recorded`.
+    pub(super) fn redefine(&mut self, ruling: &Ruling, recorded: &Hunt, at: Position) {
+        let definition = self.definition(recorded, at);
+        let hunt = self.folded.hunt.as_mut().expect("it was accepted");
+        let changed = match ruling.kind {
+            RulingKind::DefinitionReplaced(_) => hunt.replace(&definition, at),
+            RulingKind::DefinitionAmended { started_ms, .. } => {
+                // Another start, by an amendment, has moved the timed clues too.
+                let starts_alike = definition.starts_at == recorded.rules.definition.starts_at;
+                hunt.amend(&definition, started_ms.filter(|_| starts_alike), at)
+            }
+            // No index changes, so the players need no visit.
+            _ => (Rules::new(definition).map(|rules| hunt.rules = Arc::new(rules)))
+                .map_err(|_| RejectReason::DefinitionInvalid),
+        };
+        self.has_clash |= changed.is_err();
+        // This world has had the later end all along, so it may still be paused.
+        if matches!(ruling.kind, RulingKind::HuntReopened { .. }) && hunt.state > HuntState::Running
+        {
+            hunt.state = HuntState::Running;
+        }
+    }
+
+    /// Applies the events that are due before an entry. They happen at their due time, except for a start
+    /// that the `recorded` hunt had at the same time: that happens with the entry, as it did.
+    pub(super) fn run_clock(&mut self, at: Position, recorded: Option<&Hunt>, limits: &Limits) {
+        while let Some((due_ms, kind)) = self.folded.hunt.as_ref().and_then(Hunt::due)
             && due_ms <= at.time_ms
         {
-            let is_recorded = real.is_some_and(|real| real.contains(&due));
-            let time_ms = match self.started_ms {
-                Some(started_ms) if kind == EventType::HuntStarted => started_ms.min(at.time_ms),
-                _ if is_recorded => at.time_ms,
-                _ => due_ms.max(self.time_ms),
+            let time_ms = match recorded.and_then(Hunt::due) == Some((due_ms, kind)) {
+                true => at.time_ms,
+                false => due_ms.max(self.time_ms),
             };
             let event = EventRef::of_clock("", kind).expect("the clock has this kind");
             let applied = self
@@ -96,58 +109,50 @@ impl World {
         self.folded.hunt.replace(hunt)
     }
 
+    /// Notes an event of an amendment. After it, a revocation can mean the solve by the attempt.
+    pub(super) fn see_amendment(&mut self, player: &str, ruling: &Ruling) {
+        let credits = &mut self.needless_credits;
+        match ruling.kind {
+            RulingKind::ClueCredited { .. } => {
+                credits.remove(&(player.to_owned(), ruling.clue.clone()));
+            }
+            // A credit that has named the attempt needs no correction.
+            RulingKind::AnswersChanged { .. } => {
+                credits.retain(|(_, clue), names_attempt| *clue != ruling.clue || !*names_attempt);
+            }
+            RulingKind::AmendmentEnded => credits.retain(|_, names_attempt| !*names_attempt),
+            _ => {}
+        }
+    }
+
     /// Returns whether `ruling` only takes back a credit that has given nothing in this world.
     fn revokes_needless_credit(&mut self, player: &str, ruling: &Ruling, gave_solve: bool) -> bool {
-        let key = || (player.to_owned(), ruling.clue.clone());
+        let key = (player.to_owned(), ruling.clue.clone());
         let has_solve = || has_solved(self.folded.hunt(), player, &ruling.clue) == Some(true);
-        let credits = &mut self.needless_credits;
-        match (&ruling.kind, ruling.of_amendment) {
-            (RulingKind::ClueRevoked, false) => return credits.remove(&key()).is_some(),
-            (RulingKind::ClueCredited { attempt_offset, .. }, false)
-                if gave_solve && has_solve() =>
-            {
-                credits.insert(key(), attempt_offset.is_some());
-            }
-            // From here on the real solve is the one by the attempt, and a revocation means that one.
-            (RulingKind::ClueCredited { .. }, true) => _ = credits.remove(&key()),
-            // The same holds for a credit that has named the attempt, and so needs no correction.
-            (RulingKind::AnswersChanged { .. }, true) => {
-                credits.retain(|(_, clue), names_attempt| *clue != ruling.clue || !*names_attempt);
+        match ruling.kind {
+            RulingKind::ClueRevoked => return self.needless_credits.remove(&key).is_some(),
+            RulingKind::ClueCredited { attempt_offset, .. } if gave_solve && has_solve() => {
+                self.needless_credits.insert(key, attempt_offset.is_some());
             }
             _ => {}
         }
         false
     }
 
-    /// Returns the verdict on a client's event; `None` if the event is left out. `gave_solve` says of
-    /// a credit that it has not merely moved a real solve.
+    /// Returns the verdict on an event that leaves the definition as it is. `gave_solve` says of a credit
+    /// that it has not merely moved a real solve.
     pub(super) fn judge(
         &mut self,
         change: &Change<'_>,
         gave_solve: bool,
         at: Position,
         limits: &Limits,
-    ) -> Result<Option<Verdict>, DecodeError> {
-        let (event, is_accepted) = (&change.event, change.rejected.is_none());
-        if let (KindRef::HuntCreated(created), true) = (event.kind, is_accepted) {
-            let definition = self.first_definition(&created.decode()?);
-            (self.folded, self.time_ms) =
-                (Folded::created(event.hunt, definition, at)?, at.time_ms);
-            return Ok(None);
-        }
-        if let KindRef::Ruling(encoded) = event.kind {
-            let ruling = encoded.decode()?;
-            if self.revokes_needless_credit(event.player, &ruling, gave_solve) {
-                return Ok(Some(Verdict::Accepted));
-            }
-            if ruling.of_amendment || changes_definition(&ruling.kind) {
-                if is_accepted && let Some(kind) = self.own_form(&ruling, at) {
-                    let _ = self
-                        .folded
-                        .rule("", &Ruling { kind, ..ruling }, None, at, limits);
-                }
-                return Ok(None);
-            }
+    ) -> Result<Verdict, DecodeError> {
+        let event = &change.event;
+        if let KindRef::Ruling(ruling) = event.kind
+            && self.revokes_needless_credit(event.player, &ruling.decode()?, gave_solve)
+        {
+            return Ok(Verdict::Accepted);
         }
         // A player who has joined or left has done so in every world, whatever its times.
         let kind = event.kind.event_type();
@@ -167,44 +172,21 @@ impl World {
         if let (Some(hunt), Some(state)) = (&mut self.folded.hunt, state) {
             hunt.state = state;
         }
-        Ok(Some(verdict))
-    }
-
-    /// Returns the change of the definition that `ruling` is in this world, if it is any.
-    fn own_form(&mut self, ruling: &Ruling, at: Position) -> Option<RulingKind> {
-        let hunt = self.folded.hunt.as_mut()?;
-        match &ruling.kind {
-            RulingKind::DefinitionReplaced(created) => {
-                // This world's clock may have started what was still a draft in the record.
-                if hunt.state != HuntState::Open {
-                    hunt.state = HuntState::Draft;
-                }
-                let definition = Box::new(self.first_definition(created));
-                Some(RulingKind::DefinitionReplaced(definition))
-            }
-            // This world has had the later end all along, so it may still be paused.
-            RulingKind::HuntReopened { .. } if hunt.state > HuntState::Running => {
-                hunt.state = HuntState::Running;
-                None
-            }
-            _ if ruling.of_amendment => None,
-            // A new end has no settings: the world has had its end from the start.
-            _ => self.fixed.unfixed(ruling, at.offset),
-        }
+        Ok(verdict)
     }
 
     /// Counts a right answer as a solve although the clue's limits have rejected it, if the player
-    /// `has_solved` the clue by it. Returns whether it has done so.
+    /// `has_solved` the clue by it, given the clue in this world. Returns whether it has done so.
     pub(super) fn keep_solve(
         &mut self,
         event: &EventRef<'_>,
-        verdict: &mut Option<Verdict>,
+        verdict: &mut Verdict,
         at: Position,
         limits: &Limits,
-        has_solved: impl FnOnce(&str) -> bool,
+        has_solved: impl FnOnce(&Clue) -> bool,
     ) -> bool {
         let (
-            Some(Verdict::Rejected(RejectReason::AttemptsExhausted | RejectReason::LockedOut)),
+            Verdict::Rejected(RejectReason::AttemptsExhausted | RejectReason::LockedOut),
             KindRef::ClueAttempted {
                 clue,
                 answer,
@@ -216,7 +198,10 @@ impl World {
         };
         let rules = &self.folded.hunt().rules;
         let index = rules.clue(clue).expect("its limits have applied");
-        if event.is_erased || !has_solved(clue) || !rules.is_right(index, answer, normalised) {
+        if event.is_erased
+            || !has_solved(&rules.definition.clues[index])
+            || !rules.is_right(index, answer, normalised)
+        {
             return false;
         }
         let solve = Solve {
@@ -230,7 +215,7 @@ impl World {
         };
         let ruling = Ruling::new(clue, credit(&solve));
         let credited = (self.folded).rule(event.player, &ruling, event.occurred_at, at, limits);
-        *verdict = Some(Verdict::Solved);
+        *verdict = Verdict::Solved;
         credited.is_ok()
     }
 }
@@ -248,16 +233,4 @@ pub(super) fn credit(solve: &Solve) -> RulingKind {
 /// Returns `None` if the hunt lacks the player or the clue.
 pub(super) fn has_solved(hunt: &Hunt, player: &str, clue: &str) -> Option<bool> {
     Some(hunt.players.get(player)?.has_solved(hunt.rules.clue(clue)?))
-}
-
-pub(super) fn changes_definition(kind: &RulingKind) -> bool {
-    matches!(
-        kind,
-        RulingKind::AnswersChanged { .. }
-            | RulingKind::ClueChanged { .. }
-            | RulingKind::HuntRescheduled { .. }
-            | RulingKind::DefinitionReplaced(_)
-            | RulingKind::DefinitionAmended { .. }
-            | RulingKind::HuntReopened { .. }
-    )
 }

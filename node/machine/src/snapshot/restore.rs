@@ -19,11 +19,13 @@ use crate::codec::definition::EncodedDefinition;
 use crate::codec::{DecodeError, Reader};
 use crate::erasure::{DeletedHunt, Erasures};
 use crate::groups::ConsumerGroup;
-use crate::hunt::{ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve};
+use crate::hunt::{
+    Amending, ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve,
+};
 use crate::level::{
     FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS,
-    LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS, LEVEL_RULINGS,
-    LEVEL_VERSIONING, LevelRange, release_of,
+    LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS,
+    LEVEL_RECORDED_AMENDMENTS, LEVEL_RULINGS, LEVEL_VERSIONING, LevelRange, release_of,
 };
 use crate::sessions::{
     Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionTable, Sessions, UsedKey,
@@ -190,6 +192,9 @@ impl Parts {
         if level >= LEVEL_AMENDMENTS {
             parts.view.amendable_from = Some(reader.varint("first entry of level 11")?);
         }
+        if level >= LEVEL_RECORDED_AMENDMENTS {
+            parts.view.recorded_from = Some(reader.varint("first entry of level 13")?);
+        }
         if level >= LEVEL_FORKS {
             let what = "backup time";
             parts.view.backup_time_ms = reader.option(what, |reader| reader.varint(what))?;
@@ -249,6 +254,9 @@ impl Parts {
                 }
                 if self.view.level >= LEVEL_AMENDMENTS {
                     hunt.schedule.is_finished_by_hand = reader.flag("finish")?;
+                }
+                if self.view.level >= LEVEL_RECORDED_AMENDMENTS {
+                    hunt.amending = reader.option("amendment", Amending::read)?;
                 }
             }
             Frame::Topic => {

@@ -50,6 +50,9 @@ impl View {
                     if self.amendable_from.is_some() {
                         frame.put_flag(hunt.schedule.is_finished_by_hand);
                     }
+                    if self.recorded_from.is_some() {
+                        frame.put_option(hunt.amending, |frame, amending| amending.put(frame));
+                    }
                 })?;
                 for player in hunt.players.values() {
                     frames.frame(Frame::Player, |frame| {
@@ -153,7 +156,12 @@ impl View {
         if let Some(first_index) = self.topics.first_index {
             out.put_varint(first_index);
         }
-        let first_indexes = [self.tracked_from, self.ranks_from, self.amendable_from];
+        let first_indexes = [
+            self.tracked_from,
+            self.ranks_from,
+            self.amendable_from,
+            self.recorded_from,
+        ];
         for first_index in first_indexes.into_iter().flatten() {
             out.put_varint(first_index);
         }

@@ -27,6 +27,7 @@ pub(crate) fn effect(effect: &Effect<'_>) -> String {
         Effect::ClueLocked { clue } => format!("{clue} locked"),
         Effect::FurtherLocked { count } => format!("{count} further locked"),
         Effect::SolveRevoked { clue } => format!("{clue} revoked"),
+        Effect::TreasureRevoked { treasure } => format!("{treasure} revoked"),
         Effect::WinRevoked => "win revoked".to_owned(),
     }
 }

@@ -95,7 +95,7 @@ impl AdminApi {
             return forward!(self.record_backup(request), partition, leader, call);
         }
         let receiver = partition.submit(encode_backup_time(request.forget));
-        committed(receiver.map_err(refused)?, &call)
+        committed(receiver.map_err(refused)?, call.deadline)
             .await
             .map_err(refused)?;
         Ok(Response::new(v1::RecordBackupResponse {}))

@@ -1,9 +1,13 @@
 //! An amendment on the leader, while play goes on (D110).
 //!
 //! The leader replays the hunt once, in the background. If the caller has confirmed the resulting
-//! what-if, the leader appends the corrections in [batches].
+//! what-if, the leader appends all corrections in one [entry]. A hunt in which nobody plays can take more
+//! entries, and is [unfinished] until the last.
 
-mod batches;
+mod entry;
+mod unfinished;
+
+pub(crate) use unfinished::finish_amendments;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,15 +15,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use huntlog_machine::Hunt;
 use huntlog_machine::past::{Caveat, Comparison};
+use huntlog_machine::{Event, EventKind, Hunt, RulingKind};
 use huntlog_proto::v1;
 use huntlog_raft::blocking::DropAside;
-use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -28,22 +31,15 @@ use crate::errors::{ApiError, Operation, Resource, after_unknown_attempt};
 use crate::limits;
 use crate::partition::{Partition, Work};
 use crate::routing::{Call, NodeContext};
-use crate::wire::{definition_to_proto, find_hunt};
+use crate::wire::{correction_to_proto, definition_to_proto, find_hunt};
+use entry::{Appended, Appender, step_deadline};
+use unfinished::{finish, or_move_leadership};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// The replays of one call. An erasure, or a new time of the start, outdates a replay.
-const REPLAYS_MAX: usize = 3;
-
-/// A comparison that blocking threads work on in turn. Freeing one can take long.
-type Shared = Arc<Mutex<DropAside<Comparison>>>;
-
-/// The end of the batches that one replay can give.
-#[derive(PartialEq)]
-enum Ending {
-    Complete,
-    /// Only a new replay can tell what is left to do.
-    Outdated,
-}
+/// The tries of one call. An event of the clock can come before the entry.
+const TRIES_MAX: usize = 3;
+/// More corrections than a line of the audit log has room for.
+const AUDITED_EVENTS_MAX: usize = 256;
 
 pub(super) struct Amendment {
     pub(super) context: Arc<NodeContext>,
@@ -51,9 +47,9 @@ pub(super) struct Amendment {
     pub(super) call: Call,
     pub(super) request: v1::AmendRequest,
     pub(super) what_if: v1::WhatIfRequest,
-    /// The longest time for which a batch holds other appends.
+    /// The longest time for which the computing of the entry holds other appends.
     pub(super) hold_max: Duration,
-    /// Whether a batch may be in the log.
+    /// Whether an entry may be in the log.
     pub(super) has_proposed: AtomicBool,
     pub(super) reports: watch::Sender<Result<v1::AmendResponse, Status>>,
 }
@@ -65,16 +61,6 @@ impl Amendment {
             ended = self.preview_and_append() => ended,
             gone = self.context.until_gone(&self.partition) => Err(gone),
         };
-        if self.has_proposed.load(Relaxed) && !matches!(ended, Ok(Ending::Complete)) {
-            tracing::warn!(
-                hunt = self.what_if.hunt,
-                cause = ended
-                    .as_ref()
-                    .err()
-                    .map_or("the hunt has changed".to_owned(), ToString::to_string),
-                "an amendment is abandoned, and may be half applied; unless its caller completes it, run `huntctl hunt amend` for this hunt"
-            );
-        }
         if let Err(error) = ended {
             let _ = self.reports.send(Err(self.status_of(error)));
         }
@@ -97,15 +83,13 @@ impl Amendment {
             .send_modify(|report| _ = report.as_mut().map(change));
     }
 
-    /// Returns the call with a new deadline: each step has one, and the amendment has none.
-    fn step(&self) -> Call {
-        Call {
-            deadline: Instant::now() + limits::REQUEST_DEADLINE_DEFAULT,
-            ..self.call.clone()
-        }
+    fn report_appended(&self, count: u64) {
+        self.report(|report| {
+            (report.progress_ppm, report.appended) = (1_000_000, report.appended + count)
+        });
     }
 
-    async fn preview_and_append(self: &Arc<Self>) -> Result<Ending, ApiError> {
+    async fn preview_and_append(self: &Arc<Self>) -> Result<(), ApiError> {
         let first = async {
             let turn = self
                 .partition
@@ -117,68 +101,137 @@ impl Amendment {
             })?;
             Ok::<_, ApiError>((turn, self.preview().await?))
         };
-        let (_turn, (mut confirmed, mut what_if)) = tokio::select! {
+        let (_turn, (confirmed, what_if)) = tokio::select! {
             biased;
-            () = self.reports.closed() => return Ok(Ending::Outdated),
+            () = self.reports.closed() => return Ok(()),
             previewed = first => previewed?,
         };
-        let mut ending = Ending::Outdated;
-        for _ in 0..REPLAYS_MAX {
-            let Some(comparison) = confirmed else { break };
-            ending = self.append_all(comparison, &what_if).await?;
-            if ending == Ending::Complete {
-                break;
-            }
-            let (next, latest) = self.preview().await?;
-            if is_nothing_left(&latest) {
-                ending = Ending::Complete;
-                break;
-            }
-            (confirmed, what_if) = (next, latest);
-        }
-        let complete = ending == Ending::Complete || is_nothing_left(&what_if);
+        let complete = match confirmed {
+            Some(comparison) => self.append(comparison).await?,
+            None => what_if.event_count == 0 && what_if.refusals.is_empty(),
+        };
         self.report(|report| (report.what_if, report.complete) = (Some(what_if), complete));
-        Ok(ending)
+        Ok(())
+    }
+
+    /// Appends a confirmed amendment. Returns `false` if it has to be computed again.
+    async fn append(self: &Arc<Self>, comparison: DropAside<Comparison>) -> Result<bool, ApiError> {
+        let (hunt, session) = (comparison.hunt().id().to_owned(), &self.request.session);
+        // The entry overtakes the queue. The session's opening does not, so it follows all plain answers.
+        let in_flight = self.partition.definitions_in_flight.lock().add([&*hunt]);
+        let mut appender = Appender::open(self.partition.clone(), comparison, session).await?;
+        for _ in 0..TRIES_MAX {
+            let this = self.clone();
+            let prepare = Arc::new(move |events: &mut [Event]| this.prepare(events));
+            match appender.append(prepare, self.hold_max).await {
+                Ok(Appended::Events { count, is_last }) => {
+                    self.report_appended(count);
+                    drop((in_flight, appender));
+                    if self.present(|hunt| hunt.amending().is_some()) != Some(true) {
+                        return Ok(is_last);
+                    }
+                    let report = |count| self.report_appended(count);
+                    return finish(&self.partition, &hunt, session, report)
+                        .await
+                        .map(|()| true);
+                }
+                Ok(Appended::Conflict) => self.has_proposed.store(false, Relaxed),
+                Ok(Appended::Outdated) => break,
+                Err(error @ ApiError::AmendmentTooSlow) => {
+                    self.has_proposed.store(false, Relaxed);
+                    return Err(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Gives the first entry's events their reason, and treats them as if the caller had sent them.
+    fn prepare(&self, events: &mut [Event]) -> Result<(), ApiError> {
+        let (reason, hunt) = (&self.request.reason, self.present(Hunt::clone));
+        // Nobody could read an erased player's reason, and it would call for another compaction.
+        let is_erased = |player: &str| hunt.as_ref().is_some_and(|hunt| hunt.is_erased(player));
+        let rulings = events.iter_mut().filter_map(|event| match &mut event.kind {
+            EventKind::Ruling(ruling) if !is_erased(&event.player) => Some(ruling),
+            _ => None,
+        });
+        let with_reason = rulings.filter(|ruling| takes_reason(&ruling.kind));
+        for ruling in with_reason.take(limits::AMENDMENT_REASONS_BYTES_MAX / reason.len().max(1)) {
+            ruling.reason.clone_from(reason);
+        }
+
+        // The audit log has room for the first events only, and the change itself can come last.
+        let (changes, corrections): (Vec<_>, Vec<_>) =
+            events.iter().partition(|it| it.player.is_empty());
+        let audited = changes
+            .into_iter()
+            .chain(corrections)
+            .take(AUDITED_EVENTS_MAX);
+        let batch = v1::Batch {
+            session: self.request.session.clone(),
+            events: audited.map(correction_to_proto).collect(),
+            ..Default::default()
+        };
+        self.call.caller.admit_batch(&batch)?;
+        // An entry can exceed any quota, so it is charged, but not refused.
+        let bytes = batch.encoded_len() * events.len() / batch.events.len();
+        match (self.call.caller).charge_write(self.context.partitions(), events.len(), bytes) {
+            Ok(()) | Err(ApiError::Quota { .. }) => self.has_proposed.store(true, Relaxed),
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Looks at the hunt as this node has applied it.
+    fn present<T>(&self, look: impl FnOnce(&Hunt) -> T) -> Option<T> {
+        let view = self.partition.replica().machine().view().clone();
+        find_hunt(&view, &self.what_if.hunt).map(look)
     }
 
     fn needs_replay(&self) -> bool {
-        let view = self.partition.replica().machine().view().clone();
         // A new leader's view can be behind, so errors are left to the what-if.
-        let of_hunt = |hunt| {
+        let of_hunt = |hunt: &Hunt| {
             let question = question_of(&self.what_if, hunt).ok()?;
             Some(question.needs_replay(hunt, self.partition.replica().log_time_ms()))
         };
-        find_hunt(&view, &self.what_if.hunt)
-            .and_then(of_hunt)
-            .unwrap_or(true)
+        self.present(of_hunt).flatten().unwrap_or(true)
     }
 
     /// Returns the what-if, and its comparison if there are confirmed events to append.
-    async fn preview(self: &Arc<Self>) -> Result<(Option<Shared>, v1::WhatIfResponse), ApiError> {
+    async fn preview(
+        self: &Arc<Self>,
+    ) -> Result<(Option<DropAside<Comparison>>, v1::WhatIfResponse), ApiError> {
         let (id, hunt) = (self.partition.id(), &self.what_if.hunt);
-        let (question, past) =
-            Question::open(&self.context, id, hunt, &[], None, &self.step()).await?;
+        let (question, past) = loop {
+            let step = Call {
+                deadline: step_deadline(),
+                ..self.call.clone()
+            };
+            let (question, past) =
+                Question::open(&self.context, id, hunt, &[], None, &step).await?;
+            if past.hunt().amending().is_none() {
+                break (question, past);
+            }
+            // It may be this amendment, repeated after a failover.
+            let report = |count| self.report_appended(count);
+            finish(
+                &self.partition,
+                past.hunt().id(),
+                &self.request.session,
+                report,
+            )
+            .await?;
+        };
         let (this, present, runtime) = (self.clone(), question.as_of, Handle::current());
         let mut replay = pin!(question.run(Work::Amendment, past, move |past| {
             let (comparison, what_if) =
                 compare(past, &this.partition, present, &this.what_if, &runtime)?;
-            let (given, needed) = (
-                &this.request.confirmation,
-                confirmation_of(past.hunt(), &what_if),
-            );
-            // An earlier batch of this amendment may have changed the definition already.
-            let is_confirmed =
-                *given == needed || !given.is_empty() && what_if.changed_keys.is_empty();
+            let needed = confirmation_of(past.hunt(), &what_if);
+            let is_confirmed = this.request.confirmation == needed;
             this.report(|report| report.confirmation = needed);
-            let Some(comparison) = comparison else {
-                return Ok((None, what_if));
-            };
-            if is_nothing_left(&what_if) {
-                check_none_differ(&comparison)?;
-            }
             if what_if.event_count > 0 && is_confirmed {
-                let shared = Arc::new(Mutex::new(DropAside::new(comparison)));
-                return Ok((Some(shared), what_if));
+                return Ok((Some(DropAside::new(comparison)), what_if));
             }
             let folds = this.partition.folds();
             folds.keep_what_if(&this.what_if.hunt, comparison, &runtime);
@@ -186,25 +239,22 @@ impl Amendment {
         }));
         loop {
             match timeout(REPORT_INTERVAL, &mut replay).await {
-                Ok(replayed) => return Ok(replayed?.1),
+                Ok(replayed) => return Ok(or_move_leadership(&self.partition, replayed).await?.1),
                 Err(_) => self.report(|report| report.progress_ppm = question.progress_ppm()),
             }
         }
     }
 }
 
-fn is_nothing_left(what_if: &v1::WhatIfResponse) -> bool {
-    what_if.event_count == 0 && what_if.refusals.is_empty()
-}
-
-fn check_none_differ(comparison: &Comparison) -> Result<(), ApiError> {
-    let mut first = comparison.differing_players();
-    let count = first.len();
-    first.truncate(limits::AMENDMENT_PLAYERS_NAMED_MAX);
-    match count {
-        0 => Ok(()),
-        _ => Err(ApiError::AmendmentDiffers { count, first }),
-    }
+/// Returns whether the API shows the reason of such a ruling.
+fn takes_reason(kind: &RulingKind) -> bool {
+    !matches!(
+        kind,
+        RulingKind::AnswersChanged { .. }
+            | RulingKind::ClueChanged { .. }
+            | RulingKind::PlayerReassessed { .. }
+            | RulingKind::AmendmentEnded
+    )
 }
 
 /// Returns a hash of what a caller agrees to. The corrections are no part of it, since play adds to them.

@@ -1,4 +1,4 @@
-//! I36: a leader that cannot complete an amendment says so.
+//! I36: an amendment that is refused or unfinished, as its callers and readers see it.
 
 use huntlog_proto::v1::event::Kind;
 use tokio::sync::watch;
@@ -96,43 +96,99 @@ impl Cluster {
 
 /// Without negative points, Ada would have 2^63 points more. No single event can add so many.
 #[tokio::test]
-async fn a_difference_that_no_event_corrects_fails_and_names_the_player() {
+async fn a_difference_that_no_event_corrects_is_refused_and_names_the_player() {
     let raise = v1::PointsAdjusted {
         delta: i64::MAX,
         ..Default::default()
     };
     let cluster = Cluster::with_play(vec![event("h", "ada", Kind::PointsAdjusted(raise)); 3]).await;
-    // The repeat has nothing to append, and must not report success either.
-    for _ in 0..2 {
-        let amended = cluster
-            .amend(definition(1, false), limits::AMENDMENT_HOLD_MAX)
-            .await;
-        let status = amended.expect_err("ada differs");
-        assert!(
-            status
-                .message()
-                .contains(r#"differ from its what-if, such as ["ada"]"#),
-            "{status:?}"
-        );
-    }
+    let amended = cluster.amend(definition(1, false), limits::AMENDMENT_HOLD_MAX);
+    let response = amended.await.expect("computed");
+    assert_eq!((response.appended, response.complete), (0, false));
+    let refusals = response.what_if.expect("the last report").refusals;
+    assert_eq!(
+        refusals,
+        [r#"players: no events can give ["ada"] their results"#]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn batches_that_outlast_their_hold_fail_during_play_and_succeed_after_it() {
+async fn an_entry_that_outlasts_its_hold_fails_unless_the_hunt_is_paused() {
     let players = (0..2_000).map(|number| format!("p{number}"));
     let solves = players.flat_map(|player| [registration(&player), guess(&player, "x")]);
     let cluster = Cluster::with_play(solves).await;
-    let guessing = futures::stream::iter(0_u64..).for_each_concurrent(32, async |number| {
-        cluster
-            .play(&number.to_string(), vec![guess("ada", "wrong")])
-            .await;
-    });
-    let status = tokio::select! {
-        amended = cluster.amend(definition(7, true), Duration::ZERO) => amended.expect_err("every batch conflicts"),
-        () = guessing => unreachable!("the guesses do not end"),
-    };
+    let amended = cluster.amend(definition(7, true), Duration::ZERO).await;
+    let status = amended.expect_err("appends cannot wait");
     assert!(status.message().contains("pause the hunt"), "{status:?}");
 
+    let pause = event("h", "", Kind::HuntPaused(Default::default()));
+    cluster.play("pause", vec![pause]).await;
     let amended = cluster.amend(definition(7, true), Duration::ZERO).await;
     assert!(amended.expect("nobody plays").complete);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unfinished_amendment_is_reported_and_hidden_from_the_public() {
+    let cluster = Cluster::with_play([guess("ada", "x")]).await;
+    // The leader cannot go on without this turn.
+    let turn = cluster.partition.folds().wait_to_amend(true).await;
+    let begun = v1::AmendmentBegun {
+        definition: Some(definition(7, true)),
+        ..Default::default()
+    };
+    let half = v1::PointsAdjusted {
+        delta: 2,
+        of_amendment: true,
+        ..Default::default()
+    };
+    let events = vec![
+        event("h", "", Kind::AmendmentBegun(begun)),
+        event("h", "ada", Kind::PointsAdjusted(half)),
+    ];
+    cluster.play("half", events).await;
+    let seen = async |public_view| {
+        let request = tonic::Request::new(v1::GetScoreboardRequest {
+            hunt: "h".to_owned(),
+            public_view,
+            ..Default::default()
+        });
+        let board = cluster.hunts().get_scoreboard(request).await;
+        let board = board.expect("served").into_inner();
+        (
+            board.rows[0].points,
+            board.as_of.expect("set").amendment_unfinished,
+        )
+    };
+    assert_eq!(
+        [seen(true).await, seen(false).await],
+        [(1, true), (3, true)]
+    );
+    while !format!("{:?}", cluster.context.health().state()).contains("AmendmentUnfinished") {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    drop(turn);
+    while seen(true).await != (7, false) {
+        assert_eq!(seen(true).await.0 % 6, 1, "the public sees a half");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_definition_in_flight_delays_only_the_answers_of_its_own_hunt() {
+    let cluster = Cluster::with_play([]).await;
+    for (hunt, is_refused) in [("other", false), ("h", true)] {
+        let _in_flight = cluster.partition.definitions_in_flight.lock().add([hunt]);
+        let changed = v1::AnswersChanged {
+            clue: "c".to_owned(),
+            add: vec!["new".to_owned()],
+            ..Default::default()
+        };
+        let batch = v1::Batch {
+            idempotency_key: hunt.to_owned(),
+            events: vec![event("h", "", Kind::AnswersChanged(changed))],
+            ..Default::default()
+        };
+        assert_eq!(cluster.append(batch).await.is_err(), is_refused, "{hunt}");
+    }
 }

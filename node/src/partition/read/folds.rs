@@ -75,7 +75,7 @@ impl Folds {
         Some((alone, self.running.clone().acquire_owned().await.ok()))
     }
 
-    /// Waits until no other amendment runs, since two of one hunt would undo each other's batches.
+    /// Waits until no other amendment runs, since two of one hunt would outdate each other's replays.
     /// A later end waits for no replay, and no amendment waits for readers. `None` if too many wait.
     pub(crate) async fn wait_to_amend(&self, needs_replay: bool) -> Option<OwnedSemaphorePermit> {
         let _waiting = self.waiting_to_amend.try_acquire().ok()?;

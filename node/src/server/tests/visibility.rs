@@ -41,7 +41,7 @@ fn request_by<Q>(name: Option<&str>, message: Q) -> Request<Q> {
 }
 
 /// Appends the six events of a hunt. The fifth is a wrong attempt, and the sixth a right one.
-async fn play_hunt(nodes: &Nodes, hunt: &str) {
+pub(super) async fn play_hunt(nodes: &Nodes, hunt: &str) {
     let clues = vec![v1::Clue {
         id: "c".into(),
         answers: vec![SECRET.into()],
@@ -173,6 +173,8 @@ async fn forwarded_history_shows_only_what_the_reader_may_see() {
             offsets,
             "{name:?}"
         );
+        let has_ids = format!("{events:?}").contains("\"ann\"");
+        assert_eq!(has_ids, name != Some("public"), "{name:?}");
         assert_eq!(
             format!("{events:?}").contains(SECRET),
             name.is_none(),

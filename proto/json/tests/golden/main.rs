@@ -83,6 +83,9 @@ fn every_effect_matches_the_golden_file() {
         Effect::FurtherCluesLocked(proto::FurtherCluesLocked { count: 7 }),
         Effect::SolveRevoked(proto::SolveRevoked { clue: "c".into() }),
         Effect::WinRevoked(proto::WinRevoked {}),
+        Effect::TreasureRevoked(proto::TreasureRevoked {
+            treasure: "t".into(),
+        }),
     ];
     let effects = effects.map(Some).into_iter().chain([None]);
     let effects = Vec::from_iter(effects.map(|effect| proto::Effect { effect }));

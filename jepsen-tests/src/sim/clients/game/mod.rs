@@ -101,7 +101,7 @@ impl Game {
             shared.coverage.lock().paged_lists += 1;
         }
         self.disk.lock().last_played = Some((twins.twin.clone(), twins.start_offset));
-        Ok(())
+        twins.check_entries(&client, &log).await
     }
 }
 

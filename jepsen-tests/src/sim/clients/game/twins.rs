@@ -1,18 +1,20 @@
 //! A hunt that is amended during play, and a twin that has had the new definition from its start.
-//! Every batch has the same play for both, so they must end with the same standings (I36).
+//! Every batch has the same play for both, so they must have the same standings after each entry of the
+//! amendment that play can follow, and at the end (I36).
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::{Either, select};
+use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::proto::what_if_request::Change;
-use huntlog_client::{CallError, Client, Producer, event, proto};
+use huntlog_client::{Client, Producer, event, proto};
 use tokio::time::sleep;
 
 use super::{PLAYERS, Shared, lists};
-use crate::past::Stop;
+use crate::past::{Stop, amend_by_leader, needs_pause};
 use crate::sim::random::Random;
 
 const RIGHT: &str = "right";
@@ -20,8 +22,7 @@ const RIGHT: &str = "right";
 const DISPUTED: &str = "disputed";
 /// The most batches during an amendment. Play after that would only cost time.
 const BATCHES_DURING_AMENDMENT_MAX: u64 = 30;
-/// A call can end incomplete because of play, but not again and again.
-const AMENDMENT_CALLS_MAX: usize = 20;
+const SESSION: &str = "game-amends";
 
 pub(super) struct Twins {
     pub(super) hunt: String,
@@ -88,7 +89,7 @@ fn draw_play(random: &mut Random) -> Vec<proto::Event> {
     (0..count).map(draw).collect()
 }
 
-/// Adds a claim of every player, since an amendment frees a place only between two of its batches.
+/// Adds a claim of every player, which would take a place that half an amendment has freed.
 fn draw_play_and_claims(random: &mut Random) -> Vec<proto::Event> {
     let mut play = draw_play(random);
     let mut claims = PLAYERS.map(|player| event::treasure_claimed("", player, "cup"));
@@ -178,34 +179,77 @@ impl Twins {
     }
 
     async fn amend(&self, client: &Client) -> Result<(), Stop> {
-        let mut request = proto::AmendRequest {
-            what_if: Some(proto::WhatIfRequest {
-                hunt: self.hunt.clone(),
-                change: Some(Change::Definition(self.amended.clone())),
-                ..Default::default()
-            }),
-            session: "game-amends".to_owned(),
+        let request = proto::WhatIfRequest {
+            hunt: self.hunt.clone(),
+            change: Some(Change::Definition(self.amended.clone())),
             ..Default::default()
         };
-        for _ in 0..AMENDMENT_CALLS_MAX {
-            let response = match client.amend(request.clone(), |_| {}).await {
-                // Simulated batches take no time, so this is the leader's own check of the result.
-                Err(CallError::Refused(refusal))
-                    if refusal.reason == proto::ErrorReason::ChangeUnfinished =>
-                {
-                    return Err(Stop::Violation(format!("I36: {refusal}")));
-                }
-                response => response?,
-            };
-            if response.complete {
-                return Ok(());
-            }
-            request.confirmation = response.confirmation;
+        let mut last = amend_by_leader(client, request.clone(), SESSION).await?;
+        if needs_pause(&last)? {
+            self.steer(event::hunt_paused).await?;
+            last = amend_by_leader(client, request, SESSION).await?;
+            self.steer(event::hunt_resumed).await?;
         }
-        Err(Stop::Violation(format!(
-            "I36: the amendment of {} comes to no end",
-            self.hunt
-        )))
+        match &last.refusals[..] {
+            [] => Ok(()),
+            refusals => Err(Stop::Violation(format!(
+                "I36: the amendment of {} is refused: {refusals:?}",
+                self.hunt
+            ))),
+        }
+    }
+
+    async fn steer(&self, event_of: fn(&str) -> proto::Event) -> Result<(), Stop> {
+        let events = [&self.hunt, &self.twin].map(|hunt| event_of(hunt));
+        self.producer.append_batch(events.into()).await?.await?;
+        Ok(())
+    }
+
+    /// Compares the standings after each entry of the amendment in `log`, unless the hunt was paused.
+    pub(super) async fn check_entries(
+        &self,
+        client: &Client,
+        log: &[proto::CommittedEvent],
+    ) -> Result<(), Stop> {
+        let mut is_paused = false;
+        for entry in log.chunk_by(|one, next| one.log_index == next.log_index) {
+            let mut is_amended = false;
+            for committed in entry {
+                let event = committed.event.as_ref().filter(|it| it.hunt == self.hunt);
+                match event.and_then(|it| it.kind.as_ref()) {
+                    Some(Kind::HuntPaused(_)) => is_paused = true,
+                    Some(Kind::HuntResumed(_)) => is_paused = false,
+                    Some(_) => is_amended |= committed.session == SESSION,
+                    None => {}
+                }
+            }
+            if !is_amended || is_paused {
+                continue;
+            }
+            let offset = entry[entry.len() - 1].offset + 1;
+            let standings = async |hunt: &str| {
+                let request = proto::GetScoreboardRequest {
+                    hunt: hunt.to_owned(),
+                    at: Some(proto::Moment {
+                        moment: Some(proto::moment::Moment::Offset(offset)),
+                        ..Default::default()
+                    }),
+                    ..Default::default()
+                };
+                let rows = client.scoreboard(request).await?.rows.into_iter();
+                Ok::<_, Stop>(Vec::from_iter(
+                    rows.map(|it| (it.player, it.points, it.solved)),
+                ))
+            };
+            let (amended, twin) = (standings(&self.hunt).await?, standings(&self.twin).await?);
+            if amended != twin {
+                return Err(Stop::Violation(format!(
+                    "I36: at offset {offset}, {} is running with {amended:?}, and its twin has {twin:?}",
+                    self.hunt
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn compare(&self, client: &Client) -> Result<(), Stop> {

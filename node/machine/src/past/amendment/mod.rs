@@ -1,39 +1,40 @@
 //! The rulings that turn a hunt into its what-if.
 //!
 //! The rulings lead from the real state to a target, so computing them again after a part of them
-//! was applied gives the rest. Those that change single settings come last: until they are applied,
-//! the hunt has its old definition, and an amendment without a change undoes the others. A change of
-//! the whole definition comes between the rulings that take and those that give, since each needs the
-//! clue or treasure that it names.
+//! was applied gives the rest. A change of the whole definition comes between the rulings that take and
+//! those that give, since each needs the clue or treasure that it names. Changes of single settings come
+//! last. From feature level 13, the first and the last ruling record the beginning and the end.
 //!
 //! The rulings correct the facts behind the points: attempts, hints, treasures and the worth of each
 //! solve. So later play goes on as in the target, and nothing is paid twice.
 
 mod caveats;
+mod settings;
 mod solves;
 
 use std::collections::BTreeMap;
 
+use super::Form;
 use super::comparison::Comparison;
 use super::difference::Difference;
 use super::fold::Folded;
 use super::redefinition::Redefinition;
-use super::refusal::refusals;
-use super::settings::Setting;
+use super::refusal::named;
 use crate::hunt::{Player, Position};
-use crate::{Claim, Event, EventKind, Hunt, Ruling, RulingKind, Timestamp};
+use crate::limits::AMENDMENT_ENTRY_BYTES_MAX;
+use crate::{Claim, Event, EventKind, Hunt, HuntState, Ruling, RulingKind, Timestamp};
 pub use caveats::Caveat;
 
 /// The events that bring a what-if about.
 #[derive(Debug, Clone, Default)]
 pub struct Amendment {
-    /// The first [`AMENDMENT_EVENTS_MAX`] events, in order.
+    /// The first events, in order.
     pub events: Vec<Event>,
     /// The number of all events.
     pub event_count: u64,
     /// The hunt's state revision that the events suppose.
     pub state_revision: u64,
-    /// The differences that remain after the events.
+    /// The warnings for the organiser.
     pub caveats: Vec<Caveat>,
     /// The keys in which the definitions differ.
     pub changed_keys: Vec<String>,
@@ -41,24 +42,30 @@ pub struct Amendment {
     pub refusals: Vec<String>,
 }
 
+/// The most bytes that the encoding of an event adds to its ids and its ruling.
+const EVENT_FRAMING_BYTES: usize = 32;
+
 impl Comparison {
-    /// Returns the events that give the affected players their results under the changed definition,
-    /// and the hunt that definition.
+    /// Returns the first [`AMENDMENT_EVENTS_MAX`](crate::limits::AMENDMENT_EVENTS_MAX) events that give the
+    /// affected players their results under the changed definition, and the hunt that definition.
     pub(super) fn amendment(&self) -> Amendment {
-        let mut trial = Trial::new(self, u64::MAX);
+        let mut trial = Trial::new(self, threshold!(AMENDMENT_ENTRY_EVENTS_MAX), true);
         trial.run();
         if trial.amendment.refusals.is_empty() {
+            trial.check_result();
             trial.amendment.caveats = trial.caveats();
         }
+        let events = &mut trial.amendment.events;
+        crossed!(AMENDMENT_EVENTS_MAX if events.len() > threshold!(AMENDMENT_EVENTS_MAX));
+        events.truncate(threshold!(AMENDMENT_EVENTS_MAX));
         trial.amendment
     }
 
-    /// Returns the amendment's next `count` events, without caveats, and without computing the others.
-    /// If any are left, `event_count` exceeds the number of events. The final changes of settings stay
-    /// together, and so may exceed `count`.
+    /// Returns the events of the amendment's next entry, which holds `events_max`. It has no caveats, and
+    /// does not compute the later events. If any are left, `event_count` exceeds the number of events.
     #[must_use]
-    pub fn next_events(&self, count: usize) -> Amendment {
-        let mut trial = Trial::new(self, count as u64);
+    pub fn next_entry(&self, events_max: usize) -> Amendment {
+        let mut trial = Trial::new(self, events_max, false);
         trial.run();
         trial.amendment
     }
@@ -70,8 +77,11 @@ struct Trial<'a> {
     target: &'a Hunt,
     folded: Folded,
     at: Position,
-    /// The trial stops at the first event beyond this number.
-    events_max: u64,
+    /// The events of one entry, which are listed.
+    events_max: usize,
+    bytes: usize,
+    /// Whether the trial goes on beyond those.
+    counts_all: bool,
     /// Whether the events change the whole definition.
     is_redefined: bool,
     wins: solves::Wins,
@@ -79,7 +89,7 @@ struct Trial<'a> {
 }
 
 impl<'a> Trial<'a> {
-    fn new(comparison: &'a Comparison, events_max: u64) -> Self {
+    fn new(comparison: &'a Comparison, events_max: usize, counts_all: bool) -> Self {
         let real = &comparison.real;
         Self {
             comparison,
@@ -87,6 +97,8 @@ impl<'a> Trial<'a> {
             folded: Folded::unmeasured(real.clone()),
             at: comparison.end(),
             events_max,
+            bytes: 0,
+            counts_all,
             is_redefined: false,
             wins: solves::Wins::default(),
             amendment: Amendment {
@@ -102,7 +114,83 @@ impl<'a> Trial<'a> {
     fn run(&mut self) {
         let Comparison {
             real,
+            asked,
             question,
+            ..
+        } = self.comparison;
+        if real.amending.is_none() {
+            return self.run_from_beginning();
+        }
+        // Nothing refuses the rest of an amendment, since the hunt waits for its end.
+        let is_other = !asked
+            .definition
+            .changed_keys(&question.definition)
+            .is_empty();
+        if is_other && asked.form != Form::Repair {
+            return self.refuse("hunt: another amendment has not ended yet".to_owned());
+        }
+        self.correct();
+        self.rule("", "", None, RulingKind::AmendmentEnded);
+    }
+
+    fn run_from_beginning(&mut self) {
+        let comparison = self.comparison;
+        self.amendment.refusals = comparison.refusals(&self.amendment.changed_keys);
+        if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
+            return;
+        }
+        if comparison.records_amendments {
+            let target = Box::new(comparison.question.definition.clone());
+            self.rule("", "", None, RulingKind::AmendmentBegun(target));
+        }
+        self.restate_settings();
+        let head = self.amendment.event_count;
+        self.correct();
+        let changes_nothing = self.amendment.event_count == head && comparison.outcomes.count == 0;
+        if changes_nothing && !self.is_full() {
+            (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
+        } else if comparison.records_amendments {
+            self.rule("", "", None, RulingKind::AmendmentEnded);
+        }
+
+        if !self.is_full() && !self.has_definition() {
+            let why = "clues, treasures: players have solves or treasures that this definition lacks; take them back first";
+            self.refuse(why.to_owned());
+        } else if self.is_beyond_entry() {
+            crossed!(AMENDMENT_ENTRY_EVENTS_MAX);
+            let remedy = match comparison.real.state {
+                _ if !comparison.records_amendments => "finish the upgrade to feature level 13",
+                HuntState::Running if !planted!(AmendmentInSteps) => "pause the hunt",
+                _ => return,
+            };
+            let (count, max) = (self.amendment.event_count, self.events_max);
+            self.refuse(format!(
+                "hunt: the change takes {count} events, and one step holds at most {max} and 4 MiB; {remedy} first"
+            ));
+        }
+    }
+
+    fn refuse(&mut self, why: String) {
+        (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
+        self.amendment.refusals.push(why);
+    }
+
+    /// Refuses an amendment that has not begun, if its events leave players different from the target.
+    fn check_result(&mut self) {
+        let (comparison, hunts) = (self.comparison, [self.folded.hunt(), self.target]);
+        let pending = comparison.differences.pending.keys();
+        let differing = named(pending.filter(|id| comparison.differs(id, hunts)));
+        if let Some(players) = differing.filter(|_| comparison.real.amending.is_none()) {
+            self.refuse(format!(
+                "players: no events can give {players} their results"
+            ));
+        }
+    }
+
+    /// Corrects the players, and changes the definition.
+    fn correct(&mut self) {
+        let Comparison {
+            real,
             survey,
             redefinition,
             differences,
@@ -110,14 +198,9 @@ impl<'a> Trial<'a> {
             unassessed,
             ..
         } = self.comparison;
-        let (keys, time_ms) = (&self.amendment.changed_keys, self.at.time_ms);
-        self.amendment.refusals = refusals(real, self.target, &question.definition, keys, time_ms);
-        if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
-            return;
-        }
         self.is_redefined = self.needs_whole_definition();
 
-        // An interrupted amendment, or an earlier batch, may still owe effects.
+        // An earlier entry may still owe effects.
         self.wins = solves::Wins::new(real, unreported_wins.clone());
         if let Some(redefinition) = redefinition {
             self.reassess(redefinition, unassessed.iter());
@@ -130,16 +213,12 @@ impl<'a> Trial<'a> {
                 .with_lost_solves()
                 .map(|difference| &difference.wanted.id);
             let skipped = revoked
-                .filter(|id| !unassessed.contains(*id) && !survey.reassessed.contains(&***id));
+                .filter(|id| !unassessed.contains(*id) && !survey.owed.reassessed.contains(&***id));
             self.reassess(redefinition, skipped);
         }
         self.postpone_solves();
-        // Treasures are taken last and given first, so that a place is seldom free between two batches.
         self.each(differences.with_other_claims(), Self::take_treasures);
-        if self.is_redefined && !self.redefine() && !self.is_full() {
-            let refusal = "clues, treasures: an earlier amendment has given solves or treasures that this definition lacks; take them back first";
-            (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
-            self.amendment.refusals.push(refusal.to_owned());
+        if self.is_redefined && !self.redefine() {
             return;
         }
 
@@ -151,14 +230,15 @@ impl<'a> Trial<'a> {
             trial.correct_progress(difference);
             trial.correct_points(&difference.wanted);
         });
-        if !self.is_full() {
-            self.events_max = u64::MAX;
-            self.correct_settings();
-        }
+        self.correct_settings();
+    }
+
+    fn is_beyond_entry(&self) -> bool {
+        self.amendment.event_count > self.amendment.events.len() as u64
     }
 
     fn is_full(&self) -> bool {
-        self.amendment.event_count > self.events_max
+        !self.counts_all && self.is_beyond_entry()
     }
 
     /// Calls `step` for each item, until the trial is full.
@@ -171,15 +251,6 @@ impl<'a> Trial<'a> {
         }
     }
 
-    /// Returns the affected players of the real hunt as they should be.
-    fn wanted_players(&self) -> impl Iterator<Item = &'a Player> + use<'a> {
-        let (real, target) = (&self.comparison.real, self.target);
-        let affected = self.comparison.differences.affected.iter();
-        affected
-            .filter(|id| real.players.contains_key(*id))
-            .filter_map(|id| Some(&**target.players.get(id)?))
-    }
-
     fn has_definition(&self) -> bool {
         let reached = self.folded.hunt().definition();
         reached
@@ -190,7 +261,7 @@ impl<'a> Trial<'a> {
     /// Returns whether changes of single settings do not suffice. A new end alone can pass before it
     /// is appended, and the other changes would then apply without it.
     fn needs_whole_definition(&self) -> bool {
-        let mut trial = Trial::new(self.comparison, u64::MAX);
+        let mut trial = Trial::new(self.comparison, 0, true);
         trial.correct_settings();
         let keys = &self.amendment.changed_keys;
         !trial.has_definition() || keys.len() > 1 && keys.iter().any(|it| it == "ends_at")
@@ -266,7 +337,10 @@ impl<'a> Trial<'a> {
             true => hunt.winners[index].get(place as usize) == Some(&wanted.id),
             false => player.treasures.contains(&index),
         };
-        if is_in_place && player.claim(index) == claim || !self.comparison.may_correct(&wanted.id) {
+        let differences = &self.comparison.differences;
+        let is_left = differences.unexplained.contains(&wanted.id)
+            && !differences.pending.contains_key(&wanted.id);
+        if is_in_place && player.claim(index) == claim || is_left {
             return;
         }
         let claim = claim.unwrap_or(self.at.order());
@@ -311,65 +385,6 @@ impl<'a> Trial<'a> {
         }
     }
 
-    fn correct_settings(&mut self) {
-        let Comparison {
-            real,
-            changed,
-            survey,
-            ..
-        } = self.comparison;
-        let (rules, wanted) = (&real.rules, &self.comparison.question.definition);
-        // A setting that was changed by hand has its value already, but still has to be fixed.
-        let has_events = self.amendment.event_count > 0;
-        for wanted in &wanted.clues {
-            let Some(clue) = rules.clue(&wanted.id).map(|it| &rules.definition.clues[it]) else {
-                continue;
-            };
-            let [answers, numbers] = changed.rulings(clue, has_events);
-            let restores_points =
-                matches!(
-                    numbers,
-                    Some(RulingKind::ClueChanged {
-                        points: Some(_),
-                        ..
-                    })
-                ) && survey
-                    .settings
-                    .restores(&clue.id, Setting::Points, wanted.points);
-            // Hashes that were made in another way would match no attempt.
-            let is_hashed_alike =
-                (&wanted.answer_salt, wanted.is_exact) == (&clue.answer_salt, clue.is_exact);
-            for kind in answers
-                .filter(|_| is_hashed_alike)
-                .into_iter()
-                .chain(numbers)
-            {
-                self.rule("", &clue.id, None, kind);
-            }
-            // Only a change by hand tells the machine that the clue's solves differ in worth again.
-            if restores_points {
-                let (points, max_attempts) = (Some(wanted.points), None);
-                self.try_ruling(
-                    "",
-                    None,
-                    Ruling::new(
-                        &clue.id,
-                        RulingKind::ClueChanged {
-                            points,
-                            max_attempts,
-                        },
-                    ),
-                );
-            }
-        }
-        if let Some(ends_at) = wanted
-            .ends_at
-            .filter(|it| Some(*it) != rules.definition.ends_at)
-        {
-            self.rule("", "", None, RulingKind::HuntRescheduled { ends_at });
-        }
-    }
-
     fn rule(&mut self, player: &str, clue: &str, occurred_at: Option<Timestamp>, kind: RulingKind) {
         let ruling = Ruling {
             of_amendment: true,
@@ -393,10 +408,12 @@ impl<'a> Trial<'a> {
         {
             return;
         }
+        self.bytes +=
+            EVENT_FRAMING_BYTES + player.len() + ruling.clue.len() + ruling.content().len();
+        let has_room = self.amendment.events.len() < self.events_max;
         self.amendment.event_count += 1;
-        let has_room = self.amendment.events.len() < threshold!(AMENDMENT_EVENTS_MAX);
-        crossed!(AMENDMENT_EVENTS_MAX if !has_room);
-        if has_room && !self.is_full() {
+        if has_room && (self.bytes <= AMENDMENT_ENTRY_BYTES_MAX || self.amendment.event_count == 1)
+        {
             let kind = EventKind::Ruling(Box::new(ruling));
             self.amendment.events.push(Event {
                 hunt: self.target.id().to_owned(),

@@ -1,41 +1,38 @@
 //! The recorded events of a hunt, rejected ones included, under another definition.
 //!
-//! The history is folded twice in step: under the hunt's own definition, and under the changed one.
-//! For a hunt that was never amended, the first fold repeats the record. An amended setting counts
-//! from the start, and the amendment's corrections are left out. So amendments build on each other,
-//! and one can take back another. Of the rejected events, only attempts and claims can come to count:
-//! nobody pays for a hint that was refused. Play before a replacement of the definition never counts,
-//! and neither does play that was rejected between an end and a reopening.
+//! The history is folded twice in step: under the hunt's own timeline of definitions, and under the
+//! changed one. The first fold repeats the real hunt. In both, the corrections of earlier amendments are
+//! left out, and their changes count from the start. So amendments build on each other, and one can take
+//! back another. Of the rejected events, only attempts and claims can come to count: nobody pays for a
+//! hint that was refused. Play before a replacement of the definition never counts, and neither does play
+//! that was rejected between an end and a reopening.
 //!
-//! The second fold is the target. Every player who differs from it is corrected. The cause can be
-//! the change itself, an amendment that has stopped halfway, or play between two batches (I36).
+//! The second fold is the target. A player is corrected only if the two folds differ in that player, so
+//! an amendment changes only what its change explains (I36). A repair instead corrects the players who
+//! differ from the first fold.
 //!
 //! Nothing can tell how players would have gone on after another answer. A clue that would have
 //! been unlocked earlier gets only the attempts that were made. Those count towards its limits, but
 //! they cost no solve: the player could not know of them.
 
-mod record;
 mod replay;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::difference::{Differences, is_altered, set_membership};
+use super::difference::{Difference, Differences, set_membership};
 use super::fold::Folded;
+use super::inferred::Evidence;
 use super::outcomes::Outcomes;
 use super::redefinition::Redefinition;
 use super::refusal::admits_all;
-use super::settings::{Question, Setting, Settings};
 use super::survey::Survey;
-use super::world::{World, changes_definition, credit, has_solved};
-use super::{Archive, Past, PastError, Point, damaged};
+use super::timeline::Recorded;
+use super::world::World;
+use super::{Archive, Form, Past, PastError, Point, Question, damaged};
 use crate::erasure::ErasedPlayers;
 use crate::hunt::Position;
-use crate::{
-    DecodeError, DefinitionFault, Event, EventKind, Hunt, HuntDefinition, HuntState, Limits,
-    Ruling, Timestamp,
-};
-use record::Evidence;
+use crate::{DecodeError, DefinitionFault, Hunt, HuntState, Limits};
 use replay::Replayed;
 
 /// The share of the progress that stands for comparing the players, after the replay.
@@ -44,27 +41,25 @@ const PLAYERS_PPM: u64 = 100_000;
 /// A what-if that can go on to later points, at the cost of the new events only.
 #[derive(Debug)]
 pub struct Comparison {
+    /// The caller's question.
+    pub(super) asked: Question,
+    /// The question that is answered. During an unfinished amendment, it is that amendment's.
     pub(super) question: Question,
-    pub(super) changed: Settings,
     pub(super) limits: Limits,
+    pub(super) records_amendments: bool,
     pub(super) survey: Survey,
-    /// The clues at which the changed limits may cost a solve.
-    tightened: BTreeSet<String>,
     needs_replay: bool,
-    /// The numbers of changes of the definition, and of erasures, that the replay supposes.
-    definition_changes: usize,
+    /// The numbers of changes of the timeline, and of erasures, that the replay supposes.
+    timeline_changes: usize,
     erasures: usize,
     /// The players who gain a solve by the change. Their erasure can take the answer away.
     with_new_solves: BTreeSet<Arc<str>>,
-    /// `None` once the first replay has ended.
-    evidence: Option<Evidence>,
-    /// Whether the hunt [may rightly differ](record) from a replay. Only the players whom the change
-    /// alters are then corrected.
-    trusts_record: bool,
+    evidence: Evidence,
 
     worlds: Worlds,
-    /// The hunt as it was recorded, until the replay reaches the last redefinition.
-    recorded: Option<Folded>,
+    recorded: Recorded,
+    /// The hunt as it was recorded, until the replay reaches a redefinition that may owe effects.
+    until_redefinition: Option<Folded>,
     pub(super) redefinition: Option<Redefinition>,
     pub(super) outcomes: Outcomes,
     /// The number of solves that the changed definition alone would have rejected.
@@ -85,8 +80,6 @@ pub struct Comparison {
     pub(super) unassessed: BTreeSet<Arc<str>>,
     /// The players who have to be compared again; `None` stands for all.
     stale: Option<BTreeSet<Arc<str>>>,
-    /// The players whom [`Self::keep_later_solves`] has to credit in every new copy of the worlds.
-    with_later_solves: BTreeSet<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -106,20 +99,20 @@ impl<A: Archive> Past<A> {
         &mut self,
         point: Point,
         real: &Hunt,
-        question: &Question,
+        asked: &Question,
     ) -> Result<Comparison, PastError<A::Error>> {
-        let definition = &question.definition;
-        let faults = definition.faults();
+        let faults = asked.definition.faults();
         if !faults.is_empty() {
             return Err(PastError::Definition(faults));
         }
-        let changed = Settings::changed(real, definition, &question.named);
-        let mut survey = Survey::new(real, &changed);
-        let needs_replay = question.needs_replay(real, point.time_ms);
-        if needs_replay {
-            if !self.is_whole() {
-                return Err(self.too_early()?);
-            }
+        let records_amendments = self.recorded_from <= point.next_index;
+        let mut survey = Survey::new(real, asked, end_of(point, records_amendments));
+        let needs_replay = asked.needs_replay(real, point.time_ms);
+        if needs_replay && !self.is_whole() {
+            return Err(self.too_early()?);
+        }
+        // Even a new title or end in a file can revert a correction.
+        if needs_replay || asked.form == Form::File && self.is_whole() {
             self.survey(&mut survey, 0, point)?;
         }
         // This is likely a typing error.
@@ -130,28 +123,32 @@ impl<A: Archive> Past<A> {
             }]));
         }
 
+        let (before, question) = match &survey.unfinished {
+            Some(unfinished) => (Arc::clone(&unfinished.before), unfinished.question(asked)),
+            None => (Arc::new(real.definition()), asked.clone()),
+        };
+        let definition = &question.definition;
         // Such a change is refused, but its what-if still shows who would have been admitted.
-        let judges_limit = definition.max_players != real.rules.definition.max_players
+        let judges_limit = definition.max_players != before.max_players
             && real.state > HuntState::Open
             && !admits_all(real, definition);
-        let world = |definition, fixed| World::new(definition, fixed, real, judges_limit);
-        let fixed_after = survey.settings_after(real, definition, &changed);
-        let worlds = Worlds {
-            own: world(real.definition(), survey.settings.clone()),
-            target: world(definition.clone(), fixed_after),
-        };
+        let (mut amended, restated) = (survey.timeline.clone(), question.restated(&before));
+        amended.note_amendment([before, definition.clone().into()], &restated, u64::MAX);
         Ok(Comparison {
-            question: question.clone(),
+            asked: asked.clone(),
             limits: self.limits.clone(),
-            tightened: tightened_clues(real, definition, &changed),
+            records_amendments,
             needs_replay,
-            definition_changes: survey.definition_changes,
+            timeline_changes: survey.timeline_changes,
             erasures: self.hunt.erased.offsets.len(),
             with_new_solves: BTreeSet::new(),
-            evidence: Some(Evidence::default()),
-            trusts_record: planted!(PlayBetweenBatchesKept),
-            worlds,
-            recorded: survey.redefined_offset.map(|_| Folded::default()),
+            evidence: Evidence::default(),
+            worlds: Worlds {
+                own: World::new(survey.timeline.clone(), judges_limit),
+                target: World::new(amended, judges_limit),
+            },
+            recorded: Recorded::default(),
+            until_redefinition: survey.owed.redefined_offset.map(|_| Folded::default()),
             redefinition: None,
             outcomes: Outcomes::default(),
             solves_kept: 0,
@@ -165,8 +162,7 @@ impl<A: Archive> Past<A> {
             unreported_wins: BTreeSet::new(),
             unassessed: BTreeSet::new(),
             stale: None,
-            with_later_solves: BTreeSet::new(),
-            changed,
+            question,
             survey,
         })
     }
@@ -186,19 +182,18 @@ impl<A: Archive> Past<A> {
         if (point.next_index, point.end_offset) < (reached.next_index, reached.end_offset) {
             return Ok(false);
         }
-        let redefined_offset = comparison.survey.redefined_offset;
+        let redefined_offset = comparison.survey.owed.redefined_offset;
         if point.end_offset > reached.end_offset {
             self.survey(&mut comparison.survey, reached.next_index, point)?;
         }
-        if comparison.survey.definition_changes != comparison.definition_changes
+        if comparison.survey.timeline_changes != comparison.timeline_changes
             || !comparison.follow_erasures(&self.hunt.erased)
-            || real.started_ms() != comparison.real.started_ms()
         {
             return Ok(false);
         }
-        if comparison.survey.redefined_offset != redefined_offset {
-            comparison.recorded = Some(Folded::unmeasured(comparison.real.clone()));
-            comparison.compare_all_again();
+        if comparison.survey.owed.redefined_offset != redefined_offset {
+            comparison.until_redefinition = Some(Folded::unmeasured(comparison.real.clone()));
+            comparison.stale = None;
         }
         (comparison.point, comparison.real) = (point, real.clone());
         if !comparison.needs_replay {
@@ -218,8 +213,7 @@ impl<A: Archive> Past<A> {
     }
 
     fn compare_players(&mut self, comparison: &mut Comparison) -> Result<(), PastError<A::Error>> {
-        let evidence = comparison.evidence.take();
-        comparison.trusts_record |= evidence.is_some_and(|evidence| evidence.is_found());
+        comparison.evidence.conclude();
         let end = comparison.end();
         let Worlds { own, target } = &mut comparison.worlds;
         let [Some(own), Some(target)] = [own, target].map(|world| world.at_end(end, &self.limits))
@@ -237,7 +231,7 @@ impl<A: Archive> Past<A> {
                 .collect()
         };
         let stale = comparison.stale.get_or_insert_with(everybody);
-        stale.append(&mut comparison.with_later_solves);
+        stale.append(&mut comparison.evidence.with_kept_solves);
         let mut left = stale.len() as u64;
         let total = left.max(target.player_count());
         (comparison.own, comparison.target) = (Folded::unmeasured(own), Folded::unmeasured(target));
@@ -255,86 +249,35 @@ impl<A: Archive> Past<A> {
     }
 }
 
-impl Question {
-    /// Returns whether the change can alter an outcome up to `time_ms`. A question without a change asks
-    /// for what an interrupted amendment has left.
-    #[must_use]
-    pub fn needs_replay(&self, real: &Hunt, time_ms: u64) -> bool {
-        let (old, new) = (real.definition(), &self.definition);
-        let is_ahead = |end: Option<Timestamp>| end.is_none_or(|end| end.due_ms() > time_ms);
-        let is_harmless = |key: &String| match key.as_str() {
-            "ends_at" => {
-                real.state < HuntState::Finished && is_ahead(old.ends_at) && is_ahead(new.ends_at)
-            }
-            "max_players" => admits_all(real, new),
-            key => key == "title" || key.ends_with("].title"),
-        };
-        let keys = old.differences(new);
-        keys.is_empty() || !self.named.is_empty() || !keys.iter().all(is_harmless)
+/// Returns the position of an event after `point`.
+fn end_of(point: Point, records_amendments: bool) -> Position {
+    Position {
+        offset: point.end_offset,
+        revision: point.revision + 1,
+        time_ms: point.time_ms,
+        rejected_position: 0,
+        tracks_changes: true,
+        has_ranks: true,
+        is_amendable: true,
+        records_amendments,
     }
-}
-
-/// Returns the clues whose limits on attempts the change may make stricter.
-fn tightened_clues(
-    real: &Hunt,
-    definition: &HuntDefinition,
-    changed: &Settings,
-) -> BTreeSet<String> {
-    let clues = definition.clues.iter().filter(|clue| {
-        let Some(index) = real.rules.clue(&clue.id) else {
-            return false;
-        };
-        let old = &real.rules.definition.clues[index];
-        let is_looser = |max: u32| max == 0 || (1..max).contains(&old.max_attempts);
-        let max = changed.value(&clue.id, Setting::Attempts);
-        clue.lockout != old.lockout || !max.is_none_or(is_looser)
-    });
-    clues.map(|clue| clue.id.clone()).collect()
 }
 
 impl Comparison {
     #[must_use]
     pub fn question(&self) -> &Question {
-        &self.question
+        &self.asked
+    }
+
+    /// Returns the real hunt, at the point that the comparison has reached.
+    #[must_use]
+    pub fn hunt(&self) -> &Hunt {
+        &self.real
     }
 
     #[must_use]
     pub fn needs_replay(&self) -> bool {
         self.needs_replay
-    }
-
-    /// Whether a replay has shown that the hunt may rightly differ from its definition. Then
-    /// [`Self::differing_players`] proves nothing.
-    #[must_use]
-    pub fn is_unchecked(&self) -> bool {
-        self.trusts_record
-    }
-
-    /// Notes that these events of the comparison's own amendment are in the log. Afterwards the
-    /// comparison serves only to finish that amendment.
-    pub fn note_appended(&mut self, events: &[Event]) {
-        let is_change = |event: &&Event| matches!(&event.kind, EventKind::Ruling(ruling) if changes_definition(&ruling.kind));
-        self.definition_changes += events.iter().filter(is_change).count();
-    }
-
-    /// Makes the next advance compare every player, and not only those with new events.
-    pub fn compare_all_again(&mut self) {
-        self.stale = None;
-    }
-
-    /// Returns the players whose results or places among the winners differ from the target. After
-    /// a complete amendment there are none.
-    #[must_use]
-    pub fn differing_players(&self) -> Vec<Arc<str>> {
-        if self.trusts_record {
-            return Vec::new();
-        }
-        let lists = self.real.winners.iter().zip(&self.target.hunt().winners);
-        let places = lists.flat_map(|(real, wanted)| real.iter().zip(wanted));
-        let misplaced = places.filter(|(real, wanted)| real != wanted);
-        let mut players: BTreeSet<_> = self.differences.pending.keys().collect();
-        players.extend(misplaced.map(|(_, wanted)| wanted));
-        players.into_iter().cloned().collect()
     }
 
     /// Returns the number of real solves that the target lacks.
@@ -346,27 +289,47 @@ impl Comparison {
             .sum()
     }
 
-    pub(super) fn may_correct(&self, id: &str) -> bool {
-        let hunts = [&self.real, self.own.hunt(), self.target.hunt()];
-        !self.trusts_record
-            || self.survey.is_redefined
-            || self.differences.affected.contains(id)
-            || is_altered(id, hunts, &self.changed, self.point.time_ms)
+    /// Returns whether a world could not follow a `DefinitionAmended` by hand.
+    pub(super) fn has_clash(&self) -> bool {
+        self.worlds.own.has_clash || self.worlds.target.has_clash
+    }
+
+    /// Returns whether a player differs in two hunts. In [old hunts](Evidence), details may rightly differ.
+    pub(super) fn differs(&self, id: &str, hunts: [&Hunt; 2]) -> bool {
+        Difference::between(id, hunts, self.point.time_ms)
+            .is_some_and(|it| !self.evidence.is_found || it.is_of_standing(hunts[0]))
     }
 
     /// Finds the corrections and the effects that a player lacks.
     fn compare_player(&mut self, id: &Arc<str>) {
-        if self.trusts_record {
-            self.keep_later_solves(id);
+        let (end, worlds) = (self.end(), [&mut self.own, &mut self.target]);
+        (self.evidence).keep_solves(id, &self.real, worlds, (end, &self.limits));
+
+        let (real, own, target) = (&self.real, self.own.hunt(), self.target.hunt());
+        let between = |hunts| Difference::between(id, hunts, end.time_ms);
+        let mut difference = between([real, target]);
+        let mut is_unexplained = false;
+        if self.question.form == Form::Repair {
+            difference.take_if(|_| !self.differs(id, [real, target]));
+        } else if difference.is_some() && between([real, own]).is_some() {
+            is_unexplained = self.differs(id, [real, own]) && self.differs(id, [real, target]);
+            difference.take_if(|_| between([own, target]).is_none());
         }
-        if self.may_correct(id) {
-            let hunts = [&self.real, self.target.hunt()];
-            self.differences.update(id, hunts, self.point.time_ms);
+        let is_ranked = |hunt: &Hunt| hunt.players.get(id).map(|player| player.is_ranked());
+        let differences = &mut self.differences;
+        if difference.is_some() || is_ranked(real) != is_ranked(target) {
+            differences.affected.insert(Arc::clone(id));
         }
-        let is_credited_early = self.survey.is_credited_early(id, &self.real);
+        match difference {
+            Some(difference) => differences.pending.insert(Arc::clone(id), difference),
+            None => differences.pending.remove(id),
+        };
+        set_membership(&mut differences.unexplained, id, is_unexplained);
+
+        let is_credited_early = self.survey.owed.is_credited_early(id, &self.real);
         set_membership(&mut self.unreported_wins, id, is_credited_early);
         if let Some(redefinition) = &self.redefinition {
-            let is_due = !self.survey.reassessed.contains(&**id)
+            let is_due = !self.survey.owed.reassessed.contains(&**id)
                 && redefinition.reassessment(id, &self.real).is_some();
             set_membership(&mut self.unassessed, id, is_due);
         }
@@ -388,39 +351,6 @@ impl Comparison {
 
     /// Returns the position of an event after the latest point.
     pub(super) fn end(&self) -> Position {
-        Position {
-            offset: self.point.end_offset,
-            revision: self.point.revision + 1,
-            time_ms: self.point.time_ms,
-            rejected_position: 0,
-            tracks_changes: true,
-            has_ranks: true,
-            is_amendable: true,
-        }
-    }
-
-    /// Credits both worlds with a player's real solves that neither has, so that no amendment revokes
-    /// them. An earlier amendment of something that rulings cannot change has credited such a solve, or
-    /// has let the player make it.
-    fn keep_later_solves(&mut self, id: &Arc<str>) {
-        let (end, mut worlds) = (self.end(), [&mut self.own, &mut self.target]);
-        let player = self.real.players.get(id);
-        for (clue, solve) in player
-            .iter()
-            .flat_map(|player| player.solves(&self.real.rules))
-        {
-            let is_missing = worlds
-                .iter()
-                .all(|world| has_solved(world.hunt(), id, clue) == Some(false));
-            let Some(solve) = solve.filter(|_| is_missing) else {
-                continue;
-            };
-            self.with_later_solves.insert(Arc::clone(id));
-            let credit = Ruling::new(clue, credit(solve));
-            for world in &mut worlds {
-                // A world in which the hunt has not opened has no solves.
-                let _ = world.rule(id, &credit, solve.at.occurred_at, end, &self.limits);
-            }
-        }
+        end_of(self.point, self.records_amendments)
     }
 }

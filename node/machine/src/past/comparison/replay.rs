@@ -6,9 +6,10 @@ use super::{Comparison, PLAYERS_PPM, Worlds};
 use crate::hunt::Position;
 use crate::past::outcomes::Verdict;
 use crate::past::redefinition::Redefinition;
+use crate::past::timeline::{Recorded, changes_definition};
 use crate::past::world::has_solved;
 use crate::past::{Archive, Change, Past, Visitor};
-use crate::{DecodeError, EventType, Hunt, KindRef, RejectReason};
+use crate::{Clue, DecodeError, EventType, KindRef, RejectReason};
 
 /// How far a replay has come.
 #[derive(Debug, Default)]
@@ -23,12 +24,12 @@ pub(super) struct Replayed {
 }
 
 impl Comparison {
-    /// Finds the hunt on both sides of the last redefinition, without a replay of its own.
+    /// Finds the hunt on both sides of an unfinished redefinition, without a replay of its own.
     fn follow_record(&mut self, change: &Change<'_>, at: Position) -> Result<(), DecodeError> {
-        let (Some(recorded), None) = (&mut self.recorded, change.rejected) else {
+        let (Some(recorded), None) = (&mut self.until_redefinition, change.rejected) else {
             return Ok(());
         };
-        let is_reached = self.survey.redefined_offset == Some(change.offset);
+        let is_reached = self.survey.owed.redefined_offset == Some(change.offset);
         let before = is_reached.then(|| recorded.hunt().clone());
         recorded.repeat(change, at, &self.limits)?;
         if let Some(before) = before {
@@ -37,9 +38,79 @@ impl Comparison {
                 recorded.hunt().clone(),
                 at.time_ms,
             ));
-            self.recorded = None;
+            self.until_redefinition = None;
         }
         Ok(())
+    }
+
+    /// Follows the hunt's creation, a change of its definition, or an event of an amendment. Returns
+    /// `false` for any other event.
+    fn follow_definition(
+        &mut self,
+        change: &Change<'_>,
+        at: Position,
+    ) -> Result<bool, DecodeError> {
+        let (event, is_accepted) = (&change.event, change.rejected.is_none());
+        let worlds = [&mut self.worlds.own, &mut self.worlds.target];
+        match event.kind {
+            KindRef::HuntCreated(definition) if is_accepted => {
+                self.recorded = Recorded::new(event.hunt, definition.decode()?, at)?;
+                for world in worlds {
+                    world.create(self.recorded.hunt(), at)?;
+                }
+            }
+            KindRef::Ruling(ruling) if is_accepted => {
+                let ruling = ruling.decode()?;
+                let is_of_amendment = self.recorded.is_of_amendment(&ruling, at);
+                if !is_of_amendment && !changes_definition(&ruling.kind) {
+                    return Ok(false);
+                }
+                self.recorded.follow(&ruling, at, &self.limits);
+                for world in worlds {
+                    match is_of_amendment {
+                        true => world.see_amendment(event.player, &ruling),
+                        false => world.redefine(&ruling, self.recorded.hunt(), at),
+                    }
+                }
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Judges any other event in both worlds.
+    fn judge(&mut self, change: &Change<'_>, at: Position) -> Result<[Verdict; 2], DecodeError> {
+        let Worlds { own, target } = &mut self.worlds;
+        let (event, limits, old) = (&change.event, &self.limits, &self.survey.old);
+        let gave_solve = !self.survey.moves.contains(&change.offset);
+        let mut before = own.judge(change, gave_solve, at, limits)?;
+        let mut after = target.judge(change, gave_solve, at, limits)?;
+
+        // The player could not know of the guesses that count only now.
+        let is_accepted = change.rejected.is_none();
+        let has_solved_it =
+            |clue: &Clue| is_accepted && self.recorded.has_solved_within(clue, event);
+        let is_left = |clue: &str| old.has_left_solve(&self.real, event.player, clue, at);
+        let mut is_inferred = false;
+        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
+            is_inferred = !has_solved_it(clue) && is_left(&clue.id) && old.may_have_kept(at);
+            is_inferred || has_solved_it(clue)
+        });
+        let is_kept = target.keep_solve(event, &mut after, at, limits, |clue| {
+            is_inferred || has_solved_it(clue)
+        });
+        self.solves_kept += u64::from(is_kept && !was_kept);
+
+        if let KindRef::ClueAttempted { clue, .. } = event.kind
+            && is_accepted
+            && is_left(clue)
+            && [&own, &target]
+                .iter()
+                .all(|world| has_solved(world.folded.hunt(), event.player, clue) == Some(false))
+        {
+            self.evidence.see_missing_solve(event.player, clue);
+        }
+        Ok([before, after])
     }
 }
 
@@ -59,8 +130,8 @@ impl<A: Archive> Visitor<A> for Comparison {
         self.replayed.judged_in_entry += 1;
         let recorded = past.position(change);
         self.follow_record(change, recorded)?;
-        if let (Some(evidence), None) = (&mut self.evidence, change.rejected) {
-            evidence.see(&change.event, recorded)?;
+        if change.rejected.is_none() {
+            self.evidence.see(&change.event, recorded)?;
         }
         if let Some(stale) = &mut self.stale
             && !stale.contains(change.event.player)
@@ -80,18 +151,20 @@ impl<A: Archive> Visitor<A> for Comparison {
         }
         let is_replaced = Some(change.offset) <= self.survey.replaced_offset;
         let last = self.replayed.last.replace((change.log_index, at));
-        if !is_replaced && last.is_none_or(|(index, _)| index != change.log_index) {
-            let Worlds { own, target } = &mut self.worlds;
-            let recorded = Vec::from_iter(own.folded.hunt.as_ref().and_then(Hunt::due));
-            own.run_clock(at, Some(&recorded), &past.limits);
-            target.run_clock(at, Some(&recorded), &past.limits);
+        // The clock stands still during an amendment, and what is rejected then stays rejected.
+        let is_amending = self.recorded.is_amending;
+        if !is_replaced && !is_amending && last.is_some_and(|(index, _)| index != change.log_index)
+        {
+            let recorded = self.recorded.draft.hunt.as_ref();
+            self.worlds.own.run_clock(at, recorded, &past.limits);
+            self.worlds.target.run_clock(at, recorded, &past.limits);
         }
         if change.is_of_clock || planted!(RejectedLeftOutOfWhatIf) && change.rejected.is_some() {
             return Ok(ControlFlow::Continue(()));
         }
         let kind = change.event.kind.event_type();
         let is_final = |reason: &RejectReason| match reason {
-            _ if is_replaced => true,
+            _ if is_replaced || is_amending => true,
             RejectReason::HuntOver if self.survey.is_before_reopening(change) => true,
             RejectReason::HuntFull => !self.worlds.own.judges_limit,
             _ => !matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed),
@@ -105,40 +178,14 @@ impl<A: Archive> Visitor<A> for Comparison {
             );
             return Ok(ControlFlow::Continue(()));
         }
-        if is_replaced && kind.is_play() {
+        if is_replaced && kind.is_play() || self.follow_definition(change, at)? {
             return Ok(ControlFlow::Continue(()));
         }
 
-        let Worlds { own, target } = &mut self.worlds;
-        let (event, limits) = (&change.event, &past.limits);
-        let gave_solve = !self.survey.moves.contains(&change.offset);
-        let mut before = own.judge(change, gave_solve, at, limits)?;
-        let mut after = target.judge(change, gave_solve, at, limits)?;
-        let is_real_solve = |clue: &str| {
-            let solve = (self.real.players.get(event.player))
-                .and_then(|player| player.position(self.real.rules.clue(clue)?));
-            solve.is_some_and(|solve| solve.order() == at.order())
-        };
-        let was_kept = own.keep_solve(event, &mut before, at, limits, |clue| {
-            is_real_solve(clue) && !self.survey.unconfirmed_credits.contains(&at.order())
-        });
-        let is_kept = target.keep_solve(event, &mut after, at, limits, |clue| {
-            before == Some(Verdict::Solved) && !self.tightened.contains(clue)
-        });
-        self.solves_kept += u64::from(is_kept && !was_kept);
-        if let (Some(evidence), KindRef::ClueAttempted { clue, .. }) =
-            (&mut self.evidence, event.kind)
-            && change.rejected.is_none()
-            && is_real_solve(clue)
-            && [&own, &target]
-                .iter()
-                .all(|world| has_solved(world.folded.hunt(), event.player, clue) == Some(false))
-        {
-            evidence.see_missing_solve(event.player, clue);
-        }
-        let is_new_solve = after == Some(Verdict::Solved) && before != after;
-        if is_new_solve && !past.hunt.erased.contains(event.player) {
-            self.with_new_solves.insert(event.player.into());
+        let [before, after] = self.judge(change, at)?;
+        let (player, target) = (change.event.player, &mut self.worlds.target);
+        if after == Verdict::Solved && before != after && !past.hunt.erased.contains(player) {
+            self.with_new_solves.insert(player.into());
         }
         self.unmeasured += 1;
         if let (true, Some(hunt)) = (
@@ -147,10 +194,7 @@ impl<A: Archive> Visitor<A> for Comparison {
         ) {
             (target.folded.size_bytes, self.unmeasured) = (hunt.size_bytes(), 0);
         }
-        if let (Some(before), Some(after)) = (before, after) {
-            self.outcomes
-                .add(change, &self.question.listed, before, after);
-        }
+        (self.outcomes).add(change, &self.question.listed, before, after);
         Ok(ControlFlow::Continue(()))
     }
 

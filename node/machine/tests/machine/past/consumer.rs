@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use huntlog_machine::{Effect, committed};
+use huntlog_machine::{Effect, PlayerStatus, committed};
 
 use super::plays::{Game, HUNT};
 
@@ -13,6 +13,9 @@ pub(super) struct Consumer {
     next_index: usize,
     pub(super) open: Clues,
     pub(super) solved: Clues,
+    disqualified: BTreeSet<String>,
+    /// Each player who is not disqualified, with each of the player's treasures.
+    pub(super) treasures: BTreeSet<(String, String)>,
     /// The ranked players who have solved every clue, the winner first.
     pub(super) finishers: Vec<String>,
 }
@@ -29,6 +32,11 @@ impl Consumer {
             consumer.open.insert(player.id().into(), open.collect());
             let solved = player.solved_clues().map(String::from);
             consumer.solved.insert(player.id().into(), solved.collect());
+            let treasures = player.treasures().map(|it| (player.id().into(), it.into()));
+            match player.status() {
+                PlayerStatus::Disqualified => _ = consumer.disqualified.insert(player.id().into()),
+                _ => consumer.treasures.extend(treasures),
+            }
         }
         let mut rows = game.hunt().scoreboard(0, usize::MAX).rows;
         rows.retain(|row| row.solved as usize == game.hunt().clue_stats().count());
@@ -84,6 +92,14 @@ impl Consumer {
                 self.finishers.retain(|other| other != player);
                 let place = self.finishers.len().min(rank as usize - 1);
                 self.finishers.insert(place, player.into());
+            }
+            Effect::TreasureWon { .. } | Effect::TreasureRevoked { .. }
+                if self.disqualified.contains(player) => {}
+            Effect::TreasureWon { treasure, .. } => {
+                assert!(self.treasures.insert((player.into(), treasure.into())));
+            }
+            Effect::TreasureRevoked { treasure } => {
+                assert!(self.treasures.remove(&(player.into(), treasure.into())));
             }
             Effect::WinRevoked => self.finishers.retain(|other| other != player),
             _ => {}

@@ -1,137 +1,44 @@
-//! Amendments in several batches, with play between them, from one replay.
+//! Comparisons that go on to later events, as a leader's does while play goes on.
 
-use huntlog_machine::past::{Comparison, PastError, Question};
-use huntlog_machine::{
-    Event, EventOutcome, EventType, HuntDefinition, LATEST_LEVEL, Limits, RulingKind, answer_hash,
-};
+use huntlog_machine::past::{Comparison, PastError};
+use huntlog_machine::{HuntDefinition, LATEST_LEVEL, Limits, RulingKind, answer_hash};
 use proptest::prelude::*;
 
 use super::Shelf;
-use super::consumer::Consumer;
 use super::effects::{any_rounds, started};
-use super::plays::{Game, HUNT, any_play, definition, ruling, seconds};
-use super::twins::{any_change, append, apply, entries_with, has_solve_beyond_limits, play, state};
-use super::what_if::{amend, is_nothing, keeps_solves, points_of, what_if};
-use crate::support::{attempt, claim, clue, create};
+use super::plays::{Game, HUNT, definition, ruling, seconds};
+use super::what_if::{amend, is_nothing, keeps_solves, points_of, question, what_if};
+use crate::support::{attempt, clue, create};
 
-fn question(definition: &HuntDefinition) -> Question {
-    Question {
-        definition: definition.clone(),
-        named: Default::default(),
-        listed: 0..1_000,
-    }
-}
-
-fn begin(game: &Game, definition: &HuntDefinition) -> Comparison {
+pub(super) fn begin(game: &Game, definition: &HuntDefinition) -> Comparison {
     let mut past = Shelf::of(&game.replica).past(HUNT);
-    past.begin_comparison(past.present(), game.hunt(), &question(definition))
-        .unwrap()
+    let asked = question(game.hunt(), definition, &[]);
+    (past.begin_comparison(past.present(), game.hunt(), &asked)).unwrap()
 }
 
 /// Returns the number of changes read; `None` if the comparison is outdated.
-fn advance(game: &Game, comparison: &mut Comparison) -> Option<u64> {
+pub(super) fn advance(game: &Game, comparison: &mut Comparison) -> Option<u64> {
     let mut past = Shelf::of(&game.replica).past(HUNT);
     let is_current = past.advance_comparison(comparison, past.present(), game.hunt());
     is_current.unwrap().then_some(past.changes_read())
-}
-
-pub(super) enum Ended {
-    Complete(Box<Comparison>),
-    Refused,
-    Stopped,
-}
-
-/// Amends as a leader does, and calls `between` before each batch.
-pub(super) fn amend_live(
-    game: &mut Game,
-    definition: &HuntDefinition,
-    size: usize,
-    batches_max: usize,
-    mut between: impl FnMut(&mut Game),
-) -> Ended {
-    let mut comparison = begin(game, definition);
-    advance(game, &mut comparison).unwrap();
-    for batches in 0..1_000 {
-        if batches == batches_max {
-            return Ended::Stopped;
-        }
-        let started_ms = game.hunt().started_ms();
-        between(game);
-        if advance(game, &mut comparison).is_none() {
-            comparison = begin(game, definition);
-            advance(game, &mut comparison).unwrap();
-        }
-        let next = comparison.next_events(size);
-        if !next.refusals.is_empty() {
-            return Ended::Refused;
-        }
-        let outcomes = game.append(0, next.events.clone());
-        assert!(
-            outcomes
-                .iter()
-                .all(|outcome| matches!(outcome, EventOutcome::Accepted { .. }))
-        );
-        comparison.note_appended(&next.events);
-        if next.event_count == next.events.len() as u64 {
-            // The leader would correct a difference that it finds now, but there must be none.
-            comparison.compare_all_again();
-            if comparison.needs_replay() && advance(game, &mut comparison).is_some() {
-                assert_eq!(comparison.differing_players(), []);
-                assert_eq!(comparison.next_events(size).events, []);
-            }
-            return Ended::Complete(Box::new(comparison));
-        }
-        assert!(
-            advance(game, &mut comparison).is_some() || started_ms != game.hunt().started_ms(),
-            "its own batch has caused a replay"
-        );
-    }
-    panic!("the amendment does not end");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_hunt_amended_during_play_equals_its_twin(
-        before in entries_with(any_play()),
-        mut during in entries_with(any_play()),
-        changes in prop::collection::vec(any_change(), 1..4),
-        size in 1..5_usize,
-    ) {
-        let mut changed = HuntDefinition { ends_at: seconds(120), ..definition() };
-        let mut game = Game::new(LATEST_LEVEL, changed.clone());
-        apply(&mut changed, &changes, LATEST_LEVEL);
-        let mut judged = play(&mut game, &before);
-        let mut hunts = vec![game.hunt().clone(); judged.len()];
-        // A comparison that begins again after a new start no longer warns of kept solves.
-        prop_assume!(!keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
-        let ended = amend_live(&mut game, &changed, size, usize::MAX, |game| {
-            judged.extend(play(game, &Vec::from_iter(during.pop())));
-            hunts.resize(judged.len(), game.hunt().clone());
-            append(game, 0, Vec::new());
-        });
-        prop_assume!(matches!(ended, Ended::Complete(last) if !keeps_solves(&last.what_if())) && changed.max_players == 0);
-        append(&mut game, 0, Vec::new());
-        prop_assume!(!has_solve_beyond_limits(&game, &hunts, &judged));
-        let mut twin = Game::new(LATEST_LEVEL, changed.clone());
-        play(&mut twin, &judged);
-        prop_assert_eq!(state(&game), state(&twin));
-        prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
-    }
-
-    #[test]
-    fn a_consumer_agrees_with_the_queries_after_an_amendment_during_play((first, rounds) in any_rounds()) {
+    fn a_comparison_that_has_followed_play_equals_a_new_one((first, rounds) in any_rounds()) {
         let mut game = started(Limits::default(), first);
-        let mut consumer = Consumer::of_queries(&game);
-        for (play, changed, size, mut during) in rounds {
+        for (play, changed, _, during) in rounds {
             game.append(20_000, play);
-            let between = |game: &mut Game| drop(game.append(0, Vec::from_iter(during.pop())));
-            if let Ended::Refused = amend_live(&mut game, &changed, size.unwrap_or(0) + 1, usize::MAX, between) {
-                break;
+            let mut comparison = begin(&game, &changed);
+            for event in during {
+                advance(&game, &mut comparison).unwrap();
+                game.append(0, vec![event]);
             }
-            consumer.follow(&game);
-            prop_assert_eq!(&consumer, &Consumer::of_queries(&game));
+            advance(&game, &mut comparison).unwrap();
+            let events = comparison.next_entry(usize::MAX).events;
+            prop_assert_eq!(events, amend(&mut game, &changed, &[]).amendment.events);
         }
     }
 }
@@ -139,36 +46,17 @@ proptest! {
 #[test]
 fn an_earlier_start_costs_no_solve_by_the_lockout_of_early_guesses() {
     let mut game = Game::new(LATEST_LEVEL, definition());
-    let entries = vec![
-        (3_500, vec![attempt(HUNT, "p", "a", "x")]),
-        (
-            1_500,
-            vec![attempt(HUNT, "p", "a", "x"), attempt(HUNT, "p", "a", "a")],
-        ),
-    ];
-    let judged = play(&mut game, &entries);
-    let hunts = vec![game.hunt().clone(); 2];
+    game.append(3_500, vec![attempt(HUNT, "p", "a", "x")]);
+    game.append(
+        1_500,
+        ["x", "a"].map(|it| attempt(HUNT, "p", "a", it)).into(),
+    );
     let changed = HuntDefinition {
         starts_at: seconds(2),
         ..definition()
     };
-    assert!(keeps_solves(&what_if(&game.replica, HUNT, &changed, &[])));
-    amend_live(&mut game, &changed, 1, usize::MAX, |_| {});
+    assert!(keeps_solves(&amend(&mut game, &changed, &[])));
     assert_eq!(points_of(&game, "p"), 10);
-    assert!(has_solve_beyond_limits(&game, &hunts, &judged));
-
-    // A lockout that the amendment itself has brought would be no exception.
-    let mut without_lockout = definition();
-    without_lockout.clues[0].lockout = None;
-    let mut unlimited = Game::new(LATEST_LEVEL, without_lockout);
-    play(&mut unlimited, &entries);
-    assert_eq!(points_of(&unlimited, "p"), 10);
-    let hunts = vec![unlimited.hunt().clone(); 2];
-    assert!(!has_solve_beyond_limits(&game, &hunts, &judged));
-
-    // A solve that only an amendment has given would be no exception.
-    let unplayed = Game::new(LATEST_LEVEL, definition()).hunt().clone();
-    assert!(!has_solve_beyond_limits(&game, &vec![unplayed; 2], &judged));
 }
 
 fn guessed(count: usize) -> Game {
@@ -247,7 +135,7 @@ fn an_erasure_outdates_a_comparison_only_if_the_player_gains_a_solve() {
 }
 
 #[test]
-fn a_comparison_names_the_players_who_differ_and_counts_their_lost_solves() {
+fn a_comparison_counts_the_lost_solves() {
     let mut game = guessed(0);
     game.append(
         0,
@@ -258,7 +146,6 @@ fn a_comparison_names_the_players_who_differ_and_counts_their_lost_solves() {
     changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "x")];
     let mut comparison = begin(&game, &changed);
     advance(&game, &mut comparison).unwrap();
-    assert_eq!(comparison.differing_players(), ["p".into(), "q".into()]);
     // The solve of `p` only moves.
     assert_eq!(comparison.lost_solve_count(), 2);
 }
@@ -288,7 +175,7 @@ fn the_deleted_rulings_of_another_hunt_are_not_read() {
     let real = past.hunt().clone();
     assert!(is_nothing(
         &past
-            .what_if(past.present(), &real, &question(&definition()))
+            .what_if(past.present(), &real, &question(&real, &definition(), &[]))
             .unwrap()
     ));
 }
@@ -309,33 +196,13 @@ fn titles_a_later_end_and_more_players_need_no_history() {
     };
     let mut past = shelf.past(HUNT);
     let what_if = past
-        .what_if(past.present(), game.hunt(), &question(&changed))
+        .what_if(
+            past.present(),
+            game.hunt(),
+            &question(game.hunt(), &changed, &[]),
+        )
         .unwrap();
     assert_eq!(past.changes_read(), 0);
     game.append(0, what_if.amendment.events);
     assert_eq!(game.hunt().definition(), changed);
-}
-
-#[test]
-fn a_treasure_is_given_right_after_it_is_taken() {
-    let mut first = definition();
-    first.treasures[0].limit = 1;
-    first.clues[0].answer_hashes.push(answer_hash(b"salt", "x"));
-    let mut game = Game::new(LATEST_LEVEL, first.clone());
-    for (player, answer) in [("p", "x"), ("q", "x"), ("s", "a")] {
-        let events = vec![
-            attempt(HUNT, player, "a", answer),
-            claim(HUNT, player, "gold"),
-        ];
-        game.append(5_000, events);
-    }
-    first.clues[0].answer_hashes.pop();
-    let events = what_if(&game.replica, HUNT, &first, &[]).amendment.events;
-    let is_of_treasure = |event: &Event| event.kind.event_type() == EventType::TreasureCorrected;
-    assert!(
-        events
-            .windows(2)
-            .any(|pair| pair.iter().all(is_of_treasure)),
-        "{events:?}"
-    );
 }

@@ -1,11 +1,13 @@
 //! The rulings and the past of hunts, on random plays of one hunt.
 
-mod batches;
+mod by_hand;
 mod consumer;
 pub(crate) mod effects;
+mod entries;
 pub(crate) mod erasure;
 mod fold;
 mod keys;
+mod knobs;
 mod live;
 mod model;
 mod partial;

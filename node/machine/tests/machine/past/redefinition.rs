@@ -235,7 +235,10 @@ fn a_later_start_keeps_a_player_who_registered_before_it() {
         .events
         .iter()
         .map(|it| it.kind.event_type().name());
-    assert_eq!(Vec::from_iter(kinds), ["DefinitionAmended"]);
+    assert_eq!(
+        Vec::from_iter(kinds),
+        ["AmendmentBegun", "DefinitionAmended", "AmendmentEnded"]
+    );
 }
 
 #[test]

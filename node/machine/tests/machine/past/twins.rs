@@ -1,25 +1,31 @@
 //! An amended hunt and its twin, which had the changes from the start, are in the same state, and
-//! decide all further play alike.
+//! decide all further play alike (I36). The twin is never amended, and follows from the script alone.
 
 use std::collections::BTreeSet;
 
 use huntlog_machine::past::Caveat;
 use huntlog_machine::{
-    Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, RulingKind,
-    answer_hash, encode_raise_level,
+    Clue, Effect, Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, HuntState,
+    LATEST_LEVEL, RulingKind, Setting, encode_raise_level,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree as _;
 use proptest::test_runner::TestRunner;
 
+use super::by_hand::redefinition;
 use super::consumer::Consumer;
+use super::entries::amend_in_entries;
 use super::keys::KEYS;
+use super::knobs::{KNOBS, Timelines};
 use super::plays::{
     CLUES, Entries, Game, HUNT, PLAYERS, any_play, any_status, definition, ruling, seconds,
 };
 use super::what_if::{amend, board, is_nothing, what_if};
 use crate::support::{attempt, claim, event};
+
+/// The only player who is ever erased.
+const ERASED: &str = "t";
 
 /// An index into [`KEYS`], and the arguments of that change.
 pub(super) type Change = (usize, usize, u32);
@@ -65,42 +71,80 @@ fn any_other_play() -> impl Strategy<Value = Event> {
     })
 }
 
-/// Generates the organisers' events that name no offset, and no setting that an amendment fixes.
-pub(super) fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
+/// Generates a race for the treasure, which needs the first clue.
+fn any_close_play() -> impl Strategy<Value = Event> {
+    let guesses = [("a", "a"), ("a", "x"), ("a", "y"), ("b", "b"), ("b", "x")];
+    let player = || select(&PLAYERS[..]);
+    prop_oneof![
+        2 => (player(), select(guesses.to_vec())).prop_map(|(player, it)| attempt(HUNT, player, it.0, it.1)),
+        1 => player().prop_map(|player| claim(HUNT, player, "gold")),
+    ]
+}
+
+/// Generates the organisers' events that name no offset, and leave the definition as it is.
+fn any_ruling_by_hand() -> impl Strategy<Value = Event> {
     use RulingKind::*;
     let of_player = prop_oneof![
-        2 => any::<bool>().prop_map(|without_points| ClueCredited {
-            attempt_offset: None,
-            rejected_position: 0,
-            solved_ms: None,
-            without_points,
-        }),
+        2 => any::<bool>().prop_map(credit),
         4 => Just(ClueRevoked),
         2 => (-20..20_i64).prop_map(|delta| PointsAdjusted { delta }),
         1 => (0..3_u32).prop_map(|extra| AttemptsGranted { extra }),
         3 => any::<bool>().prop_map(|hidden| PlayerVisibilityChanged { hidden }),
     ];
-    let of_answers = any::<bool>().prop_map(|is_right| {
-        let [add, remove] =
-            [is_right, !is_right].map(|it| Vec::from_iter(it.then(|| answer_hash(b"salt", "y"))));
-        AnswersChanged { add, remove }
-    });
     prop_oneof![
-        6 => (select(&PLAYERS[..]), select(&CLUES[..]), of_player).prop_map(|it| ruling(it.0, it.1, it.2)),
-        2 => any_status(),
-        2 => (select(&CLUES[..]), of_answers).prop_map(|it| ruling("", it.0, it.1)),
-        1 => select(&CLUES[..]).prop_map(|clue| ruling("", clue, ClueReleased)),
+        12 => (select(&PLAYERS[..]), select(&CLUES[..]), of_player).prop_map(|it| ruling(it.0, it.1, it.2)),
+        4 => any_status(),
+        2 => select(&CLUES[..]).prop_map(|clue| ruling("", clue, ClueReleased)),
+        2 => select(vec![ScoreboardFrozen, ScoreboardThawed]).prop_map(|kind| ruling("", "", kind)),
+        1 => Just(ruling(ERASED, "", PlayerErased)),
     ]
 }
 
-pub(super) fn entries_with(
-    rulings: impl Strategy<Value = Event> + 'static,
-) -> impl Strategy<Value = Entries> {
-    let events = prop::collection::vec(
-        prop_oneof![5 => any_play(), 1 => any_other_play(), 1 => rulings],
-        0..12,
-    );
-    prop::collection::vec((0..3_000_u64, events), 1..15)
+fn credit(without_points: bool) -> RulingKind {
+    RulingKind::ClueCredited {
+        attempt_offset: None,
+        rejected_position: 0,
+        solved_ms: None,
+        without_points,
+    }
+}
+
+fn any_entries() -> impl Strategy<Value = Entries> {
+    let event = prop_oneof![
+        4 => any_play(),
+        3 => any_close_play(),
+        1 => any_other_play(),
+        1 => any_ruling_by_hand(),
+    ];
+    // An erased player's wrong answers cannot become right, so this one sends none that could.
+    let event = event.prop_filter("an answer that an erasure loses", |event| {
+        match &event.kind {
+            EventKind::ClueAttempted { clue, answer } if event.player == ERASED => {
+                clue == answer && clue != "f"
+            }
+            _ => true,
+        }
+    });
+    prop::collection::vec((0..3_000_u64, prop::collection::vec(event, 0..12)), 1..7)
+}
+
+#[derive(Debug, Clone)]
+enum Wanted {
+    Changed(Vec<Change>),
+    /// A value for one of the [`KNOBS`], by an option. It may be the present value.
+    Named(usize, u32),
+    /// The definition from before the last amendment.
+    Undone,
+}
+
+#[derive(Debug, Clone)]
+enum Step {
+    Play(Entries),
+    /// An event by hand that gives one of the [`KNOBS`] a value. It may be the present value.
+    ByHand(usize, u32),
+    /// An amendment. With a number, the hunt is paused, an entry has so many events, and the node
+    /// restarts after each entry.
+    Amend(Wanted, Option<usize>),
 }
 
 #[derive(Debug, Clone)]
@@ -108,35 +152,40 @@ struct Case {
     /// The feature level of the hunt's creation, which decides its rules.
     level: u32,
     allow_negative_points: bool,
-    /// Play, the changes of the amendment after it, and the number of events after which a first
-    /// attempt at that amendment is interrupted.
-    rounds: Vec<(Entries, Vec<Change>, usize)>,
+    steps: Vec<Step>,
     further: Entries,
 }
 
 fn any_case() -> impl Strategy<Value = Case> {
-    let round = (
-        entries_with(any_ruling_by_hand()),
-        prop::collection::vec(any_change(), 1..4),
-        prop_oneof![2 => Just(0), 1 => 1..8_usize],
-    );
-    let of_clue = (select(&CLUES[..]), 0..20_u32).prop_map(|(clue, points)| {
-        ruling(
-            "",
-            clue,
-            RulingKind::ClueChanged {
-                points: Some(points),
-                max_attempts: None,
-            },
-        )
-    });
-    let further = entries_with(prop_oneof![8 => any_ruling_by_hand(), 1 => of_clue]);
-    (0..3, prop::collection::vec(round, 1..3), further).prop_map(|(rules, rounds, further)| Case {
-        level: if rules == 0 { 7 } else { LATEST_LEVEL },
-        allow_negative_points: rules == 1,
-        rounds,
-        further,
-    })
+    // Most steps of a case turn the same knob, so that they concern each other.
+    let knob = || (prop_oneof![2 => Just(0), 1 => 0..KNOBS.len()], 0..4_u32);
+    let wanted = prop_oneof![
+        3 => prop::collection::vec(any_change(), 1..4).prop_map(Wanted::Changed),
+        3 => knob().prop_map(|(knob, value)| Wanted::Named(knob, value)),
+        2 => Just(Wanted::Undone),
+    ];
+    let step = prop_oneof![
+        3 => any_entries().prop_map(Step::Play),
+        2 => knob().prop_map(|(knob, value)| Step::ByHand(knob, value)),
+        3 => (wanted, prop::option::weighted(0.3, 1..6_usize)).prop_map(|it| Step::Amend(it.0, it.1)),
+    ];
+    let steps = (any_entries(), prop::collection::vec(step, 1..12));
+    (steps, any_entries(), 0..KNOBS.len(), 0..3).prop_map(
+        |((first, mut steps), further, shift, rules)| {
+            for step in &mut steps {
+                if let Step::ByHand(knob, _) | Step::Amend(Wanted::Named(knob, _), _) = step {
+                    *knob = (*knob + shift) % KNOBS.len();
+                }
+            }
+            steps.insert(0, Step::Play(first));
+            Case {
+                level: if rules == 0 { 7 } else { LATEST_LEVEL },
+                allow_negative_points: rules == 1,
+                steps,
+                further,
+            }
+        },
+    )
 }
 
 fn solves(hunt: &Hunt) -> BTreeSet<(String, String)> {
@@ -186,89 +235,116 @@ pub(super) fn state(game: &Game) -> Vec<String> {
     players.chain(whole).collect()
 }
 
-/// Appends events `step_ms` later. As on a node, the clock gets an entry whenever something is due.
-pub(super) fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
+/// Lets `step_ms` pass. As on a node, the clock gets an entry whenever something is due.
+fn wait(game: &mut Game, step_ms: u64) {
     let time_ms = game.time_ms + step_ms;
     while let Some(due_ms) = game.replica.machine.view().next_due_ms()
         && due_ms <= time_ms
     {
         game.append(due_ms.saturating_sub(game.time_ms), Vec::new());
     }
+    game.time_ms = time_ms;
+}
+
+/// Appends events `step_ms` later. Returns each rejection, or else `solved` or nothing.
+pub(super) fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<String> {
+    wait(game, step_ms);
     let reason = |outcome| match outcome {
-        EventOutcome::Accepted { .. } => String::new(),
+        EventOutcome::Accepted { mut effects, .. } => match effects.next() {
+            Some(Effect::ClueSolved { .. }) => "solved".to_owned(),
+            _ => String::new(),
+        },
         rejected => format!("{rejected:?}"),
     };
-    let outcomes = game.append(time_ms - game.time_ms, events);
-    outcomes.iter().map(reason).collect()
+    game.append(0, events).iter().map(reason).collect()
 }
 
-/// Returns the entries without the rejected events that no amendment judges again.
-pub(super) fn play(game: &mut Game, entries: &Entries) -> Entries {
-    let mut judged = entries.clone();
-    for (step_ms, events) in &mut judged {
-        let mut rejections = append(game, *step_ms, events.clone()).into_iter();
-        events.retain(|event| {
-            let kind = event.kind.event_type();
-            rejections.next().unwrap().is_empty()
-                || matches!(kind, EventType::ClueAttempted | EventType::TreasureClaimed)
-        });
-    }
-    judged
+/// What has happened in the real hunt, apart from amendments.
+enum Happened {
+    Time(u64),
+    /// An event, and the clue as it was then if the response has reported a solve.
+    Event(Event, Option<Clue>),
+    /// The [`Timelines`] go on with their next values.
+    ChangeByHand,
 }
 
-/// Returns whether `game` has a solve whose right answer the twin rejects by the clue's limits. I36
-/// excepts that if the player had the solve then, and the limits have stayed. `hunts` has the real hunt
-/// after each entry.
-pub(super) fn has_solve_beyond_limits(game: &Game, hunts: &[Hunt], judged: &Entries) -> bool {
-    let definition = game.hunt().definition();
-    let mut twin = Game::new(LATEST_LEVEL, definition.clone());
-    let mut rejected = BTreeSet::new();
-    for (index, (step_ms, events)) in judged.iter().enumerate() {
-        let rejections = append(&mut twin, *step_ms, events.clone());
-        for (event, rejection) in events.iter().zip(rejections) {
-            let is_limited =
-                rejection.contains("LockedOut") || rejection.contains("AttemptsExhausted");
-            let (EventKind::ClueAttempted { clue: id, answer }, true) = (&event.kind, is_limited)
-            else {
-                continue;
+/// Plays, and notes all but the rejected events that no amendment judges again.
+fn play(game: &mut Game, entries: &Entries, timelines: &Timelines, history: &mut Vec<Happened>) {
+    for (step_ms, events) in entries {
+        history.push(Happened::Time(*step_ms));
+        for (event, outcome) in events.iter().zip(append(game, *step_ms, events.clone())) {
+            let solved = match (&event.kind, &*outcome) {
+                (EventKind::ClueAttempted { clue, .. }, "solved") => {
+                    let mut clues = timelines.present().clues.into_iter();
+                    clues.find(|it| it.id == *clue)
+                }
+                (EventKind::ClueAttempted { .. } | EventKind::TreasureClaimed { .. }, _)
+                | (_, "" | "solved") => None,
+                _ => continue,
             };
-            let clue = definition.clues.iter().find(|clue| clue.id == *id).unwrap();
-            let hash = clue
-                .answer_rule(definition.answer_rule)
-                .hash(&clue.answer_salt, answer);
-            let had_same_limits = hunts[index..]
-                .iter()
-                .flat_map(|hunt| hunt.definition().clues)
-                .filter(|old| old.id == *id)
-                .all(|old| old.lockout == clue.lockout && old.max_attempts == clue.max_attempts);
-            let solve = (event.player.clone(), id.clone());
-            if had_same_limits
-                && clue.answer_hashes.contains(&hash)
-                && solves(&hunts[index]).contains(&solve)
-            {
-                rejected.insert(solve);
-            }
+            history.push(Happened::Event(event.clone(), solved));
         }
     }
-    let (real, of_twin) = (solves(game.hunt()), solves(twin.hunt()));
-    real.difference(&of_twin)
-        .any(|solve| rejected.contains(solve))
 }
 
-/// Counts the credits by hand that a revocation of the same solve follows.
-pub(super) fn revoked_credits(entries: &Entries) -> usize {
-    let (mut credited, mut count) = (BTreeSet::new(), 0);
-    for event in entries.iter().flat_map(|(_, events)| events) {
-        if let EventKind::Ruling(ruling) = &event.kind {
-            let solve = (&event.player, &ruling.clue);
-            match ruling.kind {
-                RulingKind::ClueCredited { .. } => _ = credited.insert(solve),
-                RulingKind::ClueRevoked => count += usize::from(credited.remove(&solve)),
-                _ => {}
+fn created(level: u32, definition: HuntDefinition) -> Game {
+    let mut game = Game::new(level, definition);
+    game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+    game
+}
+
+/// Plays the twin. Returns `None` if its organisers would not have done the same: they would not freeze
+/// it before its start, or take back a credit that it has rejected. `undo` tests the second case.
+fn twin_of(level: u32, timelines: &Timelines, history: &[Happened]) -> Option<Game> {
+    // A limit of players undoes no registration, and the history has only accepted ones.
+    let mut definitions = timelines.all().map(|definition| HuntDefinition {
+        max_players: 0,
+        ..definition
+    });
+    let mut twin = created(level, definitions.next().unwrap());
+    let mut needless_credits = BTreeSet::new();
+    for happened in history {
+        let (event, solved) = match happened {
+            Happened::Time(step_ms) => {
+                wait(&mut twin, *step_ms);
+                continue;
             }
+            Happened::ChangeByHand => (&redefinition(definitions.next().unwrap()), &None),
+            Happened::Event(event, solved) => (event, solved),
+        };
+        let outcome = append(&mut twin, 0, vec![event.clone()]).remove(0);
+        match (&event.kind, solved) {
+            (EventKind::Ruling(ruling), _) => {
+                let solve = (event.player.clone(), ruling.clue.clone());
+                match ruling.kind {
+                    RulingKind::ClueCredited { .. } if outcome.contains("ClueSolved") => {
+                        needless_credits.insert(solve);
+                    }
+                    RulingKind::ClueRevoked if needless_credits.contains(&solve) => return None,
+                    RulingKind::ScoreboardFrozen if !outcome.is_empty() => return None,
+                    _ => {}
+                }
+            }
+            // Guesses that count only now take no solve away, unless the clue's limits are stricter.
+            (EventKind::ClueAttempted { answer, .. }, Some(then))
+                if outcome.contains("LockedOut") || outcome.contains("AttemptsExhausted") =>
+            {
+                let definition = twin.hunt().definition();
+                let now = definition.clues.iter().find(|it| it.id == then.id).unwrap();
+                let hash = (now.answer_rule(definition.answer_rule)).hash(&now.answer_salt, answer);
+                let attempts = |clue: &Clue| clue.max_attempts.wrapping_sub(1);
+                if now.answer_hashes.contains(&hash)
+                    && attempts(now) >= attempts(then)
+                    && (now.lockout.is_none() || now.lockout == then.lockout)
+                {
+                    twin.append(0, vec![ruling(&event.player, &then.id, credit(false))]);
+                }
+            }
+            _ => {}
         }
     }
-    count
+    append(&mut twin, 0, vec![redefinition(timelines.present())]);
+    Some(twin)
 }
 
 /// The kinds of events and the keys that the amendments of some cases have had.
@@ -279,71 +355,123 @@ struct Covered {
     refused: BTreeSet<String>,
 }
 
+/// Amends the real hunt. Returns `false` if that is refused.
+fn try_amending(
+    game: &mut Game,
+    wanted: &HuntDefinition,
+    named: &[(&str, Setting)],
+    entry_events: Option<usize>,
+    covered: &mut Covered,
+) -> bool {
+    let asked = what_if(&game.replica, HUNT, wanted, named).amendment;
+    if !asked.refusals.is_empty() {
+        assert_eq!((asked.events, asked.event_count), (Vec::new(), 0));
+        let key = |it: &String| it.split_once(':').unwrap().0.to_owned();
+        covered.refused.extend(asked.refusals.iter().map(key));
+        return false;
+    }
+    let is_expected = |it: &Caveat| matches!(it, Caveat::StartsHunt | Caveat::SolvesKept(_));
+    assert!(asked.caveats.iter().all(is_expected), "{:?}", asked.caveats);
+    (covered.kinds).extend(asked.events.iter().map(|it| it.kind.event_type()));
+
+    let mut consumer = Consumer::of_queries(game);
+    match entry_events.filter(|_| game.hunt().state() != HuntState::Running) {
+        Some(size) => amend_in_entries(game, wanted, named, size),
+        None => _ = amend(game, wanted, named),
+    }
+    append(game, 0, Vec::new());
+    consumer.follow(game);
+    let queried = Consumer::of_queries(game);
+    assert_eq!(
+        (consumer.open, consumer.solved, consumer.treasures),
+        (queried.open, queried.solved, queried.treasures),
+        "I44"
+    );
+    assert!(is_nothing(&what_if(&game.replica, HUNT, wanted, named)));
+    true
+}
+
 fn run(case: Case, covered: &mut Covered) {
     let mut first = HuntDefinition {
         allow_negative_points: case.allow_negative_points,
-        max_players: 4,
-        ends_at: seconds(120),
+        max_players: 5,
+        ends_at: seconds(900),
         ..definition()
     };
     // No change leaves a clue without an answer.
-    first
-        .clues
-        .iter_mut()
-        .for_each(|it| it.answer_hashes.push([1; 32]));
-    let created = |definition| {
-        let mut game = Game::new(case.level, definition);
-        game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
-        game
-    };
-    let (mut game, mut last, mut applied) = (created(first.clone()), first, Vec::new());
-    let mut judged = Entries::new();
-    for (entries, changes, interrupted_after) in &case.rounds {
-        judged.extend(play(&mut game, entries));
-        let (mut changed, solved) = (game.hunt().definition(), solves(game.hunt()));
-        let keys = apply(&mut changed, changes, case.level);
-        let mut asked = what_if(&game.replica, HUNT, &changed, &[]).amendment;
-        if !asked.refusals.is_empty() {
-            assert_eq!((asked.events, asked.event_count), (Vec::new(), 0));
-            let key = |it: &String| it.split_once(':').unwrap().0.to_owned();
-            covered.refused.extend(asked.refusals.iter().map(key));
-            continue;
-        }
-        (covered.kinds).extend(asked.events.iter().map(|it| it.kind.event_type()));
-        asked.events.truncate(*interrupted_after);
-        let mut consumer = Consumer::of_queries(&game);
-        game.append(0, asked.events);
-        amend(&mut game, &changed, &[]);
-        append(&mut game, 0, Vec::new());
-        consumer.follow(&game);
-        let queried = Consumer::of_queries(&game);
-        assert_eq!(
-            (consumer.open, consumer.solved),
-            (queried.open, queried.solved),
-            "I44"
-        );
-        asked.caveats.retain(|caveat| *caveat != Caveat::StartsHunt);
-        assert!(is_nothing(&what_if(&game.replica, HUNT, &changed, &[])));
-        if keys == ["Clue.answers"] {
-            let now = solves(game.hunt());
-            assert!(solved.is_subset(&now), "an added answer has taken a solve");
-        }
-        // Before the start, a limit of players changes without undoing a registration.
-        if matches!(asked.caveats[..], [.., Caveat::SolvesKept(_)]) || changed.max_players != 4 {
-            return;
-        }
-        assert_eq!(asked.caveats, []);
-        apply(&mut last, changes, case.level);
-        applied.extend(keys);
+    for clue in &mut first.clues {
+        clue.answer_hashes.push([1; 32]);
     }
-    let mut twin = created(last);
-    let accepted = play(&mut twin, &judged);
-    // The twin's organisers would not have taken back a credit that it has rejected. `undo` tests that.
-    if revoked_credits(&accepted) != revoked_credits(&judged) {
-        return;
-    }
-    assert_eq!(state(&game), state(&twin));
+    let mut game = created(case.level, first.clone());
+    let (mut timelines, mut history) = (Timelines::new(first.clone()), Vec::new());
+    let (mut previous, mut right_once) = (first, BTreeSet::new());
+    for step in case.steps {
+        let present = timelines.present();
+        for clue in &present.clues {
+            let hashes = clue.answer_hashes.iter();
+            right_once.extend(hashes.map(|hash| (clue.id.clone(), *hash)));
+        }
+        let (wanted, entry_events) = match step {
+            Step::Play(entries) => {
+                play(&mut game, &entries, &timelines, &mut history);
+                let repair = what_if(&game.replica, HUNT, &present, &[]);
+                assert!(is_nothing(&repair), "I36: {repair:?}");
+                continue;
+            }
+            Step::ByHand(knob, value) => {
+                if let Some(event) = timelines.change_by_hand(knob, value) {
+                    assert_eq!(append(&mut game, 0, vec![event]), [""]);
+                    history.push(Happened::ChangeByHand);
+                }
+                continue;
+            }
+            Step::Amend(wanted, entry_events) => (wanted, entry_events),
+        };
 
+        let (mut changed, mut keys, mut named) = (present.clone(), Vec::new(), None);
+        match wanted {
+            Wanted::Changed(changes) => keys = apply(&mut changed, &changes, case.level),
+            Wanted::Named(knob, value) => {
+                (KNOBS[knob].set)(&mut changed, value);
+                named = (KNOBS[knob].setting)(&changed).map(|setting| (knob, setting));
+                // To reject an answer that was never right is taken for a typing error.
+                if let Some((_, (clue, Setting::Answer(hash)))) = named
+                    && value % 2 == 0
+                    && !right_once.contains(&(clue.to_owned(), hash))
+                {
+                    continue;
+                }
+            }
+            Wanted::Undone => changed = previous.clone(),
+        }
+        let Some(mut amended) = timelines.amended(&changed, named.map(|it| it.0)) else {
+            continue;
+        };
+        let named = Vec::from_iter(named.map(|it| it.1));
+        let mut steer = |game: &mut Game, kind| {
+            let events = Vec::from_iter(entry_events.map(|_| event(HUNT, "", kind)));
+            play(game, &vec![(0, events)], &timelines, &mut history);
+        };
+        steer(&mut game, EventKind::HuntPaused);
+        let revision = game.hunt().state_revision();
+        let is_amended = try_amending(&mut game, &changed, &named, entry_events, covered);
+        // An amendment that finds nothing to do is not recorded.
+        if is_amended && game.hunt().state_revision() == revision {
+            amended = timelines.clone();
+        }
+        steer(&mut game, EventKind::HuntResumed);
+        if is_amended {
+            (timelines, previous) = (amended, present);
+            covered.applied.extend(keys);
+        }
+        if let Some(twin) = twin_of(case.level, &timelines, &history) {
+            assert_eq!(state(&game), state(&twin), "I36: it differs from its twin");
+        }
+    }
+
+    let Some(mut twin) = twin_of(case.level, &timelines, &history) else {
+        return;
+    };
     for (step_ms, events) in case.further {
         let [outcomes, of_twin] =
             [&mut game, &mut twin].map(|game| append(game, step_ms, events.clone()));
@@ -353,7 +481,8 @@ fn run(case: Case, covered: &mut Covered) {
             "{events:?}"
         );
     }
-    covered.applied.extend(applied);
+    let repair = what_if(&game.replica, HUNT, &timelines.present(), &[]);
+    assert!(is_nothing(&repair), "I36: {repair:?}");
 }
 
 proptest! {
@@ -373,7 +502,7 @@ fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
             &mut covered,
         );
     }
-    assert_eq!(covered.kinds.len(), 10, "{:?}", covered.kinds);
+    assert_eq!(covered.kinds.len(), 12, "{:?}", covered.kinds);
     let never_applied = KEYS.iter().filter(|it| !covered.applied.contains(it.0));
     assert_eq!(
         Vec::from_iter(never_applied.map(|it| it.0)),

@@ -1,90 +1,28 @@
-//! Taking back an amendment, or a credit.
+//! Taking back an amendment, or a credit. The half amendments are those of feature level 12.
 
-use huntlog_machine::past::Setting;
+use huntlog_machine::past::Caveat;
 use huntlog_machine::{
-    Event, EventKind, HuntDefinition, LATEST_LEVEL, Lockout, Ruling, RulingKind, answer_hash,
+    Event, HuntDefinition, LATEST_LEVEL, RulingKind, Setting, answer_hash, encode_raise_level,
 };
-use proptest::prelude::*;
-use proptest::sample::select;
 
-use super::live::amend_live;
-use super::plays::{CLUES, Entries, Game, HUNT, PLAYERS, definition, ruling, seconds};
-use super::twins::{any_change, any_ruling_by_hand, append, apply, entries_with, play, state};
-use super::what_if::{amend, answer, is_nothing, keeps_solves, points_of, what_if};
-use crate::support::{attempt, clue, event};
+use super::by_hand::redefinition;
+use super::plays::{Game, HUNT, definition, ruling};
+use super::what_if::{amend, answer, points_of, what_if};
+use crate::support::{attempt, clue};
+
+/// The last level whose amendments could stop halfway without a record.
+const UNRECORDED: u32 = 12;
+
+/// Appends the first `count` events of an amendment, and then raises the level.
+fn amend_half(game: &mut Game, wanted: &HuntDefinition, count: usize) {
+    let events = what_if(&game.replica, HUNT, wanted, &[]).amendment.events;
+    game.append(0, events[..count].to_vec());
+    game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+}
 
 fn replaced(clue: &str, old: &str, new: &str) -> Event {
     let [remove, add] = [old, new].map(|text| vec![answer_hash(b"salt", text)]);
     ruling("", clue, RulingKind::AnswersChanged { add, remove })
-}
-
-fn any_change_by_hand() -> impl Strategy<Value = Event> {
-    let numbers = (
-        select(&CLUES[..]),
-        prop::option::of(0..20_u32),
-        prop::option::of(0..4_u32),
-    );
-    prop_oneof![
-        any_ruling_by_hand(),
-        select(&CLUES[..]).prop_map(|clue| replaced(clue, clue, "x")),
-        numbers.prop_map(|(clue, points, max_attempts)| ruling(
-            "",
-            clue,
-            RulingKind::ClueChanged {
-                points,
-                max_attempts
-            }
-        )),
-    ]
-}
-
-/// The manual says that these do not return with a removed clue.
-fn removes_release_or_grant(changed: &HuntDefinition, entries: &Entries) -> bool {
-    entries.iter().flat_map(|(_, events)| events).any(|event| {
-        let EventKind::Ruling(ruling) = &event.kind else {
-            return false;
-        };
-        matches!(
-            ruling.kind,
-            RulingKind::ClueReleased | RulingKind::AttemptsGranted { .. }
-        ) && changed.clues.iter().all(|clue| clue.id != ruling.clue)
-    })
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
-
-    #[test]
-    fn amending_back_restores_the_hunt(
-        entries in entries_with(any_change_by_hand()),
-        is_from_stale_file: bool,
-        changes in prop::collection::vec(any_change(), 0..3),
-    ) {
-        let first = HuntDefinition { ends_at: seconds(120), ..definition() };
-        let [mut game, mut untouched] = [(); 2].map(|()| Game::new(LATEST_LEVEL, first.clone()));
-        for game in [&mut game, &mut untouched] {
-            append(game, 5_000, Vec::new());
-            play(game, &entries);
-        }
-        let previous = game.hunt().definition();
-        let mut mistaken = if is_from_stale_file { first } else { previous.clone() };
-        apply(&mut mistaken, &changes, LATEST_LEVEL);
-        prop_assume!(!removes_release_or_grant(&mistaken, &entries));
-        amend(&mut game, &mistaken, &[]);
-        append(&mut game, 0, Vec::new());
-        let undo = amend(&mut game, &previous, &[]);
-        prop_assume!(undo.amendment.refusals.is_empty() && !keeps_solves(&undo));
-        prop_assert_eq!(state(&game), state(&untouched));
-        prop_assert!(is_nothing(&what_if(&game.replica, HUNT, &previous, &[])));
-
-        // A revocation shows what each solve is worth.
-        for clue in CLUES {
-            let revocations = PLAYERS.map(|player| ruling(player, clue, RulingKind::ClueRevoked));
-            game.append(0, revocations.to_vec());
-            untouched.append(0, revocations.to_vec());
-            prop_assert_eq!(state(&game), state(&untouched));
-        }
-    }
 }
 
 #[test]
@@ -112,21 +50,51 @@ fn a_replaced_answer_survives_a_stale_file_and_a_repeated_repair() {
 }
 
 #[test]
-fn a_higher_limit_of_players_and_an_unfinished_change_of_points_can_be_undone() {
+fn only_a_repair_undoes_half_an_amendment() {
+    let mut game = Game::new(UNRECORDED, definition());
+    game.append(
+        5_000,
+        ["p", "q"].map(|it| attempt(HUNT, it, "a", "a")).into(),
+    );
+    game.append(0, vec![attempt(HUNT, "q", "b", "b")]);
+    let mut changed = definition();
+    changed.clues[0].points = 7;
+    amend_half(&mut game, &changed, 2);
+    let points = |game: &Game| ["p", "q"].map(|player| points_of(game, player));
+    assert_eq!(points(&game), [7, 20]);
+
+    let mut other = definition();
+    other.clues[1].points = 1;
+    let caveats = amend(&mut game, &other, &[]).amendment.caveats;
+    assert_eq!(
+        (caveats, points(&game)),
+        (vec![Caveat::Unexplained(1)], [7, 11])
+    );
+    amend(&mut game, &other, &[("a", Setting::Points)]);
+    assert_eq!(points(&game), [7, 11]);
+
+    // This change concerns the player too.
+    let mut concerning = other.clone();
+    concerning.clues[0].points = 3;
+    let refusals = amend(&mut game, &concerning, &[]).amendment.refusals;
+    assert!(
+        refusals[0].contains(r#"the results of ["p"]; repair"#),
+        "{refusals:?}"
+    );
+    amend(&mut game, &other, &[]);
+    assert_eq!(points(&game), [10, 11]);
+    amend(&mut game, &concerning, &[]);
+    assert_eq!(points(&game), [3, 4]);
+}
+
+#[test]
+fn a_higher_limit_of_players_can_be_undone() {
     let first = HuntDefinition {
         max_players: 5,
         ..definition()
     };
     let mut game = Game::new(LATEST_LEVEL, first.clone());
     game.append(5_000, vec![attempt(HUNT, "p", "a", "a")]);
-    let mut changed = first.clone();
-    changed.clues[0].points = 7;
-    let events = what_if(&game.replica, HUNT, &changed, &[]).amendment.events;
-    game.append(0, events[..2].to_vec());
-    assert_eq!(points_of(&game, "p"), 7);
-    amend(&mut game, &first, &[("a", Setting::Points)]);
-    assert_eq!(points_of(&game, "p"), 10);
-
     for max_players in [200, 5] {
         amend(
             &mut game,
@@ -199,27 +167,17 @@ fn a_revocation_after_the_amendment_stays() {
 }
 
 #[test]
-fn an_unrelated_amendment_keeps_the_solves_before_a_definition_by_hand() {
-    let mut game = Game::new(LATEST_LEVEL, definition());
+fn an_unrelated_amendment_keeps_the_solves_before_an_old_definition_by_hand() {
+    let mut game = Game::new(UNRECORDED, definition());
     let mut changed = definition();
     // This reassesses every player, which is no sign of an unfinished amendment.
     game.append(5_000, Vec::new());
     changed.clues.push(clue("f", &[]));
     amend(&mut game, &changed, &[]);
     changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "new")];
-    let by_hand = Ruling {
-        of_amendment: true,
-        ..Ruling::new(
-            "",
-            RulingKind::DefinitionAmended {
-                definition: Box::new(changed.clone()),
-                started_ms: None,
-            },
-        )
-    };
     let events = [
         attempt(HUNT, "p", "a", "a"),
-        event(HUNT, "", EventKind::Ruling(Box::new(by_hand))),
+        redefinition(changed.clone()),
         attempt(HUNT, "p", "b", "b"),
     ];
     game.append(5_000, events.into());
@@ -249,7 +207,7 @@ fn an_unrelated_amendment_keeps_what_a_kept_and_revoked_solve_has_unlocked() {
 fn half_a_raise_of_the_attempts_is_undone() {
     let mut first = definition();
     first.clues[0].max_attempts = 1;
-    let mut game = Game::new(LATEST_LEVEL, first.clone());
+    let mut game = Game::new(UNRECORDED, first.clone());
     game.append(
         5_000,
         ["no", "a"]
@@ -258,7 +216,7 @@ fn half_a_raise_of_the_attempts_is_undone() {
     );
     let mut raised = first.clone();
     raised.clues[0].max_attempts = 2;
-    amend_live(&mut game, &raised, 1, 1, |_| {});
+    amend_half(&mut game, &raised, 1);
     assert_eq!(points_of(&game, "p"), 10);
     amend(&mut game, &first, &[]);
     assert_eq!(points_of(&game, "p"), 0);
@@ -266,7 +224,7 @@ fn half_a_raise_of_the_attempts_is_undone() {
 
 #[test]
 fn half_an_undo_of_a_return_to_a_limit_by_hand_is_undone() {
-    let mut game = Game::new(LATEST_LEVEL, definition());
+    let mut game = Game::new(UNRECORDED, definition());
     let by_hand = RulingKind::ClueChanged {
         points: None,
         max_attempts: Some(1),
@@ -284,7 +242,7 @@ fn half_an_undo_of_a_return_to_a_limit_by_hand_is_undone() {
     );
     amend(&mut game, &strict, &[]);
     assert_eq!(points_of(&game, "p"), 0);
-    amend_live(&mut game, &loose, 1, 1, |_| {});
+    amend_half(&mut game, &loose, 1);
     assert_eq!(points_of(&game, "p"), 10);
     amend(&mut game, &strict, &[]);
     assert_eq!(points_of(&game, "p"), 0);
@@ -299,63 +257,14 @@ fn guess(game: &mut Game, after_ms: u64, guesses: &[(&str, &str)]) {
 
 #[test]
 fn half_an_undo_of_a_limit_that_revoked_nothing_is_undone() {
-    let mut game = Game::new(LATEST_LEVEL, definition());
+    let mut game = Game::new(UNRECORDED, definition());
     guess(&mut game, 5_000, &[("a", "no"), ("a", "x")]);
     let [mut limited, mut strict] = [definition(), accepting_x()];
     (limited.clues[0].max_attempts, strict.clues[0].max_attempts) = (1, 1);
     amend(&mut game, &limited, &[]);
     amend(&mut game, &strict, &[]);
-    amend_live(&mut game, &accepting_x(), 1, 1, |_| {});
+    amend_half(&mut game, &accepting_x(), 1);
     assert_eq!(points_of(&game, "p"), 10);
     amend(&mut game, &strict, &[]);
     assert_eq!(points_of(&game, "p"), 0);
-}
-
-#[test]
-fn a_repair_leaves_a_kept_solve_that_an_undo_has_credited() {
-    let locking_for = |duration_ms: Option<u64>| {
-        let mut changed = definition();
-        changed.clues[0].lockout = duration_ms.map(|duration_ms| Lockout {
-            after: 1,
-            initial_ms: duration_ms,
-            factor: 1,
-            max_ms: duration_ms,
-        });
-        changed.clues[1].max_attempts = 2;
-        changed
-    };
-    for first_limit in [2, 3] {
-        let mut first = locking_for(Some(1_000));
-        first.clues[1].max_attempts = first_limit;
-        let mut game = Game::new(LATEST_LEVEL, first);
-        let early = [("a", "no"), ("a", "a"), ("b", "no"), ("b", "no")];
-        guess(&mut game, 5_000, &early);
-        guess(&mut game, 2_000, &[("a", "a"), ("b", "b")]);
-        amend(&mut game, &locking_for(Some(10_000)), &[]);
-        assert_eq!(points_of(&game, "p"), 0);
-        amend(&mut game, &locking_for(Some(1_000)), &[]);
-        assert!(keeps_solves(&amend(&mut game, &locking_for(None), &[])));
-        amend(&mut game, &locking_for(None), &[]);
-        assert_eq!(points_of(&game, "p"), 20, "{first_limit}");
-    }
-}
-
-#[test]
-fn a_repair_leaves_a_solve_that_an_amendment_has_both_kept_and_credited() {
-    let mut first = definition();
-    first.clues[1].max_attempts = 2;
-    let mut game = Game::new(LATEST_LEVEL, first.clone());
-    let guesses = [("b", "no"), ("b", "no"), ("a", "a"), ("b", "b")];
-    guess(&mut game, 5_000, &guesses);
-    let [mut mistaken, mut opened] = [first.clone(), first];
-    mistaken.clues[1].answer_hashes = vec![answer_hash(b"salt", "x")];
-    let events = what_if(&game.replica, HUNT, &mistaken, &[])
-        .amendment
-        .events;
-    game.append(0, events[..1].to_vec());
-    assert_eq!(points_of(&game, "p"), 10);
-    opened.clues[1].requires.clear();
-    assert!(keeps_solves(&amend(&mut game, &opened, &[])));
-    amend(&mut game, &opened, &[]);
-    assert_eq!(points_of(&game, "p"), 20);
 }

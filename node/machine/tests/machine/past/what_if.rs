@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use huntlog_machine::past::{Caveat, Question, Setting, Verdict, WhatIf};
+use huntlog_machine::past::{Caveat, Form, Question, Verdict, WhatIf};
 use huntlog_machine::{
-    EventOutcome, EventType, Hunt, HuntDefinition, HuntState, LATEST_LEVEL, RulingKind,
+    EventOutcome, EventType, Hunt, HuntDefinition, HuntState, LATEST_LEVEL, RulingKind, Setting,
     answer_hash, encode_raise_level,
 };
 use proptest::prelude::*;
@@ -17,6 +17,30 @@ use super::plays::{
 };
 use crate::support::{Replica, attempt};
 
+/// Returns a question that overrules corrections. Without a change, it asks for a repair.
+pub(super) fn question(
+    real: &Hunt,
+    definition: &HuntDefinition,
+    named: &[(&str, Setting)],
+) -> Question {
+    let sorted = |mut definition: HuntDefinition| {
+        (definition.clues.iter_mut()).for_each(|it| it.answer_hashes.sort_unstable());
+        definition
+    };
+    let is_repair = named.is_empty() && sorted(real.definition()) == sorted(definition.clone());
+    Question {
+        definition: definition.clone(),
+        form: if is_repair {
+            Form::Repair
+        } else {
+            Form::Options
+        },
+        named: BTreeSet::from_iter(named.iter().map(|it| (it.0.to_owned(), it.1))),
+        overrules: true,
+        listed: 0..1_000,
+    }
+}
+
 pub(crate) fn what_if(
     replica: &Replica,
     hunt: &str,
@@ -24,12 +48,8 @@ pub(crate) fn what_if(
     named: &[(&str, Setting)],
 ) -> WhatIf {
     let mut past = Shelf::of(replica).past(hunt);
-    let question = Question {
-        definition: definition.clone(),
-        named: BTreeSet::from_iter(named.iter().map(|it| (it.0.to_owned(), it.1))),
-        listed: 0..1_000,
-    };
     let real = past.hunt().clone();
+    let question = question(&real, definition, named);
     past.what_if(past.present(), &real, &question).unwrap()
 }
 

@@ -33,9 +33,12 @@ pub struct Delivery {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Done {
     /// Events to append together with the acknowledgement, so that they are in the log exactly
-    /// once. Their hunts have to be in the delivery's partition. One that a rule of its hunt
-    /// rejects is reported as [`Notice::Rejected`](crate::Notice::Rejected), unless the group's
-    /// `on_rejected` makes that a failed attempt.
+    /// once. Their hunts have to be in the delivery's partition.
+    ///
+    /// If a rule of its hunt rejects one, the group's `on_rejected` decides. With `park`, the
+    /// default, none is appended, and the delivered event is parked. With `retry`, none is
+    /// appended, and the attempt has failed. With `done`, the others are appended, and the worker
+    /// reports [`Notice::Rejected`](crate::Notice::Rejected).
     pub effects: Vec<v1::Event>,
 }
 

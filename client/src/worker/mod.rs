@@ -79,8 +79,9 @@ pub enum Notice<'a> {
     Confirmed(&'a v1::Settlement),
     /// A delivery is stale, for this reason: another process has its key, or it is settled already.
     Refused(&'a v1::Receipt, &'a str),
-    /// A rule of its hunt has rejected an effect of this delivery. As for any append, that is an
-    /// outcome: the delivery is done, and its other effects are in the log.
+    /// A rule of its hunt has rejected an effect of this delivery, in a group whose `on_rejected`
+    /// is `done`: the delivery is done, and its other effects are in the log. With `retry`, or the
+    /// default `park`, the attempt fails instead, without this notice.
     Rejected(&'a v1::Receipt, v1::RejectReason),
     /// A delivery's effects could not be appended, for this reason. It comes again, uncounted.
     Hindered(&'a v1::Receipt, &'a str),

@@ -344,7 +344,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
     }
 
     /// Makes an amendment, and returns whether it has any events. Unless it `asks_leader`, it appends the
-    /// events that the what-if lists, and leaves only the rest to the leader.
+    /// events that the what-if lists, if those are all.
     async fn bring_about(&self, change: Change, asks_leader: bool) -> Result<bool, Stop> {
         let request = proto::WhatIfRequest {
             hunt: self.hunt.to_owned(),
@@ -365,14 +365,11 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         }
 
         let is_whole = what_if.events.len() as u64 == what_if.event_count;
-        let first = what_if.events.first().and_then(|it| it.kind.as_ref());
-        let is_recorded = matches!(first, Some(proto::event::Kind::AmendmentBegun(_)));
-        if !asks_leader && (is_whole || is_recorded) {
+        if is_whole && !asks_leader {
             let unchanged = event::expect_state_revision(self.hunt, what_if.state_revision);
             let append = (self.producer).append_batch_expecting(what_if.events, vec![unchanged]);
             append.await?.await?;
-        }
-        if asks_leader || !is_whole {
+        } else {
             let last = amend_by_leader(self.client, request, "historian-amends").await?;
             needs_pause(&last)?;
         }

@@ -53,7 +53,7 @@ const OLD_EVENTS: [&str; 4] = [
 const NEW_EVENTS: [&str; 3] = [
     r#"{"hunt":"new","hunt_created":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
     r#"{"hunt":"old","definition_amended":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
-    r#"{"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}}"#,
+    r#"--atomic {"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}} {"hunt":"new","amendment_ended":{}}"#,
 ];
 /// Commands of huntctl that need the newest feature level. They would change the cluster under the
 /// load, so only their refusal is checked.

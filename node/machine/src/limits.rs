@@ -6,8 +6,8 @@
 //! | the names of clues that an entry's events unlock | 1 MiB, plus 256 bytes for each event | [`Limits::unlocked_bytes_per_entry`], [`UNLOCKED_BYTES_PER_EVENT_MIN`] |
 //! | the outcomes of a batch, in its session | 2.3 MB; 8 MiB for an amendment | the row above, 4,096 events or [`AMENDMENT_ENTRY_EVENTS_MAX`] |
 //! | the results of all sessions, in memory or in a snapshot | 64 MiB | [`Limits::result_budget_bytes`] |
-//! | the record of an entry | 3 MB, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
-//! | a frame of a snapshot | 3 MB, plus one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
+//! | the record of an entry | 3 MB; 9 MB for an amendment, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
+//! | a frame of a snapshot | 3 MB or an amendment's outcomes, plus one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
 //!
 //! At feature levels 1 and 2, events name every clue that they unlock. The names can take
 //! 0.6 MB for an event, and gigabytes for an entry. So while the entry is applied, a bit
@@ -256,9 +256,9 @@ pub const AMENDMENT_ENTRY_BYTES_MAX: usize = 4 << 20;
 
 // Besides the names of clues, the effects of a correction take a few bytes.
 const _: () = assert!(
-    AMENDMENT_ENTRY_EVENTS_MAX * (UNLOCKED_BYTES_PER_EVENT_MIN + 24)
-        + Limits::DEFAULT.unlocked_bytes_per_entry as usize
-        <= RECORD_RESULTS_BYTES_MAX
+    (AMENDMENT_ENTRY_EVENTS_MAX * (UNLOCKED_BYTES_PER_EVENT_MIN + 24)) as u64
+        + Limits::DEFAULT.unlocked_bytes_per_entry
+        <= RECORD_RESULTS_BYTES_MAX as u64
 );
 
 /// The most players whom the refusal of an amendment names.

@@ -164,7 +164,7 @@ mod tests {
     async fn other_tasks_run_during_a_long_write_and_while_readers_wait_for_it() {
         let lock = std::sync::Arc::new(RwLock::new(0));
         let writing = tokio::spawn(async move {
-            long_write(|| {
+            let reading = long_write(|| {
                 let (mut value, (beat, beats)) = (lock.write(), std::sync::mpsc::channel());
                 let (shared, waiting) = (lock.clone(), beat.clone());
                 let reading = tokio::spawn(async move {
@@ -176,9 +176,10 @@ mod tests {
                 let beaten = beats.recv_timeout(std::time::Duration::from_mins(1));
                 *value = beaten.map_or(0, |()| 1);
                 reading
-            })
+            });
+            reading.await.expect("read")
         });
-        assert_eq!(writing.await.expect("written").await.expect("read"), 1);
+        assert_eq!(writing.await.expect("written"), 1);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

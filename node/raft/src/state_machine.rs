@@ -429,7 +429,7 @@ impl Builder {
 mod tests {
     use std::time::Duration;
 
-    use huntlog_machine::{EntryRef, LevelRange, Limits};
+    use huntlog_machine::{LevelRange, Limits};
     use huntlog_storage::{Options, Storage};
 
     use super::*;

@@ -136,6 +136,8 @@ struct FrameBuilder {
     /// The last frame, with the time that it stands for; `None` once it is made.
     last: Option<(Point, u64)>,
     follows_changes: bool,
+    /// The hunt at the beginning of an amendment that the fold is within. No frame shows a half of it.
+    before_amendment: Option<Hunt>,
     shown: SentRows,
 }
 
@@ -217,6 +219,7 @@ impl FrameBuilder {
                 .collect(),
             last: (first != last || matches!(asked.frames, Frames::Count(2..))).then_some(last),
             follows_changes: asked.frames == Frames::Changes,
+            before_amendment: None,
             shown: SentRows {
                 present,
                 hunt,
@@ -261,8 +264,13 @@ impl FrameBuilder {
                 .filter(|point| point.end_offset <= last.end_offset)
                 .unwrap_or(last);
             let (shown, follows_changes) = (&mut self.shown, self.follows_changes);
+            let before_amendment = &mut self.before_amendment;
             let observe = |hunt: &Hunt, change: &Change<'_>, effects: Effects<'_>| {
                 shown.note_mark(hunt, change, effects);
+                match hunt.amending() {
+                    Some(_) => _ = before_amendment.get_or_insert_with(|| hunt.clone()),
+                    None => *before_amendment = None,
+                }
                 // Most changes are wrong answers, which move no row.
                 let is_wrong = matches!(effects.clone().next(), Some(Effect::AnswerWrong { .. }));
                 if follows_changes && !is_wrong && hunt.amending().is_none() {
@@ -290,12 +298,8 @@ impl FrameBuilder {
             point,
             Some(Moment::TimeMs(time_ms)),
         );
-        // No frame shows a hunt that is half amended.
-        let hunt = self.fold.hunt();
-        let before = hunt
-            .frozen()
-            .filter(|_| hunt.amending().is_some_and(|it| it.has_frozen));
-        let frame = self.shown.next_frame(before.map_or(hunt, |it| &it.hunt));
+        let hunt = self.before_amendment.as_ref().unwrap_or(self.fold.hunt());
+        let frame = self.shown.next_frame(hunt);
         self.shown.push(frame, as_of, time_ms);
     }
 }

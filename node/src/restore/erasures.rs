@@ -18,13 +18,13 @@ pub struct Erasure {
 
 impl Erasure {
     /// Returns the events that repeat the erasure. A hunt may still be running at the cut, and then
-    /// has to be cancelled before its deletion. The rules reject what is not needed.
-    pub(super) fn events(&self) -> impl Iterator<Item = Event> {
+    /// has to be cancelled before its deletion, and before that an amendment has to end. The rules reject what is not needed.
+    pub(super) fn events(&self, view: &View) -> impl Iterator<Item = Event> {
         let ruling = |kind| {
             EventKind::Ruling(Box::new(Ruling {
                 clue: String::new(),
                 reason: String::new(),
-                of_amendment: false,
+                of_amendment: kind == RulingKind::AmendmentEnded,
                 kind,
             }))
         };
@@ -36,7 +36,12 @@ impl Erasure {
             ],
             false => vec![ruling(RulingKind::PlayerErased)],
         };
-        kinds.into_iter().map(|kind| Event {
+        let is_amending = view
+            .hunt(&self.hunt)
+            .is_some_and(|it| it.amending().is_some());
+        let end =
+            (is_amending && self.player.is_empty()).then(|| ruling(RulingKind::AmendmentEnded));
+        end.into_iter().chain(kinds).map(|kind| Event {
             hunt: self.hunt.clone(),
             player: self.player.clone(),
             occurred_at: None,

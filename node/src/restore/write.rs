@@ -125,13 +125,13 @@ impl Writer<'_> {
         let (erasures, time_ms) = (&planned.repeated_erasures, planned.cut_time_ms);
         let opened = self.append_command(cut, time_ms, &encode_open_session(&session, &[]))?;
         let epoch = self.machine.view().token_at(opened);
-        for (sequence, part) in (1..).zip(erasures.chunks(limits::BATCH_EVENTS_MAX / 2)) {
+        for (sequence, part) in (1..).zip(erasures.chunks(limits::BATCH_EVENTS_MAX / 3)) {
             let batch = Batch {
                 session: session.clone(),
                 epoch,
                 sequence,
                 expected: Vec::new(),
-                events: part.iter().flat_map(Erasure::events).collect(),
+                events: (part.iter().flat_map(|it| it.events(self.machine.view()))).collect(),
             };
             self.append_command(cut, time_ms, &encode_batch(&batch))?;
         }

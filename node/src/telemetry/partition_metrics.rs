@@ -114,7 +114,7 @@ metric_set! {
         changes_folded: Counter = "changes_folded", "Changes of hunts read for queries about the past";
         folds_refused: Counter = "folds_refused", "Queries about the past refused because too many are queued or the hunt is too large";
         amendment_hold_seconds: Seconds = "amendment_hold" in Unit::Seconds,
-            "Time for which appends were held for one batch of an amendment";
+            "Time for which appends were held while an amendment was computed";
     }
 }
 

@@ -141,6 +141,7 @@ pub(crate) fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest
             ),
         );
     }
+    check_amendments_end(&batch.events, &mut faults);
     let mut events = Vec::with_capacity(count.min(limits::BATCH_EVENTS_MAX));
     for (position, event) in batch
         .events
@@ -161,6 +162,22 @@ pub(crate) fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest
         expected,
         events,
     })
+}
+
+/// Refuses a part of an amendment. Only a leader knows that the rest is possible, and may stop play for it.
+fn check_amendments_end(events: &[v1::Event], faults: &mut Faults) {
+    let mut unfinished = BTreeSet::new();
+    for event in events {
+        match event.kind {
+            Some(v1::event::Kind::AmendmentBegun(_)) => _ = unfinished.insert(&event.hunt),
+            Some(v1::event::Kind::AmendmentEnded(_)) => _ = unfinished.remove(&event.hunt),
+            _ => {}
+        }
+    }
+    if !unfinished.is_empty() {
+        let message = "`amendment_begun` needs its `amendment_ended` in the same batch; use `huntctl hunt amend`, or the call `Amend`";
+        faults.add("batch.events", message);
+    }
 }
 
 fn expected_from_proto(

@@ -205,7 +205,6 @@ fn every_ruling() -> Vec<v1::Event> {
             "",
             Kind::AmendmentBegun(v1::AmendmentBegun {
                 definition: Some(hashed),
-                reason: "r".into(),
             }),
         ),
         event("", Kind::AmendmentEnded(v1::AmendmentEnded {})),
@@ -401,4 +400,12 @@ fn sizes_are_bounded() {
         ])),
         ["batch.events"]
     );
+}
+
+#[test]
+fn a_batch_cannot_leave_an_amendment_unfinished() {
+    let mut events = every_ruling();
+    events.pop();
+    let refused = batch_from_proto(batch(events)).expect_err("it has no end");
+    assert!(refused.to_string().contains("amendment_ended"), "{refused}");
 }

@@ -240,7 +240,6 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
             }
             Some(Kind::AmendmentBegun(v1::AmendmentBegun {
                 definition: Some(definition),
-                ..
             })) => {
                 let (rule, path) = (
                     hunt.map_or(newest, Hunt::answer_rule),

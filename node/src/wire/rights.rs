@@ -137,7 +137,6 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::TreasureCorrected(v1::TreasureCorrected { reason, .. })
         | Kind::HuntRescheduled(v1::HuntRescheduled { reason, .. })
         | Kind::DefinitionAmended(v1::DefinitionAmended { reason, .. })
-        | Kind::AmendmentBegun(v1::AmendmentBegun { reason, .. })
         | Kind::HuntReopened(v1::HuntReopened { reason, .. }) => Some(reason),
         Kind::HuntCreated(_)
         | Kind::HuntOpened(_)
@@ -158,6 +157,7 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::PlayerErased(_)
         | Kind::HuntDeleted(_)
         | Kind::PlayerReassessed(_)
+        | Kind::AmendmentBegun(_)
         | Kind::AmendmentEnded(_)
         | Kind::DefinitionReplaced(_)
         | Kind::PlayerRegistered(_)
@@ -498,7 +498,7 @@ impl<'a> Visibility<'a> {
             }
             Kind::HuntCreated(v1::HuntCreated { definition })
             | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
-            | Kind::AmendmentBegun(v1::AmendmentBegun { definition, .. })
+            | Kind::AmendmentBegun(v1::AmendmentBegun { definition })
             | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }) => {
                 self.redact_definition(definition);
                 if let Some(hunt) = shown.filter(|_| self.public) {

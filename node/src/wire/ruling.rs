@@ -248,7 +248,7 @@ pub(super) fn ruling_from_proto(
         }
         Kind::AmendmentBegun(it) => (
             RulingKind::AmendmentBegun(whole(it.definition)),
-            it.reason,
+            String::new(),
             true,
         ),
         Kind::AmendmentEnded(_) => (RulingKind::AmendmentEnded, String::new(), true),
@@ -398,7 +398,6 @@ pub(super) fn ruling_to_proto(
         }
         RulingKind::AmendmentBegun(target) => Kind::AmendmentBegun(v1::AmendmentBegun {
             definition: Some(definition_to_proto(&target)),
-            reason,
         }),
         RulingKind::AmendmentEnded => Kind::AmendmentEnded(v1::AmendmentEnded {}),
         RulingKind::HuntDeleted => Kind::HuntDeleted(v1::HuntDeleted {}),

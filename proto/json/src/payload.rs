@@ -139,14 +139,14 @@ impl From<proto::AnswersChanged> for AnswersChanged {
 
 /// Defines payloads that hold a definition. The path is that of the definition within the event.
 macro_rules! definitions {
-    ($($name:ident at $path:literal $(with $text:ident)? $(and $time:ident)?;)*) => {$(
+    ($($name:ident at $path:literal $(with $text:ident, $time:ident)?;)*) => {$(
         #[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
         #[serde(deny_unknown_fields)]
         pub(super) struct $name {
             definition: Definition,
             $(#[serde(default, skip_serializing_if = "is_default")]
-            $text: String,)?
-            $(#[serde(default, skip_serializing_if = "is_default")]
+            $text: String,
+            #[serde(default, skip_serializing_if = "is_default")]
             $time: Option<String>,)?
         }
 
@@ -157,8 +157,7 @@ macro_rules! definitions {
                 let definition = proto::HuntDefinition::try_from(document.definition);
                 Ok(Self {
                     definition: Some(definition.map_err(|it| it.within($path))?),
-                    $($text: document.$text,)?
-                    $($time: time(stringify!($time), document.$time)?)?
+                    $($text: document.$text, $time: time(stringify!($time), document.$time)?)?
                 })
             }
         }
@@ -167,8 +166,7 @@ macro_rules! definitions {
             fn from(message: proto::$name) -> Self {
                 Self {
                     definition: (&message.definition.unwrap_or_default()).into(),
-                    $($text: message.$text,)?
-                    $($time: format_time_if(message.$time.as_ref()))?
+                    $($text: message.$text, $time: format_time_if(message.$time.as_ref()))?
                 }
             }
         }
@@ -178,8 +176,8 @@ macro_rules! definitions {
 definitions! {
     HuntCreated at "hunt_created.definition";
     DefinitionReplaced at "definition_replaced.definition";
-    DefinitionAmended at "definition_amended.definition" with reason and started_at;
-    AmendmentBegun at "amendment_begun.definition" with reason;
+    DefinitionAmended at "definition_amended.definition" with reason, started_at;
+    AmendmentBegun at "amendment_begun.definition";
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]

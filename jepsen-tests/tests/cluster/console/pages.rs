@@ -281,7 +281,7 @@ async fn missing_roles_are_named(site: &Site) {
     expect(&console.get("/groups").await, 403, &["role `operator`"]);
     expect(&console.get("/events").await, 403, &["role `reader`"]);
     let hunt = wait_for(&console, "/hunt?hunt=cove", "role `reader`").await;
-    assert_eq!(players(&hunt), ["bob", "ann"]);
+    assert_eq!(players(&hunt), ["%232", "%231"]);
 }
 
 async fn paging_finds_every_event_once(site: &Site, console: &Console) {

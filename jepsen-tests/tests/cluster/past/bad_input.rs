@@ -149,9 +149,6 @@ async fn after_retention_the_earliest_moment_is_a_snapshot() {
         ..Default::default()
     };
     refusal(client.amend(repeated, |_| {}).await, "OUT_OF_RANGE");
-    run(&played.cluster, "hunt finish h").await.done();
-    let repeated = run(&played.cluster, later_end).await;
-    repeated.refused("since the hunt's creation");
 }
 
 /// Makes a hunt with more state than a fold may have, and asks for its past.

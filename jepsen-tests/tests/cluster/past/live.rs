@@ -243,16 +243,19 @@ async fn a_begun_amendment_finishes_by_itself_after_a_restart() {
     let Played {
         mut cluster,
         client,
-    } = start(1, PLAYERS).await;
+    } = start(1, MANY_PLAYERS).await;
     run(&cluster, "hunt pause big").await.done();
-    let what_if = client.what_if(seven_points().what_if.expect("set")).await;
-    let mut events = what_if.expect("computed").events;
-    events.truncate(1_000);
-    events.push(event::hunt_resumed("big"));
-    let outcomes = client.append_keyed("half", events).await.expect("appended");
-    let resumed = format!("{:?}", outcomes.outcomes.expect("kept").last());
-    assert!(resumed.contains("AmendmentUnfinished"), "{resumed}");
-    cluster.node(1).kill().await.expect("killed");
+    let (request, begun) = (confirmed(&client).await, Notify::new());
+    let observe = |report: &proto::AmendResponse| {
+        if report.appended > 0 {
+            begun.notify_one()
+        }
+    };
+    // The caller goes away too.
+    tokio::select! {
+        ended = client.amend(request, observe) => panic!("{ended:?}"),
+        () = begun.notified() => cluster.node(1).kill().await.expect("killed"),
+    };
     start_nodes(&mut cluster).await;
 
     let has_ended = async || {

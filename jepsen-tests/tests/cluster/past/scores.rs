@@ -96,7 +96,7 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
     for (change, rows) in [
         ("--accept c2=314", "bob=7 ann=0"),
         ("--accept c2=31,4", "bob=7 ann=1"),
-        ("--file signs.toml", "bob=7 ann=0"),
+        ("--file signs.toml --overrule", "bob=7 ann=0"),
     ] {
         let words = format!("hunt amend s --yes {change}");
         run(&played.cluster, &words).await.done();

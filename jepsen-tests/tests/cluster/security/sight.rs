@@ -181,7 +181,7 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
     let frozen = look().await;
     assert_eq!(
         Vec::from_iter(frozen.1.rows.iter().map(|row| &*row.player)),
-        ["ann"]
+        ["#1"]
     );
     assert_eq!(
         (
@@ -267,7 +267,7 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
     let thawed = look().await.1;
     assert_eq!(
         Vec::from_iter(thawed.rows.iter().map(|row| &*row.player)),
-        ["ann", "latecomer"]
+        ["#1", "#4"]
     );
 }
 

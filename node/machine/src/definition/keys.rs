@@ -130,6 +130,24 @@ impl Key {
         Self::Clue(clue.to_owned(), part)
     }
 
+    /// Returns the clue, if the key is one of its answers.
+    pub(crate) fn clue_of_answer(&self) -> Option<&str> {
+        match self {
+            Self::Clue(clue, Part::Answer(_)) => Some(clue),
+            _ => None,
+        }
+    }
+
+    /// Returns the keys that decide how a clue's answers are hashed.
+    pub(crate) fn of_hashing(clue: &str) -> [Self; 3] {
+        let field = |name| Self::Clue(clue.to_owned(), Part::Field(name));
+        [
+            field("match"),
+            field("answer_salt"),
+            Self::Hunt("answer_rule"),
+        ]
+    }
+
     /// Returns whether `changed` has the key. For a whole clue or treasure, any key of it counts.
     pub(crate) fn is_among(&self, changed: &BTreeSet<Self>) -> bool {
         match (self, changed.range(self..).next()) {

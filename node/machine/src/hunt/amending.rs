@@ -82,7 +82,7 @@ impl Hunt {
             return Ok(());
         };
         let is_allowed = match event.kind {
-            KindRef::Announced { .. } | KindRef::HuntCancelled { .. } => true,
+            KindRef::Announced { .. } => true,
             KindRef::Ruling(ruling) => {
                 let ruling = ruling.decode().expect("it was validated when it was read");
                 match &ruling.kind {

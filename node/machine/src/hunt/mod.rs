@@ -224,7 +224,6 @@ impl Hunt {
             KindRef::HintTaken { clue, hint } => {
                 self.take_hint(event.player, clue, hint, at, effects)?
             }
-            KindRef::HuntCancelled { .. } => self.amending = None,
             KindRef::Announced { clue, .. } if !clue.is_empty() => {
                 self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
             }

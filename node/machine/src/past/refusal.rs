@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{Comparison, Form};
 use crate::HuntState::{Cancelled, Finished, Open, Running};
+use crate::definition::Key;
 use crate::hunt::has_bit;
 use crate::limits::REFUSAL_PLAYERS_NAMED_MAX;
 use crate::{Hunt, HuntDefinition, Timestamp};
@@ -22,7 +23,7 @@ impl Comparison {
         let (real, wanted) = (&self.real, &self.question.definition);
         let mut refusals = impossible(real, self.target.hunt(), wanted, paths, self.end().time_ms);
         if self.has_clash() {
-            let why = "definition: the change does not fit the definition that the hunt had before a `definition_amended` by hand";
+            let why = "definition: the change does not fit the definition that the hunt had before a `definition_amended` by hand; make it by hand too, and correct single players";
             refusals.push(why.to_owned());
         }
         let differences = &self.differences;
@@ -39,34 +40,42 @@ impl Comparison {
 
     fn overruled_corrections(&self) -> Vec<String> {
         let (present, wanted) = (self.real.definition(), &self.question.definition);
+        let (survey, mut refusals) = (&self.survey, Vec::new());
         let mut keys = BTreeSet::from_iter(present.changed_keys(wanted));
-        let reverted = keys.intersection(&self.survey.corrected);
-        let reverted = reverted.filter(|_| self.question.form == Form::File);
-        let mut refusals = Vec::from_iter(reverted.map(|key| {
-            let path = key.path(wanted);
-            format!(
-                "{path}: the file reverts an earlier correction; bring it up to date, or {OVERRULE}"
-            )
-        }));
-        refusals.dedup();
-
-        // No later amendment could restore the values that such a key has had over time.
         keys.append(&mut self.question.restated(&present));
         let pending = self.differences.pending.iter();
-        let losers = pending.filter_map(|(id, it)| it.is_loss(&self.real).then_some(id));
-        if let Some(key) = self.survey.timeline.find_overruling(&keys)
-            && let Some(players) = named(losers)
-        {
+        let losers = named(pending.filter_map(|(id, it)| it.is_loss(&self.real).then_some(id)));
+        let loss = losers.as_ref().map_or(String::new(), |players| {
+            format!(", and the change takes results from {players}")
+        });
+
+        for key in &keys {
+            // Only the hashes of earlier answers are known, so they cannot be hashed in another way.
+            let is_rehashed = key.clue_of_answer().is_some_and(|clue| {
+                let was_corrected = survey.with_corrected_answers.contains(clue);
+                let is_other =
+                    |key| was_corrected && keys.contains(key) || survey.timeline.is_by_hand(key);
+                Key::of_hashing(clue).iter().any(is_other)
+            });
+            let why = if is_rehashed {
+                "they cannot be compared with the clue's earlier answers, which were matched in another way"
+            } else if self.question.form == Form::File && survey.corrected.contains(key) {
+                "the file reverts an earlier correction"
+            } else if survey.timeline.is_by_hand(key) && losers.is_some() {
+                // No later amendment might restore the values that the key has had over time.
+                "its change by hand would no longer count"
+            } else {
+                continue;
+            };
             let path = key.path(wanted);
             refusals.push(format!(
-                "{path}: this replaces a change by hand for all earlier play, and takes results from {players}; if you mean that, {OVERRULE}"
+                "{path}: {why}{loss}; if you mean that, give --overrule (`overrule` in the API)"
             ));
         }
+        refusals.dedup();
         refusals
     }
 }
-
-const OVERRULE: &str = "give --overrule (`overrule` in the API)";
 
 /// Counts `players`, and names the first few. Returns `None` if there are none.
 pub(super) fn named<'p>(mut players: impl Iterator<Item = &'p Arc<str>>) -> Option<String> {

@@ -126,6 +126,8 @@ pub(super) struct Survey {
     wanted: HuntDefinition,
     /// The keys that a correction has changed from their wanted value to another.
     pub(super) corrected: BTreeSet<Key>,
+    /// The clues whose answers a correction has changed.
+    pub(super) with_corrected_answers: BTreeSet<String>,
     /// The answers that the question names as wrong, and that have not been right so far.
     pub(super) unseen: BTreeSet<(String, [u8; 32])>,
 }
@@ -169,6 +171,8 @@ impl Survey {
         let unwanted = BTreeSet::from_iter(before.changed_keys(&self.wanted));
         let corrected = keys.iter().filter(|key| !unwanted.contains(key));
         self.corrected.extend(corrected.cloned());
+        let clues = keys.iter().filter_map(Key::clue_of_answer);
+        self.with_corrected_answers.extend(clues.map(str::to_owned));
         self.see_answers(before);
         self.timeline_changes += 1;
         (after, keys)
@@ -238,6 +242,7 @@ impl Survey {
                 self.replaced_offset = Some(at.offset);
                 self.timeline = Timeline::starting_at(at.offset);
                 self.corrected.clear();
+                self.with_corrected_answers.clear();
             }
             // Play that an earlier end has taken away counts again.
             RulingKind::HuntReopened { .. } => {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::fold::Folded;
-use crate::definition::{Key, Part};
+use crate::definition::Key;
 use crate::hunt::Position;
 use crate::{
     Clue, DecodeError, EventRef, Hunt, HuntDefinition, KindRef, Limits, Ruling, RulingKind,
@@ -90,21 +90,9 @@ impl Timeline {
         });
     }
 
-    /// Returns one of `keys` whose amendment would be the first to overrule a change by hand.
-    pub(super) fn find_overruling<'k>(&self, keys: &'k BTreeSet<Key>) -> Option<&'k Key> {
-        let is_standing = |key: &&Key| !self.first_changes.contains_key(key);
-        let mut standing = self.changed_by_hand.iter().filter(is_standing);
-        standing.find_map(|key| {
-            keys.get(key).or_else(|| {
-                // Only the hashes of earlier answers are known, so they cannot be hashed in another way.
-                let Key::Clue(clue, Part::Answer(_)) = key else {
-                    return None;
-                };
-                let of_clue = |name| keys.get(&Key::Clue(clue.clone(), Part::Field(name)));
-                (of_clue("match").or(of_clue("answer_salt")))
-                    .or(keys.get(&Key::Hunt("answer_rule")))
-            })
-        })
+    /// Returns whether a key was changed by hand, and no amendment has changed it since.
+    pub(super) fn is_by_hand(&self, key: &Key) -> bool {
+        self.changed_by_hand.contains(key) && !self.first_changes.contains_key(key)
     }
 
     /// Returns the definition for the play after `offset`, where the hunt had the `recorded` one.

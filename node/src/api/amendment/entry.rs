@@ -5,6 +5,7 @@
 //! from (I36). Rejected attempts leave that revision alone, but can count too; the hold keeps them out.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use huntlog_machine::past::{Bounds, Comparison, Past};
@@ -109,10 +110,12 @@ impl Appender {
     }
 
     /// Appends the next entry. Other appends wait for at most `hold_max` before it is proposed.
+    /// `has_proposed` tells whether the entry may be in the log, also if this fails or is dropped.
     pub(super) async fn append(
         &mut self,
         prepare: Prepare,
         hold_max: Duration,
+        has_proposed: &AtomicBool,
     ) -> Result<Appended, ApiError> {
         if !self.catch_up(CATCH_UPS_MAX).await? {
             return Ok(Appended::Outdated);
@@ -144,6 +147,7 @@ impl Appender {
             metrics.amendment_hold_seconds.observe(held_since.elapsed());
         }
 
+        has_proposed.store(true, Relaxed);
         self.batch.sequence += 1;
         match committed(response, step_deadline()).await?.result {
             CommandResult::Batch(BatchResult::Applied(outcomes)) => {
@@ -158,6 +162,7 @@ impl Appender {
             }
             // The clock's events pass the hold.
             CommandResult::Batch(BatchResult::Refused(Refusal::RevisionMismatch { .. })) => {
+                has_proposed.store(false, Relaxed);
                 Ok(Appended::Conflict)
             }
             CommandResult::Batch(BatchResult::Refused(refusal)) => Err(refusal.into()),

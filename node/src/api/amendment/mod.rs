@@ -123,25 +123,24 @@ impl Amendment {
         for _ in 0..TRIES_MAX {
             let this = self.clone();
             let prepare = Arc::new(move |events: &mut [Event]| this.prepare(events));
-            match appender.append(prepare, self.hold_max).await {
-                Ok(Appended::Events { count, is_last }) => {
+            match appender
+                .append(prepare, self.hold_max, &self.has_proposed)
+                .await?
+            {
+                Appended::Events { count, is_last } => {
                     self.report_appended(count);
                     drop((in_flight, appender));
                     if self.present(|hunt| hunt.amending().is_some()) != Some(true) {
                         return Ok(is_last);
                     }
-                    let report = |count| self.report_appended(count);
-                    return finish(&self.partition, &hunt, session, report)
-                        .await
-                        .map(|()| true);
+                    finish(&self.partition, &hunt, session, |count| {
+                        self.report_appended(count)
+                    })
+                    .await?;
+                    return Ok(true);
                 }
-                Ok(Appended::Conflict) => self.has_proposed.store(false, Relaxed),
-                Ok(Appended::Outdated) => break,
-                Err(error @ ApiError::AmendmentTooSlow) => {
-                    self.has_proposed.store(false, Relaxed);
-                    return Err(error);
-                }
-                Err(error) => return Err(error),
+                Appended::Conflict => {}
+                Appended::Outdated => break,
             }
         }
         Ok(false)
@@ -177,10 +176,9 @@ impl Amendment {
         // An entry can exceed any quota, so it is charged, but not refused.
         let bytes = batch.encoded_len() * events.len() / batch.events.len();
         match (self.call.caller).charge_write(self.context.partitions(), events.len(), bytes) {
-            Ok(()) | Err(ApiError::Quota { .. }) => self.has_proposed.store(true, Relaxed),
-            Err(error) => return Err(error),
+            Ok(()) | Err(ApiError::Quota { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
-        Ok(())
     }
 
     /// Looks at the hunt as this node has applied it.
@@ -253,6 +251,7 @@ fn takes_reason(kind: &RulingKind) -> bool {
         RulingKind::AnswersChanged { .. }
             | RulingKind::ClueChanged { .. }
             | RulingKind::PlayerReassessed { .. }
+            | RulingKind::AmendmentBegun(_)
             | RulingKind::AmendmentEnded
     )
 }

@@ -1,5 +1,6 @@
 //! I36: an amendment that is refused or unfinished, as its callers and readers see it.
 
+use huntlog_machine::{EventKind, KeyWindow, Ruling, RulingKind, encode_batch};
 use huntlog_proto::v1::event::Kind;
 use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
@@ -132,20 +133,39 @@ async fn an_unfinished_amendment_is_reported_and_hidden_from_the_public() {
     let cluster = Cluster::with_play([guess("ada", "x")]).await;
     // The leader cannot go on without this turn.
     let turn = cluster.partition.folds().wait_to_amend(true).await;
-    let begun = v1::AmendmentBegun {
-        definition: Some(definition(7, true)),
-        ..Default::default()
-    };
-    let half = v1::PointsAdjusted {
-        delta: 2,
-        of_amendment: true,
-        ..Default::default()
-    };
-    let events = vec![
-        event("h", "", Kind::AmendmentBegun(begun)),
-        event("h", "ada", Kind::PointsAdjusted(half)),
+    // Only a leader appends a part of an amendment.
+    let mut target = cluster
+        .partition
+        .replica()
+        .machine()
+        .view()
+        .hunt("h")
+        .expect("created")
+        .definition();
+    target.clues[0].points = 7;
+    let events = [
+        ("", RulingKind::AmendmentBegun(target.into())),
+        ("ada", RulingKind::PointsAdjusted { delta: 2 }),
     ];
-    cluster.play("half", events).await;
+    let events = events.map(|(player, kind)| huntlog_machine::Event {
+        hunt: "h".to_owned(),
+        player: player.to_owned(),
+        occurred_at: None,
+        kind: EventKind::Ruling(Box::new(Ruling {
+            of_amendment: true,
+            ..Ruling::new("", kind)
+        })),
+    });
+    let batch = huntlog_machine::Batch {
+        session: huntlog_machine::key_session("leader", "half"),
+        epoch: 0,
+        sequence: 0,
+        expected: Vec::new(),
+        events: events.into(),
+    };
+    let command = encode_batch(&batch).with_key("leader", KeyWindow::Day);
+    let applied = cluster.partition.submit(command).expect("queued").await;
+    applied.expect("answered").expect("applied");
     let seen = async |public_view| {
         let request = tonic::Request::new(v1::GetScoreboardRequest {
             hunt: "h".to_owned(),

@@ -91,8 +91,11 @@ pub(super) async fn finish(
 
         let mut appender = Appender::open(partition.clone(), comparison, session).await?;
         loop {
-            let hold_max = limits::AMENDMENT_HOLD_MAX;
-            match appender.append(Arc::new(|_| Ok(())), hold_max).await? {
+            let (hold_max, has_proposed) = (limits::AMENDMENT_HOLD_MAX, false.into());
+            match appender
+                .append(Arc::new(|_| Ok(())), hold_max, &has_proposed)
+                .await?
+            {
                 Appended::Events { count, .. } => report(count),
                 Appended::Conflict => {}
                 Appended::Outdated => break,

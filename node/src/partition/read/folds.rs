@@ -99,7 +99,7 @@ impl Folds {
         if !comparison.needs_replay() {
             return;
         }
-        let question = comparison.question().clone();
+        let question = comparison.asked().clone();
         let comparison = Arc::new(Mutex::new(Some(comparison)));
         let expiring = Arc::downgrade(&comparison);
         let timer = runtime.spawn(async move {

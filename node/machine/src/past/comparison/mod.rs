@@ -265,7 +265,7 @@ fn end_of(point: Point, records_amendments: bool) -> Position {
 
 impl Comparison {
     #[must_use]
-    pub fn question(&self) -> &Question {
+    pub fn asked(&self) -> &Question {
         &self.asked
     }
 

@@ -2,7 +2,8 @@
 
 use huntlog_machine::past::{Form, Question};
 use huntlog_machine::{
-    Event, EventKind, HuntDefinition, LATEST_LEVEL, Ruling, RulingKind, Setting, answer_hash,
+    AnswerRule, Event, EventKind, HuntDefinition, LATEST_LEVEL, Ruling, RulingKind, Setting,
+    answer_hash,
 };
 
 use super::Shelf;
@@ -177,7 +178,7 @@ fn a_change_that_takes_the_solves_by_a_replaced_answer_names_their_players() {
     let present = game.hunt().definition();
     let mut exact = present.clone();
     exact.clues[0].is_exact = true;
-    exact.clues[0].answer_hashes = vec![huntlog_machine::AnswerRule::Exact.hash(b"salt", "new")];
+    exact.clues[0].answer_hashes = vec![AnswerRule::Exact.hash(b"salt", "new")];
     for refused in [
         refusals(&game, Form::Options, &present, &[("a", answer("a"))]),
         refusals(&game, Form::File, &exact, &[]),
@@ -201,4 +202,27 @@ fn a_change_that_does_not_fit_an_earlier_definition_is_refused() {
     extended.clues[0].requires = vec!["f".to_owned()];
     let refused = refusals(&game, Form::File, &extended, &[]);
     assert!(refused[0].contains("does not fit"), "{refused:?}");
+}
+
+#[test]
+fn answers_that_are_matched_in_another_way_cannot_be_compared() {
+    let exact = |answers: &[&str]| {
+        let mut changed = definition();
+        let hashes = answers.iter().map(|it| AnswerRule::Exact.hash(b"salt", it));
+        (changed.clues[0].is_exact, changed.clues[0].answer_hashes) = (true, hashes.collect());
+        changed
+    };
+    let mut game = started();
+    assert_eq!(refusals(&game, Form::File, &exact(&["a"]), &[]), [""; 0]);
+
+    // The file would bring the removed answer back.
+    game.append(0, vec![answers_changed(&["a"], &["new"])]);
+    let refused = refusals(&game, Form::File, &exact(&["a", "new"]), &[]);
+    assert!(refused[0].contains("cannot be compared"), "{refused:?}");
+
+    // The new answer would miss the guesses before the change by hand.
+    let mut game = started();
+    game.append(0, vec![redefinition(exact(&["a"]))]);
+    let refused = refusals(&game, Form::Options, &exact(&["a", "x"]), &[]);
+    assert!(refused[0].contains("cannot be compared"), "{refused:?}");
 }

@@ -1,8 +1,8 @@
 //! Amendments that take several entries. The hunt waits for their end, and any node can finish them.
 
 use huntlog_machine::{
-    Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, HuntState, LATEST_LEVEL,
-    Limits, RejectReason, RulingKind, Setting, limits::AMENDMENT_ENTRY_EVENTS_MAX,
+    Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, Limits,
+    RejectReason, RulingKind, Setting, limits::AMENDMENT_ENTRY_EVENTS_MAX,
 };
 
 use super::live::{advance, begin};
@@ -62,6 +62,13 @@ pub(super) fn amend_in_entries(
         let disturbances = vec![
             event(HUNT, "", EventKind::HuntResumed),
             event(HUNT, "", EventKind::HuntStarted),
+            event(
+                HUNT,
+                "",
+                EventKind::HuntCancelled {
+                    reason: String::new(),
+                },
+            ),
             ruling("", "", RulingKind::ScoreboardThawed),
             attempt(HUNT, "s", "a", "a"),
             ruling("p", "a", RulingKind::ClueRevoked),
@@ -184,21 +191,11 @@ fn another_change_waits_for_the_end_of_an_amendment() {
 }
 
 #[test]
-fn an_erasure_and_a_cancellation_do_not_wait() {
+fn an_erasure_does_not_wait() {
     let (mut game, _) = half_amended();
     append_accepted(&mut game, vec![ruling("q", "", RulingKind::PlayerErased)]);
     finish(&mut game);
     assert_eq!(points_of(&game, "q"), 7);
-
-    let (mut game, _) = half_amended();
-    let reason = String::new();
-    append_accepted(
-        &mut game,
-        vec![event(HUNT, "", EventKind::HuntCancelled { reason })],
-    );
-    assert_eq!(game.hunt().state(), HuntState::Cancelled);
-    assert!(game.hunt().amending().is_none() && game.hunt().frozen().is_some());
-    finish(&mut game);
 }
 
 #[test]

@@ -263,7 +263,7 @@ pub(super) fn append(game: &mut Game, step_ms: u64, events: Vec<Event>) -> Vec<S
 enum Happened {
     Time(u64),
     /// An event, and the clue as it was then if the response has reported a solve.
-    Event(Event, Option<Clue>),
+    Event(Event, Option<Box<Clue>>),
     /// The [`Timelines`] go on with their next values.
     ChangeByHand,
 }
@@ -276,7 +276,7 @@ fn play(game: &mut Game, entries: &Entries, timelines: &Timelines, history: &mut
             let solved = match (&event.kind, &*outcome) {
                 (EventKind::ClueAttempted { clue, .. }, "solved") => {
                     let mut clues = timelines.present().clues.into_iter();
-                    clues.find(|it| it.id == *clue)
+                    clues.find(|it| it.id == *clue).map(Box::new)
                 }
                 (EventKind::ClueAttempted { .. } | EventKind::TreasureClaimed { .. }, _)
                 | (_, "" | "solved") => None,

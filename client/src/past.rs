@@ -1,5 +1,6 @@
 //! The calls about a hunt's past, other than those with a moment.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -35,11 +36,33 @@ impl Client {
     /// NOT_FOUND, OUT_OF_RANGE, or no first frame in time.
     pub async fn scoreboard_history(
         &self,
-        mut request: v1::GetScoreboardHistoryRequest,
+        request: v1::GetScoreboardHistoryRequest,
     ) -> Result<Vec<v1::ScoreboardFrame>, CallError> {
+        let mut frames = Vec::new();
+        let collect = |frame: v1::ScoreboardFrame| {
+            if frame.whole {
+                frames.clear();
+            }
+            frames.push(frame);
+            ControlFlow::Continue(())
+        };
+        self.read_scoreboard_history(request, collect).await?;
+        Ok(frames)
+    }
+
+    /// Passes each frame of a history to `receive` as it arrives, until that breaks. If the stream
+    /// fails, the frames begin again, with one that is `whole`.
+    ///
+    /// # Errors
+    /// As [`Self::scoreboard_history`].
+    pub async fn read_scoreboard_history(
+        &self,
+        mut request: v1::GetScoreboardHistoryRequest,
+        mut receive: impl FnMut(v1::ScoreboardFrame) -> ControlFlow<()>,
+    ) -> Result<(), CallError> {
         self.fill_consistency(&mut request.consistency);
         let client = self.at(self.likely_partition(&request.hunt).await?);
-        let (mut frames, mut restarts) = (Vec::new(), 0);
+        let mut restarts = 0;
         loop {
             let opening = client.ask(Repeat::Read, request.clone(), async |attempt, request| {
                 let response = attempt.hunts().get_scoreboard_history(request).await?;
@@ -47,17 +70,18 @@ impl Client {
             });
             let receive = |message: v1::GetScoreboardHistoryResponse| {
                 // Even a short history sends its first frame alone.
-                if !frames.is_empty() {
+                if !message.frames.first().is_some_and(|frame| frame.whole) {
                     self.cluster.report_replay(message.progress_ppm);
                 }
-                frames.extend(message.frames);
+                message.frames.into_iter().try_for_each(&mut receive)
             };
             let replay = opening.await?;
             match self.read_all(client.partition(), replay, receive).await {
-                Ok(()) => return Ok(frames),
+                Ok(()) => return Ok(()),
+                // The caller has paused, for example behind a pager. No node is at fault.
+                Err(refusal) if refusal.reason == v1::ErrorReason::Stalled => {}
                 Err(refusal) => self.before_restart(refusal, &mut restarts).await?,
             }
-            frames.clear();
         }
     }
 
@@ -104,6 +128,7 @@ impl Client {
                 last = report;
                 last.appended += appended_before;
                 observe(&last);
+                ControlFlow::Continue(())
             };
             let refusal = match self.read_all(partition, replay, receive).await {
                 Ok(()) if last.what_if.is_some() => return Ok(last),
@@ -129,7 +154,7 @@ impl Client {
         &self,
         partition: u32,
         (mut stream, address): Replay<M>,
-        mut receive: impl FnMut(M),
+        mut receive: impl FnMut(M) -> ControlFlow<()>,
     ) -> Result<(), Refusal> {
         loop {
             let due = Instant::now() + limits::STREAM_SILENCE_MIN;
@@ -137,9 +162,8 @@ impl Client {
                 .message()
                 .map_err(|status| refusal_of_status(&status));
             let next = self.cluster.unless_replaced(partition, &address, due, next);
-            match next.await? {
-                Some(message) => receive(message),
-                None => return Ok(()),
+            if next.await?.map(&mut receive).is_none_or(|it| it.is_break()) {
+                return Ok(());
             }
         }
     }

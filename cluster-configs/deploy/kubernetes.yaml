@@ -121,7 +121,9 @@ spec:
             periodSeconds: 5
           # There is no CPU limit, because a throttled leader misses heartbeats.
           resources:
-            requests: { cpu: 500m, memory: 1Gi }
+            requests: { cpu: 500m, memory: 3Gi }
+            # The budgets take 2 GiB, which leaves 1 GiB for the state. A node sizes itself by this limit.
+            limits: { memory: 3Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -300,6 +300,12 @@ pub const IN_FLIGHT_APPENDS_MAX: usize = IN_FLIGHT_BYTES_MAX / IN_FLIGHT_BYTES_P
 /// Maximum number of batches in flight of one `AppendStream`. At this number the node
 /// stops reading from the stream.
 pub(crate) const APPEND_STREAM_IN_FLIGHT_BATCHES_MAX: usize = 4096;
+/// The bytes beyond which an idle append stream gives up its buffer.
+pub(crate) const STREAM_BUFFER_BYTES_MAX: usize = 128 * KIB;
+/// The bytes of text to normalise, from which on a batch is converted off the runtime's threads.
+pub(crate) const CONVERSION_SHORT_BYTES_MAX: usize = 128 * KIB;
+/// Maximum number of such conversions at once. Each takes a thread.
+pub(crate) const LONG_CONVERSIONS_MAX: usize = 8;
 /// Maximum number of refusals that wait for earlier responses, on a stream of several partitions.
 /// At this number the node stops reading from the stream.
 pub(crate) const APPEND_STREAM_REFUSALS_MAX: usize = 4096;
@@ -826,8 +832,29 @@ const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PE
 
 // --- The past of hunts ------------------------------------------------------
 
-/// Maximum number of folds that run at once. The machine's `FOLD_CHANGES_MAX` and
-/// `FOLD_STATE_BYTES_MAX` bound each of them.
+pub(crate) use huntlog_validation::limits::{BUFFERS_BYTES_MAX, PAST_BYTES_MIN};
+
+// The buffers' budgets add up, and leave room for the process itself.
+const _: () = {
+    use huntlog_storage::limits as storage;
+    let appends =
+        IN_FLIGHT_BYTES_MAX + 2 * HTTP_WAITING_BYTES_MAX + REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX;
+    let log = storage::QUEUE_BYTES_MAX + storage::UNINDEXED_BYTES_MAX + 2 * TAIL_CACHE_BYTES;
+    let disk_reads = ENTRIES_KEPT_BYTES_MAX + DISK_READS_MAX * RECORDS_READ_BYTES_MAX;
+    let readers = UNSENT_BYTES_MAX + PLAYER_INDEXES_BYTES_MAX + LOOK_AHEAD_NODE_BYTES_MAX;
+    assert!((appends + log + disk_reads + readers + 32 * MIB) as u64 <= BUFFERS_BYTES_MAX);
+};
+
+/// The estimated memory of a session, and of an idempotency key, in the state.
+pub(crate) const SESSION_BYTES: u64 = 1_000;
+pub(crate) const IDEMPOTENCY_KEY_STATE_BYTES: u64 = 200;
+/// The size that is assumed of a hunt that is smaller, or has not been measured yet.
+pub(crate) const HUNT_BYTES_MIN: u64 = 64 << 10;
+/// The least time between two measurements of the state.
+pub(crate) const STATE_MEASURE_INTERVAL: Duration = Duration::from_secs(1);
+/// The ratio of that time to the time of a measurement, so that a large state costs no more CPU.
+pub(crate) const STATE_MEASURE_PAUSE_RATIO: u32 = 200;
+/// Maximum number of folds that run at once.
 pub(crate) const FOLDS_MAX: usize = 2;
 /// Maximum number of questions about the past that wait for a turn to fold.
 pub(crate) const FOLDS_WAITING_MAX: usize = 64;
@@ -837,12 +864,12 @@ pub(crate) const FOLD_SLICE: Duration = Duration::from_micros(250);
 pub(crate) const FOLD_READ_BYTES_MAX: usize = 256 * KIB;
 /// Maximum memory of the checkpoints of all hunts, counted as if they shared nothing.
 pub(crate) const CHECKPOINTS_BYTES_MAX: u64 = 64 << 20;
-/// The number of checkpoints that stay whatever their size, so that interrupted folds can continue.
+/// The number of checkpoints that stay beyond that while the budget has room, so that interrupted folds can continue.
 pub(crate) const CHECKPOINTS_MIN: usize = FOLDS_MAX + 1;
-/// Maximum number of what-ifs that are kept for a repeat of their request. Each has up to three folded hunts.
+/// Maximum number of what-ifs that are kept for a repeat of their request.
 pub(crate) const KEPT_WHAT_IFS_MAX: usize = 2;
-/// The time for which a what-if is kept, and so for which an organiser can confirm it without a new replay.
-pub(crate) const KEPT_WHAT_IF_LIFETIME: Duration = Duration::from_mins(10);
+/// The time for which an unused checkpoint or a what-if is kept. So long, confirming one needs no new replay.
+pub(crate) const KEPT_FOLD_LIFETIME: Duration = Duration::from_mins(10);
 /// The longest time for which appends are held while an amendment's entry is computed.
 pub(crate) const AMENDMENT_HOLD_MAX: Duration = Duration::from_secs(3);
 /// The bytes up to which an amendment repeats its reason in its corrections.
@@ -940,6 +967,8 @@ pub(crate) const GROUP_REPLAYS_MAX: usize = 32;
 pub(crate) const GROUP_NARROW_KEYS_MAX: usize = 16;
 /// The most log that is read to count a lag, on either side of the floor.
 pub(crate) const LAG_READ_BYTES_MAX: usize = 32 * MIB;
+/// The log up to which neighbouring ranges of that count are remembered as one.
+pub(crate) const LAG_RANGE_BYTES_TARGET: usize = 64 * KIB;
 /// The least time between two counts of a group's lag for the metrics.
 pub(crate) const LAG_INTERVAL: Duration = Duration::from_secs(2);
 

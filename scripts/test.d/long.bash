@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # `scripts/test --all`: the parts that take too long for every change.
 
-parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past python http grpc console notifier bugs seeds matrix disks catch-up ageing)
+parts=(slow faults upgrade conditions security partitions placement recovery erasure networks past memory python http grpc console notifier bugs seeds matrix disks catch-up ageing)
 release_parts=(packages)
 chosen=()
 
@@ -115,6 +115,13 @@ long() {
             skip_without_recording the_real_hunt
             jepsen-tests/python/environment "$target/python"
             test_release_clusters past::
+            ;;
+        memory)
+            if [[ -d /sys/fs/cgroup/memory ]]; then
+                test_release_clusters memory::
+            else
+                skip "memory limits, which need cgroup v1" memory::
+            fi
             ;;
         python)
             build_tests

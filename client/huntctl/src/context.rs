@@ -2,12 +2,12 @@
 //! their content.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use huntlog_json::diagnostics::{describe_toml_error, offset_of};
-use huntlog_json::input::LineColumn;
+use huntlog_json::input::{self, LineColumn};
 use huntlog_json::path::{create_dir, inherit_owner};
 use huntlog_tls::{Authorities, Connector, Keys};
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,7 @@ pub(crate) fn locate_file() -> Result<PathBuf, Failure> {
 
 impl ContextsFile {
     pub(crate) fn read(path: PathBuf) -> Result<Self, Failure> {
-        let text = match fs::read_to_string(&path) {
+        let text = match input::read_document(&path) {
             Err(error)
                 if matches!(
                     error.kind(),

@@ -25,7 +25,7 @@ impl DefinitionFile {
     /// Reads a file, or standard input where `path` is `-`.
     pub(crate) fn read(path: &Path) -> Result<Self, Failure> {
         let name = path.display().to_string();
-        let bytes = input::read(path).map_err(Failure::input(path))?;
+        let bytes = input::read(path, input::DOCUMENT_BYTES_MAX).map_err(Failure::input(path))?;
         Self::parse(name, &bytes)
     }
 
@@ -44,7 +44,7 @@ impl DefinitionFile {
         format!("{}: {}", self.name, self.source.error_at(path, message))
     }
 
-    /// Returns every fault for which a node would refuse the definition.
+    /// Returns the first faults for which a node would refuse the definition.
     pub(crate) fn faults(&self) -> Vec<String> {
         let (bytes, max) = (
             self.definition().encoded_len(),
@@ -58,11 +58,10 @@ impl DefinitionFile {
         }
         let faults = check_definition(self.definition().clone()).err();
         let faults = faults.into_iter().flat_map(|invalid| invalid.0);
-        let describe = faults.map(|fault| {
+        input::first_faults(faults, |fault| {
             let path = fault.path.trim_start_matches("definition");
             self.describe(path.trim_start_matches('.'), &fault.message)
-        });
-        describe.collect()
+        })
     }
 
     /// Replaces a node's refusal of the definition with the faults and their lines.
@@ -126,7 +125,7 @@ impl DefinitionFile {
             let path = format!("clues[{index}].unlock_after");
             self.describe(&path, "the hunt ends before that")
         });
-        let late = late.take(huntlog_validation::limits::FAULTS_MAX);
+        let late = late.take(input::FAULTS_MAX);
         started.into_iter().chain(late).collect()
     }
 }

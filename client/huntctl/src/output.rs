@@ -10,6 +10,9 @@ use serde_json::Value;
 use crate::failure::Failure;
 use crate::stderr::Stderr;
 
+/// The most rows under one heading.
+pub(crate) const TABLE_ROWS_MAX: usize = 20_000;
+
 /// The format of printed results.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
@@ -59,6 +62,35 @@ pub(crate) fn json(value: &Value) -> Result<(), Failure> {
     write(&lines.join("\n"))
 }
 
+/// A JSON array that is printed item by item, in the form of [`json`], so that no listing is held whole.
+#[derive(Default)]
+pub(crate) struct JsonArray {
+    /// The last item, which still lacks its comma or its bracket.
+    last: Option<String>,
+}
+
+impl JsonArray {
+    pub(crate) fn extend(&mut self, items: impl Iterator<Item = Value>) -> Result<(), Failure> {
+        for item in items {
+            let text = format!("{item:#}");
+            let lines = Vec::from_iter(text.lines().map(|line| format!("  {}", printable(line))));
+            let before = self.last.replace(lines.join("\n"));
+            write(&before.map_or("[".to_owned(), |item| item + ","))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(self) -> Result<(), Failure> {
+        write(&self.last.map_or("[]".to_owned(), |item| item + "\n]"))
+    }
+}
+
+pub(crate) fn json_array(items: impl Iterator<Item = Value>) -> Result<(), Failure> {
+    let mut array = JsonArray::default();
+    array.extend(items)?;
+    array.finish()
+}
+
 pub(crate) fn json_line(value: &Value) -> Result<(), Failure> {
     line(&value.to_string())
 }
@@ -69,6 +101,17 @@ pub(crate) fn table(
     columns: &[&str],
     rows: impl IntoIterator<Item = Vec<String>>,
 ) -> Result<(), Failure> {
+    // A table takes many times the memory of its text, so a long one is printed in parts.
+    let mut rows = rows.into_iter().peekable();
+    loop {
+        print_table(columns, rows.by_ref().take(TABLE_ROWS_MAX))?;
+        if rows.peek().is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn print_table(columns: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Result<(), Failure> {
     let mut table = Table::new();
     table
         .load_style(presets::NOTHING)
@@ -121,7 +164,7 @@ pub(crate) fn rows(
     rows: Vec<Value>,
 ) -> Result<(), Failure> {
     match format {
-        Format::Json => json(&rows.into()),
+        Format::Json => json_array(rows.into_iter()),
         Format::Table => table_of_json(columns, &rows),
     }
 }

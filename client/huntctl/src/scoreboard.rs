@@ -75,12 +75,13 @@ pub(crate) async fn fetch(
     )))
 }
 
-/// Fetches all players, as one page.
-pub(crate) async fn fetch_players(
+/// Passes each page of all players to `receive`, and returns the moment of the first.
+pub(crate) async fn read_players(
     client: &Client,
     hunt: &str,
     at: Option<proto::Moment>,
-) -> Result<proto::ListPlayersResponse, Failure> {
+    mut receive: impl FnMut(&[proto::Player]) -> Result<(), Failure>,
+) -> Result<Option<proto::AsOf>, Failure> {
     let page_at = |page_token, view_revision, at| {
         client.players(proto::ListPlayersRequest {
             hunt: hunt.to_owned(),
@@ -92,6 +93,7 @@ pub(crate) async fn fetch_players(
         })
     };
     let (mut list, mut is_mixed) = (page_at(String::new(), 0, at).await?, false);
+    receive(&std::mem::take(&mut list.players))?;
     while !list.next_page_token.is_empty() {
         let first = revision(list.as_of);
         let next = |moment: Option<_>| page_at(list.next_page_token.clone(), first, moment.or(at));
@@ -101,7 +103,7 @@ pub(crate) async fn fetch_players(
             page_at_revision(first, next, |page| page.as_of).await?
         };
         is_mixed |= revision(page.as_of) != first;
-        list.players.extend(page.players);
+        receive(&page.players)?;
         list.next_page_token = page.next_page_token;
     }
     // These pages go by id, so even mixed ones omit nobody.
@@ -110,7 +112,7 @@ pub(crate) async fn fetch_players(
             "{hunt} changed between two pages, so the ranks are from different moments"
         )]);
     }
-    Ok(list)
+    Ok(list.as_of)
 }
 
 fn revision(as_of: Option<proto::AsOf>) -> u64 {

@@ -126,6 +126,10 @@ impl Cluster {
 
     /// Learns from a refusal where the leader is, or that this node cannot reach one.
     pub(crate) fn note_refusal(&self, partition: u32, address: &str, refusal: &Refusal) {
+        if refusal.number("state_bytes").is_some() {
+            // Stay with this node: a replay that waits for memory here would take it on every other too.
+            return;
+        }
         if refusal.reason == ErrorReason::TimeJump {
             // Stay with this node: the clocks are too far ahead of the log's time, so any other
             // node would refuse as well.

@@ -37,6 +37,7 @@ thresholds! {
     // The node's writes, copies and deletions. An entry takes its first batch whatever its size.
     ENTRY_EVENTS_TARGET: [1, 2, 8],
     BACKUP_MESSAGE_ENTRIES_MAX: [1, 2, 16],
+    STREAM_BUFFER_BYTES_MAX: [1, 200],
     COMPACT_ENTRIES_MAX: [1, 2, 16],
     RETENTION_REPLAY_SEGMENTS: [1],
     // The node's groups.
@@ -44,6 +45,7 @@ thresholds! {
     UNCONFIRMED_MAX: [1, 2],
     GROUP_REPLAYS_MAX: [1],
     GROUP_NARROW_KEYS_MAX: [1],
+    LAG_RANGE_BYTES_TARGET: [1, 500],
     // The past, in the node and the state machine.
     AMENDMENT_ENTRY_EVENTS_MAX: [2, 5, 12],
     AMENDMENT_EVENTS_MAX: [1, 2, 8],
@@ -51,6 +53,7 @@ thresholds! {
     WHAT_IF_EVENTS_BYTES_MAX: [500],
     FOLD_READ_BYTES_MAX: [1, 500],
     CHECKPOINT_CHANGES_MIN: [1, 2, 20],
+    CHECKPOINT_BYTES_MAX: [1],
     CHECKPOINTS_BYTES_MAX: [1],
     // Raft.
     REPLICATION_BYTES_MAX: [1, 1_000],

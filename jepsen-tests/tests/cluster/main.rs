@@ -32,6 +32,7 @@ mod installed;
 mod keyed_cli;
 mod lost_responses;
 mod members;
+mod memory;
 mod monitoring;
 mod networks;
 mod notifier;

@@ -230,15 +230,14 @@ pub(crate) const CHANGED_ANSWERS_PER_HUNT_MAX: usize = 32_768;
 /// The most changes that one request about the past reads: some minutes of one core.
 pub(crate) const FOLD_CHANGES_MAX: u64 = 100_000_000;
 
-/// The most memory of a hunt that is folded. 10,000 players with 100 solves each take 73 MiB, and
-/// twice as much during a freeze.
-pub(crate) const FOLD_STATE_BYTES_MAX: u64 = 192 << 20;
-
 /// The number of changes after which a fold looks whether its caller is still there.
 pub const FOLD_CHANGES_PER_POLL: u64 = 64;
 
 /// The fewest changes between two checkpoints of one fold.
 pub const CHECKPOINT_CHANGES_MIN: u64 = 1_000;
+
+/// The largest hunt that a fold keeps checkpoints of on its way. Each soon shares nothing with the fold.
+pub(crate) const CHECKPOINT_BYTES_MAX: u64 = 16 << 20;
 
 /// The memory of checkpoints for each change folded. A large hunt has them less often.
 pub(crate) const CHECKPOINT_BYTES_PER_CHANGE: u64 = 512;

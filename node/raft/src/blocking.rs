@@ -64,7 +64,7 @@ pub async fn in_background<T: Send + 'static>(
 
 /// Runs blocking `work` on this thread, and moves the thread's other tasks to other
 /// threads.
-pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     if is_single_threaded() {
         work()
     } else {

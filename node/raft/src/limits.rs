@@ -26,7 +26,7 @@ pub(crate) const REPLICATION_ENTRIES_MAX: u64 = 4096;
 /// waits at the leader.
 pub(crate) const REPLICATION_IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
 /// Entry bytes that a node has received from the leaders of all partitions and not yet synced.
-pub(crate) const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
+pub const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
 /// The largest entry that waits for apply in memory. A larger one is read again in its turn.
 pub(crate) const APPLY_QUEUED_ENTRY_BYTES_MAX: usize = 4 * KIB;
 /// Entry bytes after which a state machine lets other tasks run.

@@ -23,6 +23,7 @@ pub(crate) struct RequestBudgets {
     subscriber_budget: MessageBudget,
     relayed_queries: Arc<Semaphore>,
     backup_reads: Arc<Semaphore>,
+    long_conversions: Arc<Semaphore>,
     unsent: UnsentBytes,
 }
 
@@ -55,6 +56,7 @@ impl RequestBudgets {
             subscriber_budget: budget(threshold!(SUBSCRIBER_BUFFERS_BYTES_MAX)),
             relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
+            long_conversions: Arc::new(Semaphore::new(limits::LONG_CONVERSIONS_MAX)),
             unsent,
         }
     }
@@ -62,6 +64,10 @@ impl RequestBudgets {
     /// Returns the node's budget for appends, forwarded ones included.
     pub(crate) fn append_budget(&self) -> &AppendBudget {
         &self.append_budget
+    }
+
+    pub(crate) fn reserve_long_conversion(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        reserve(&self.long_conversions, Resource::LongConversions)
     }
 
     /// Takes a place in the queue of the read pool.

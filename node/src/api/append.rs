@@ -7,7 +7,7 @@ use std::time::Duration;
 use huntlog_ids::pool_named_by;
 use huntlog_machine::{BatchResult, CommandResult, Refusal, key_session};
 use huntlog_proto::v1;
-use huntlog_raft::PartitionId;
+use huntlog_raft::{PartitionId, blocking};
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -21,8 +21,8 @@ use crate::routing::NodeContext;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
-    InvalidRequest, NamedCommand, append_response, batch_command, check_keyed, is_settled,
-    key_window, settled_batch_command,
+    InvalidRequest, NamedCommand, append_response, batch_command, bytes_to_normalise, check_keyed,
+    is_settled, key_window, settled_batch_command,
 };
 
 pub(super) fn begin_trace(
@@ -124,7 +124,13 @@ pub(super) fn batch_to_propose(
         batch.session = key_session(identity, &batch.idempotency_key);
     }
     let window = key_window(&batch);
-    let command = match is_settled(&batch) {
+    let is_settled = is_settled(&batch);
+    let text_bytes = if is_settled {
+        bytes_to_normalise(&batch)
+    } else {
+        bytes
+    };
+    let convert = || match is_settled {
         true => batch_command(batch),
         // Some ids, texts or definitions have to be normalised, or checked against the state.
         false => {
@@ -136,6 +142,13 @@ pub(super) fn batch_to_propose(
             drop(machine);
             settled_batch_command(batch, &view, is_key_used)
         }
+    };
+    // Normalising can take longer than an election timeout.
+    let command = if text_bytes > limits::CONVERSION_SHORT_BYTES_MAX {
+        let _place = context.budgets().reserve_long_conversion()?;
+        blocking::in_place(convert)
+    } else {
+        convert()
     }?;
     Ok(match is_keyed {
         true => command.with_key(identity, window)?,

@@ -23,7 +23,7 @@ use crate::routing::{
     Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
 };
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
-use crate::transport::{ConnectionInfo, NoPages, attach_pages, handlers};
+use crate::transport::{AppendRequests, ConnectionInfo, NoPages, attach_pages, handlers};
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
 pub(crate) struct EventApi {
@@ -145,7 +145,7 @@ impl EventApi {
         let partition = partition
             .and_then(|id| id.to_str().ok()?.parse().ok())
             .map(PartitionId);
-        let requests = request.into_inner();
+        let requests = AppendRequests::of(request);
         let stream = AppendStream::new(
             self.context.clone(),
             caller,

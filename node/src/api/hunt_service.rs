@@ -10,7 +10,7 @@ use tonic::{Request, Response, Status};
 
 use super::hunt_list::{client, list_hunts};
 use super::kept_views::{KeptViews, is_pinned};
-use super::past::{self, Queried};
+use super::past::{self, Queried, Seen};
 use super::reading::respond;
 use super::scoreboard_history::{HistoryStream, start_history};
 use crate::errors::{ApiError, Operation};
@@ -100,6 +100,34 @@ impl HuntApi {
         })
     }
 
+    /// Returns the hunt that a page shows. A later page that names the revision of its list as its moment
+    /// needs no replay if the list's view is kept.
+    async fn see_page<F: Future<Output = Queried<Seen>>>(
+        &self,
+        at: Option<v1::Moment>,
+        view_revision: Option<u64>,
+        call: &Call,
+        see: impl Fn(Option<v1::Moment>) -> F,
+    ) -> Queried<Seen> {
+        let of_list = view_revision.map(|revision| v1::Moment {
+            moment: Some(v1::moment::Moment::Revision(revision)),
+            ..Default::default()
+        });
+        if at.is_none() {
+            let now = see(None).await?;
+            return Ok(self.views.find(&now, view_revision).unwrap_or(now));
+        }
+        if at == of_list {
+            call.caller.check_past()?;
+            let kept = self.views.find(&see(None).await?, view_revision);
+            // The public view has no past.
+            if let Some(kept) = kept.filter(|it| !it.as_of.public_view) {
+                return Ok(kept);
+            }
+        }
+        see(at).await
+    }
+
     async fn players(
         &self,
         request: &v1::ListPlayersRequest,
@@ -108,8 +136,8 @@ impl HuntApi {
         let partition = self.admit(&request.hunt, 0, call)?;
         let page = page(request.page_size, &request.page_token)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
-        let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
-        let seen = self.views.seen_by_page(seen, request.view_revision);
+        let see = |at| past::see(&self.context, partition, id, at, consistency, false, call);
+        let seen = self.see_page(at, request.view_revision, call, see).await?;
         let is_large = page.size > limits::PAGE_ITEMS_DEFAULT;
         let _turn = self.context.turn_to_respond(is_large).await?;
         let after = page.after.unwrap_or_default();
@@ -117,7 +145,10 @@ impl HuntApi {
             .map(|player| player_to_proto(player, &seen.present, seen.time_ms));
         let (players, next_page_token) = fill_page(players, page.size, |player| &player.id);
         if is_pinned(&seen, request.view_revision, after.is_empty()) {
-            self.views.keep(&seen, !next_page_token.is_empty());
+            let replica = self.context.to_read(partition)?;
+            let has_more = !next_page_token.is_empty();
+            self.views
+                .keep(&seen, after.is_empty(), has_more, &replica.folds().memory);
         }
         Ok(v1::ListPlayersResponse {
             players,
@@ -136,14 +167,16 @@ impl HuntApi {
         let size = page_size_within(request.page_size, limits::SCOREBOARD_ROWS_MAX)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let public = request.public_view;
-        let seen = past::see(&self.context, partition, id, at, consistency, public, call).await?;
-        let seen = self.views.seen_by_page(seen, request.view_revision);
+        let see = |at| past::see(&self.context, partition, id, at, consistency, public, call);
+        let seen = self.see_page(at, request.view_revision, call, see).await?;
         let is_large = size > limits::PAGE_ITEMS_MAX;
         let _turn = self.context.turn_to_respond(is_large).await?;
         let scoreboard = seen.hunt.scoreboard(request.skip, size);
         let has_more = request.skip.saturating_add(size as u64) < scoreboard.total;
         if is_pinned(&seen, request.view_revision, request.skip == 0) {
-            self.views.keep(&seen, has_more);
+            let replica = self.context.to_read(partition)?;
+            self.views
+                .keep(&seen, request.skip == 0, has_more, &replica.folds().memory);
         }
         let clues = (seen.hunt.clue_stats())
             .filter(|it| !seen.as_of.public_view || seen.hunt.is_clue_public(it.clue));

@@ -1,35 +1,42 @@
 //! Views of hunts that are kept between the pages of a list, so that all pages show one moment.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use itertools::Itertools as _;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::past::Seen;
 use crate::limits;
+use crate::partition::{PastMemory, Spare};
 
-/// The kept views, from the least recently used.
 #[derive(Default)]
-pub(super) struct KeptViews(Mutex<VecDeque<Kept>>);
+pub(super) struct KeptViews {
+    /// The views, from the least recently used.
+    views: Arc<Mutex<VecDeque<Kept>>>,
+    kept_count: AtomicU64,
+}
 
 struct Kept {
-    seen: Weak<Seen>,
+    number: u64,
+    seen: Seen,
     /// Whether a list has had its last page. Another list, or a retry, may still use the view.
     is_finished: bool,
-    /// The task that owns the view, and drops it once it has been unused for too long.
+    /// Whether the view has served a later page. Most lists over HTTP end with their first.
+    is_continued: bool,
+    /// Play can copy every player, so a view counts as a whole hunt.
+    _memory: Spare,
+    /// The task that drops the view once it has been unused for too long, or a replay needs its memory.
     _expiry: AbortOnDropHandle<()>,
 }
 
 impl Kept {
-    /// Returns the view, if it shows the same hunt to the same audience as `like`, at `revision`.
-    fn matching(&self, like: &Seen, revision: u64) -> Option<Arc<Seen>> {
-        self.seen.upgrade().filter(|seen| {
-            seen.hunt.id() == like.hunt.id()
-                && seen.as_of.public_view == like.as_of.public_view
-                && seen.as_of.revision == revision
-        })
+    /// Returns whether this shows the same hunt to the same audience as `like`, at `revision`.
+    fn matches(&self, like: &Seen, revision: u64) -> bool {
+        self.seen.hunt.id() == like.hunt.id()
+            && self.seen.as_of.public_view == like.as_of.public_view
+            && self.seen.as_of.revision == revision
     }
 }
 
@@ -47,56 +54,78 @@ pub(super) fn is_pinned(seen: &Seen, revision: Option<u64>, is_first_page: bool)
 }
 
 impl KeptViews {
-    /// Returns the kept view at `revision` of the hunt that the caller sees `now`, or else `now`.
-    pub(super) fn seen_by_page(&self, now: Seen, revision: Option<u64>) -> Seen {
-        let find = |revision| {
-            self.0
-                .lock()
-                .iter()
-                .find_map(|kept| kept.matching(&now, revision))
-        };
-        match revision.filter(|_| changes_with_play(&now)).and_then(find) {
-            // Names come from the present, so that an erasure takes effect at once (I38).
-            Some(seen) => Seen {
-                present: now.present,
-                ..Seen::clone(&seen)
-            },
-            None => now,
-        }
+    /// Returns the kept view at `revision` of the hunt that the caller sees `now`.
+    pub(super) fn find(&self, now: &Seen, revision: Option<u64>) -> Option<Seen> {
+        let (revision, views) = (
+            revision.filter(|_| changes_with_play(now))?,
+            self.views.lock(),
+        );
+        let mut seen = views
+            .iter()
+            .find(|kept| kept.matches(now, revision))?
+            .seen
+            .clone();
+        // Names come from the present, so that an erasure takes effect at once (I38).
+        seen.present = now.present.clone();
+        Some(seen)
     }
 
-    /// Keeps `seen` after a page, if play can change it and the list `has_more` pages.
-    pub(super) fn keep(&self, seen: &Seen, has_more: bool) {
-        let mut views = self.0.lock();
-        let same = views
-            .iter()
-            .position(|kept| kept.matching(seen, seen.as_of.revision).is_some());
-        if let Some(same) = same {
-            views[same].is_finished = !has_more;
+    /// Keeps `seen` after a page, if play can change it, the list `has_more` pages, and `memory` has room.
+    pub(super) fn keep(
+        &self,
+        seen: &Seen,
+        is_first: bool,
+        has_more: bool,
+        memory: &Arc<PastMemory>,
+    ) {
+        let mut views = self.views.lock();
+        let same = (views.iter()).position(|kept| kept.matches(seen, seen.as_of.revision));
+        let mut is_continued = !is_first;
+        if let Some(same) = same.map(|same| &mut views[same]) {
+            is_continued |= same.is_continued;
+            (same.is_finished, same.is_continued) = (!has_more, is_continued);
         }
         // A public view is not renewed, because it may show a player who has been hidden since.
         if !has_more || !changes_with_play(seen) || same.is_some() && seen.as_of.public_view {
             return;
         }
-        let count = views.len() + usize::from(planted!(KeptViewsOffByOne));
-        if same.is_some() || count >= threshold!(KEPT_VIEWS_MAX) {
+        let (bytes, wanted) = (memory.size_of(&seen.hunt), memory.wanted());
+        let is_full =
+            views.len() + usize::from(planted!(KeptViewsOffByOne)) >= threshold!(KEPT_VIEWS_MAX);
+        crossed!(KEPT_VIEWS_MAX if is_full && same.is_none());
+        let mut spare = (same.is_none() && !is_full)
+            .then(|| memory.take_spare(bytes))
+            .flatten();
+        if spare.is_none() {
             // Public views go before others that are in use, so that spectators cannot spoil an export.
-            let least_needed = views.iter().position_min_by_key(|kept| {
-                let in_use = kept.seen.upgrade().filter(|_| !kept.is_finished);
-                in_use.map(|seen| !seen.as_of.public_view)
-            });
-            let evicted = same.or(least_needed).unwrap_or(0);
-            crossed!(KEPT_VIEWS_MAX if same.is_none());
-            views.remove(evicted);
+            let need = |seen: &Seen, is_continued| (!seen.as_of.public_view, is_continued);
+            let needs =
+                (views.iter()).map(|it| (!it.is_finished).then(|| need(&it.seen, it.is_continued)));
+            let least_needed = (needs.zip(0..).min())
+                .filter(|(least, _)| is_full || *least <= Some(need(seen, is_continued)));
+            if let Some(evicted) = same.or(least_needed.map(|(_, place)| place)) {
+                views.remove(evicted);
+            }
+            spare = memory.take_spare(bytes);
         }
-        let seen = Arc::new(seen.clone());
+        let Some(spare) = spare else {
+            return;
+        };
+        let number = self.kept_count.fetch_add(1, Relaxed);
+        let all = Arc::downgrade(&self.views);
+        let expiry = tokio::spawn(async move {
+            let _ = tokio::time::timeout(limits::KEPT_VIEW_UNUSED_MAX, wanted).await;
+            if let Some(all) = all.upgrade() {
+                all.lock().retain(|kept| kept.number != number);
+            }
+        });
         views.push_back(Kept {
-            seen: Arc::downgrade(&seen),
+            number,
+            seen: seen.clone(),
             is_finished: false,
-            _expiry: AbortOnDropHandle::new(tokio::spawn(async move {
-                tokio::time::sleep(limits::KEPT_VIEW_UNUSED_MAX).await;
-                drop(seen);
-            })),
+            is_continued,
+            _memory: spare,
+            _expiry: AbortOnDropHandle::new(expiry),
         });
     }
 }

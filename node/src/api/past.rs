@@ -7,18 +7,19 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use huntlog_machine::past::{self, Bounds, Comparison, Fold, Form, Moment, Past, PastError, Point};
+use huntlog_machine::past::{
+    self, Comparison, Fold, Form, Moment, Past, PastError, Point, replay_bytes,
+};
 use huntlog_machine::{Hunt, View};
 use huntlog_proto::v1::{self, what_if_request::Change};
 use huntlog_raft::{PartitionId, Peers, blocking};
-use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
 use super::reading::{check_not_pooled, read_view};
 use crate::consumer::unreachable_offsets;
 use crate::errors::{ApiError, Resource};
-use crate::partition::{HistoryElsewhere, LogArchive, Partition, Work};
+use crate::partition::{HistoryElsewhere, LogArchive, Partition, Reservation, Work};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
@@ -35,6 +36,8 @@ pub(super) struct Seen {
     pub(super) as_of: v1::AsOf,
     /// The time at which lockouts and timed clues are judged, milliseconds since 1970.
     pub(super) time_ms: u64,
+    /// The memory of a past moment.
+    _reservation: Option<Arc<Reservation>>,
 }
 
 /// Returns a hunt at the moment `at`, or its present.
@@ -54,7 +57,7 @@ pub(super) async fn see(
         }
         let (question, past) =
             Question::open(context, partition, id, &[at], consistency, call).await?;
-        let as_of = question.as_of;
+        let (as_of, reservation) = (question.as_of, question.reservation.clone());
         let see = move |past: &mut Past<LogArchive>| {
             let point = past.locate(at.moment)?;
             let fold = past.fold_to(point)?;
@@ -67,6 +70,7 @@ pub(super) async fn see(
                     Moment::TimeMs(time_ms) => time_ms,
                     _ => point.time_ms,
                 },
+                _reservation: Some(reservation),
             })
         };
         return question
@@ -95,6 +99,7 @@ pub(super) async fn see(
         present: present.clone(),
         as_of,
         time_ms: now_ms.max(view.time_ms()),
+        _reservation: None,
     })
 }
 
@@ -134,7 +139,7 @@ pub(super) async fn what_if(
 ) -> Queried<v1::WhatIfResponse> {
     let at = at_from_proto(request.at, "at")?;
     listed_outcomes(&request)?;
-    let (question, past) = Question::open(
+    let (mut question, past) = Question::open(
         context,
         partition,
         &request.hunt,
@@ -144,14 +149,11 @@ pub(super) async fn what_if(
     )
     .await?;
 
-    let (partition, present, runtime) = (
-        question.partition.clone(),
-        question.as_of,
-        Handle::current(),
-    );
+    let (partition, present) = (question.partition.clone(), question.as_of);
+    question.states = u64::from(at.is_some()) + worlds_of(&request, past.hunt(), &partition);
     let judge = move |past: &mut Past<LogArchive>| {
-        let (comparison, response) = compare(past, &partition, present, &request, &runtime)?;
-        (partition.folds()).keep_what_if(&request.hunt, comparison, &runtime);
+        let (comparison, response) = compare(past, &partition, present, &request)?;
+        partition.folds().memory.keep_what_if(comparison);
         Ok(response)
     };
     question
@@ -160,13 +162,20 @@ pub(super) async fn what_if(
         .map(|(_, response)| response)
 }
 
+/// Returns the number of hunts that a what-if replays. Its errors are left to the what-if itself.
+pub(super) fn worlds_of(request: &v1::WhatIfRequest, hunt: &Hunt, partition: &Partition) -> u64 {
+    match question_of(request, hunt) {
+        Ok(question) if !question.needs_replay(hunt, partition.replica().log_time_ms()) => 0,
+        _ => 2,
+    }
+}
+
 /// Computes a what-if, or continues one that the node has kept. Keeps a what-if that is interrupted.
 pub(super) fn compare(
     past: &mut Past<LogArchive>,
     partition: &Partition,
     present: v1::AsOf,
     request: &v1::WhatIfRequest,
-    runtime: &Handle,
 ) -> Result<(Comparison, v1::WhatIfResponse), ApiError> {
     let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
@@ -178,7 +187,11 @@ pub(super) fn compare(
         now(past, partition)
     };
 
-    let mut kept = partition.folds().take_what_if(&request.hunt, &asked);
+    let memory = &partition.folds().memory;
+    let needs_replay = asked.needs_replay(fold.hunt(), end.time_ms);
+    let mut kept = needs_replay
+        .then(|| memory.take_what_if(&request.hunt, &asked))
+        .flatten();
     loop {
         // A new comparison is never outdated, so there are two rounds at most.
         let mut comparison = match kept.take() {
@@ -186,10 +199,8 @@ pub(super) fn compare(
             None => past.begin_comparison(end, fold.hunt(), &asked)?,
         };
         let is_current = past.advance_comparison(&mut comparison, end, fold.hunt());
-        if let Err(error @ PastError::Abandoned) = is_current {
-            partition
-                .folds()
-                .keep_what_if(&request.hunt, comparison, runtime);
+        if let Err(error @ (PastError::Abandoned | PastError::MemoryInUse { .. })) = is_current {
+            memory.keep_what_if(comparison);
             return Err(error.into());
         }
         if is_current? {
@@ -200,10 +211,7 @@ pub(super) fn compare(
     }
 }
 
-pub(super) fn question_of(
-    request: &v1::WhatIfRequest,
-    hunt: &Hunt,
-) -> Result<past::Question, ApiError> {
+fn question_of(request: &v1::WhatIfRequest, hunt: &Hunt) -> Result<past::Question, ApiError> {
     let (definition, named) = changed_definition(hunt, request.change.clone())?;
     let form = match &request.change {
         Some(Change::Definition(_)) => Form::File,
@@ -250,6 +258,10 @@ pub(super) struct Question {
     pub(super) as_of: v1::AsOf,
     /// Whether the caller has asked for this node's own copy.
     is_stale: bool,
+    /// The number of folded hunts that the question is expected to hold, and the size of each.
+    pub(super) states: u64,
+    hunt_bytes: u64,
+    pub(super) reservation: Arc<Reservation>,
     progress_ppm: Arc<AtomicU64>,
     wants_checkpoint: Arc<AtomicBool>,
     /// Stops the fold when the request is dropped.
@@ -301,6 +313,9 @@ impl Question {
         let archive = partition.archive(hunt.id(), !moments.iter().any(|at| at.without_cache));
         let question = Self {
             peers: context.peers().clone(),
+            states: 1,
+            hunt_bytes: partition.folds().memory.size_of(hunt),
+            reservation: archive.reservation.clone(),
             partition,
             as_of,
             is_stale: consistency_from_proto(consistency) != ReadLevel::Linearizable,
@@ -308,7 +323,7 @@ impl Question {
             wants_checkpoint: archive.wants_checkpoint.clone(),
             _abandon: archive.abandoned.clone().drop_guard(),
         };
-        Ok((question, Past::new(&view, hunt, archive, Bounds::default())))
+        Ok((question, archive.into_past(&view, hunt)))
     }
 
     pub(super) fn progress_ppm(&self) -> u64 {
@@ -331,12 +346,16 @@ impl Question {
         if folded.is_err() {
             self.wants_checkpoint.store(true, Ordering::Relaxed);
             folded = timeout_at(call.deadline - margin, running).await;
+            self.wants_checkpoint
+                .store(folded.is_err(), Ordering::Relaxed);
         }
-        let too_late = match self.progress_ppm() {
-            0 => ApiError::Deadline,
-            progress_ppm => ApiError::ReplayUnfinished { progress_ppm },
+        let too_late = || match (self.progress_ppm(), self.reservation.lacking()) {
+            (0, Some(bytes)) => PastError::MemoryInUse { bytes }.into(),
+            (0, None) => ApiError::Deadline,
+            (progress_ppm, _) => ApiError::ReplayUnfinished { progress_ppm },
         };
-        match folded.unwrap_or(Err(too_late)) {
+        match folded.unwrap_or(Err(PastError::Abandoned.into())) {
+            Err(ApiError::Past(PastError::Abandoned)) => Err(too_late().into()),
             Err(error @ ApiError::Past(PastError::NotKept { .. })) if call.may_seek_history() => {
                 Err(self
                     .find_holder()
@@ -365,7 +384,9 @@ impl Question {
         fold: impl FnOnce(&mut Past<LogArchive>) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<(Past<LogArchive>, T), ApiError> {
         let metrics = self.partition.metrics().replica.clone();
-        let Some(turn) = self.partition.folds().take_turn(work).await else {
+        let bytes = replay_bytes(self.states, self.hunt_bytes) * u64::from(self.states > 0);
+        let memory = self.reservation.wait_for(bytes);
+        let Some(turn) = self.partition.folds().take_turn(work, memory).await else {
             metrics.folds_refused.inc();
             return Err(ApiError::TooMuch {
                 resource: Resource::Folds,

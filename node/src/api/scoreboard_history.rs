@@ -14,7 +14,7 @@ use huntlog_proto::v1;
 use huntlog_raft::PartitionId;
 use prost::Message as _;
 use tokio::sync::mpsc;
-use tokio::time::{timeout, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
@@ -87,7 +87,7 @@ pub(super) async fn start_history(
         .clone()
         .try_reserve_owned()
         .expect("the channel is empty");
-    let identity = call.caller.identity.clone();
+    let (identity, memory) = (call.caller.identity.clone(), replica.folds().memory.clone());
     tokio::spawn(async move {
         let send_all = async {
             loop {
@@ -106,9 +106,18 @@ pub(super) async fn start_history(
                     frames,
                     progress_ppm,
                 }));
-                let sent = timeout(limits::READER_STALL_MAX, sent)
-                    .await
-                    .map_err(|_| ApiError::Stalled { next_offset })?;
+                // A caller who does not read must not keep the memory from an amendment.
+                let is_in_the_way = async {
+                    sleep(limits::STALLED_CHECK_INTERVAL).await;
+                    memory.wanted().await;
+                };
+                let sent = tokio::select! {
+                    biased;
+                    sent = sent => sent,
+                    _ = timeout(limits::READER_STALL_MAX, is_in_the_way) => {
+                        return Err(ApiError::Stalled { next_offset });
+                    }
+                };
                 if sent.is_err() || builder.is_over() {
                     return Ok::<_, ApiError>(());
                 }
@@ -211,6 +220,9 @@ impl FrameBuilder {
                 .collect(),
             Frames::Changes => Vec::new(),
         };
+        if last.0.revision == past.present().revision {
+            past.hold_states(1)?;
+        }
         let mut builder = Self {
             fold: past.fold_to(first.0)?,
             times_ms: after_ms

@@ -58,7 +58,7 @@ impl Config {
     /// Reads and validates a configuration.
     ///
     /// # Errors
-    /// Returns every fault, warnings included: first those in the file, by position, then those
+    /// Returns the first faults, warnings included: first those in the file, by position, then those
     /// in variables and flags.
     pub(crate) fn load(sources: &Sources) -> Result<Loaded, Faults> {
         let mut findings = fault::Findings::default();
@@ -79,13 +79,16 @@ impl Config {
             settings.config()
         });
         let mut findings = findings.0;
+        // Errors are kept before warnings, since they decide whether the node starts.
+        findings.sort_by_key(|(place, severity, _)| (*severity == Severity::Warning, *place));
+        findings.truncate(huntlog_json::input::FAULTS_MAX);
         findings.sort_by_key(|(place, ..)| *place);
         let faults: Vec<_> = findings
             .into_iter()
             .map(|(place, severity, what)| Fault {
                 origin: sources.origin(&text, place),
                 severity,
-                text: what,
+                text: huntlog_json::text::shortened(&what),
             })
             .collect();
         let sound = faults

@@ -1,9 +1,10 @@
 //! The lag of a group: the events that match its filter and are not settled.
 //!
 //! It is counted from one state and the log below that state's end. No counter can drift, and no
-//! two moments are subtracted from each other.
+//! two moments are subtracted from each other. A range of the log is read again only if the group's
+//! progress has moved in it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use huntlog_proto::v1;
 use super::source::{Source, SourceError, earliest_anywhere};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::Partition;
+use crate::partition::{CountedRange, LagCounts, Partition};
 use crate::routing::NodeContext;
 
 /// The figures of a group in one partition, at one log index.
@@ -42,7 +43,11 @@ pub(crate) async fn measure_stats(
     view: &View,
     group: &ConsumerGroup,
 ) -> Result<GroupStats, ApiError> {
+    let earliest_here = partition.earliest_offset().await?;
+    let last = partition.lag_counts.lock().get(&group.name).cloned();
     let mut count = Count {
+        known: last.map_or_else(VecDeque::new, |it| it.unchanged(view, group, earliest_here)),
+        counted: Vec::new(),
         source: Source::new(context.clone(), partition.clone(), false),
         group,
         now_ms: partition.replica().log_time_ms(),
@@ -86,6 +91,16 @@ pub(crate) async fn measure_stats(
         end = highest + 1;
     }
     count.add_range(filter, group.floor..end).await?;
+    let counts = LagCounts {
+        group: Arc::new(group.clone()),
+        erasure_end_offset: view.erasure_end_offset(),
+        ranges: count.counted,
+    };
+    {
+        let mut all = partition.lag_counts.lock();
+        all.retain(|name, _| view.group(name).is_some());
+        all.insert(group.name.clone(), Arc::new(counts));
+    }
     let mut stats = count.stats;
     if let Some(gap) = stats.gap.filter(|gap| gap.to_offset > end) {
         // Deleted events are no lag. The oldest one left is the first after the gap.
@@ -117,21 +132,55 @@ struct Count<'a> {
     source: Source,
     group: &'a ConsumerGroup,
     now_ms: u64,
+    /// The ranges of the last count that still hold, and those of this count.
+    known: VecDeque<CountedRange>,
+    counted: Vec<CountedRange>,
     stats: GroupStats,
 }
 
 impl Count<'_> {
+    /// Counts the first part of `offsets`.
+    async fn next_range(
+        &mut self,
+        filter: &Filter,
+        offsets: Range<u64>,
+    ) -> Result<CountedRange, SourceError> {
+        let Range { start, end } = offsets;
+        while self
+            .known
+            .pop_front_if(|it| it.offsets.start < start)
+            .is_some()
+        {}
+        if let Some(known) = self.known.pop_front_if(|it| it.offsets.start == start)
+            && known.offsets.end <= end
+        {
+            return Ok(known);
+        }
+        let end = self
+            .known
+            .front()
+            .map_or(end, |it| it.offsets.start.clamp(start + 1, end));
+        let chunk = self
+            .source
+            .fetch(&self.group.policy, filter, start..end)
+            .await?;
+        let events = chunk.events.iter();
+        let mut unsettled = events.filter(|it| it.offset >= self.group.next_offset(&it.key));
+        Ok(CountedRange {
+            offsets: start..chunk.end_offset,
+            events: unsettled.clone().count() as u64,
+            oldest_ms: unsettled.next().map_or(u64::MAX, |it| it.time_ms),
+            read_bytes: chunk.read_bytes,
+        })
+    }
+
     /// Counts the unsettled events among `offsets`, or extrapolates from their first part.
     async fn add_range(&mut self, filter: &Filter, offsets: Range<u64>) -> Result<(), ApiError> {
         let Range { mut start, end } = offsets;
         let (mut next, mut found, mut read_bytes) = (start, 0_u64, 0);
         while next < end && read_bytes < limits::LAG_READ_BYTES_MAX {
-            let chunk = match self
-                .source
-                .fetch(&self.group.policy, filter, next..end)
-                .await
-            {
-                Ok(chunk) => chunk,
+            let range = match self.next_range(filter, next..end).await {
+                Ok(range) => range,
                 Err(SourceError::Failed(error)) => return Err(error),
                 Err(SourceError::Deleted { earliest }) => {
                     let from_offset = self.group.lowest_offset();
@@ -144,18 +193,28 @@ impl Count<'_> {
                     continue;
                 }
             };
-            for event in chunk
-                .events
-                .iter()
-                .filter(|it| it.offset >= self.group.next_offset(&it.key))
+            let age_ms = self.now_ms.saturating_sub(range.oldest_ms);
+            self.stats.lag_ms = self.stats.lag_ms.max(age_ms);
+            (next, found) = (range.offsets.end, found + range.events);
+            read_bytes += range.read_bytes;
+            // A count of a growing log adds a short range each time.
+            match self
+                .counted
+                .last_mut()
+                .filter(|it| it.offsets.start >= start)
             {
-                found += 1;
-                self.stats.lag_ms = self
-                    .stats
-                    .lag_ms
-                    .max(self.now_ms.saturating_sub(event.time_ms));
+                Some(last)
+                    if last.read_bytes + range.read_bytes <= threshold!(LAG_RANGE_BYTES_TARGET) =>
+                {
+                    (last.offsets.end, last.events) = (next, last.events + range.events);
+                    last.oldest_ms = last.oldest_ms.min(range.oldest_ms);
+                    last.read_bytes += range.read_bytes;
+                }
+                _ => {
+                    crossed!(LAG_RANGE_BYTES_TARGET if range.offsets.start > start);
+                    self.counted.push(range);
+                }
             }
-            (next, read_bytes) = (chunk.end_offset, read_bytes + chunk.read_bytes);
         }
         if next < end {
             let scaled =

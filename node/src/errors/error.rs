@@ -323,6 +323,7 @@ pub(crate) enum Resource {
     Folds,
     ScoreboardHistories,
     HttpBytes,
+    LongConversions,
 }
 
 impl Resource {
@@ -338,6 +339,7 @@ impl Resource {
             ),
             Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
             Self::Definitions => "plain answers cannot be hashed while a definition may be in flight".to_owned(),
+            Self::LongConversions => format!("this node is normalising the texts of {} large batches, its limit", limits::LONG_CONVERSIONS_MAX),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
             Self::HttpBytes => format!("this node has {} MiB of large HTTP messages in progress, its limit", limits::HTTP_WAITING_BYTES_MAX >> 20),

@@ -372,6 +372,7 @@ impl ErrorMapping {
                 .with("state_bytes", state_bytes)
                 .with("changes_max", bounds.changes_max)
                 .with("state_bytes_max", bounds.state_bytes_max),
+            PastError::MemoryInUse { bytes } => table::OVERLOADED.with("state_bytes", bytes),
             PastError::Definition(_) => table::INVALID.into(),
             PastError::Abandoned => table::DEADLINE.into(),
             PastError::Damaged { .. } => table::DAMAGED.into(),

@@ -141,6 +141,7 @@ fn errors_of_reads() -> Vec<ApiError> {
         E::ReadEvents(ReadEventsError::BeforeHistory { asked: 3, earliest: 100 }),
         E::ReadEvents(ReadEventsError::NoRecord { index: 3 }),
         E::ReadEvents(ReadEventsError::Decode { index: 3, source: DecodeError::Truncated { what: "event" } }),
+        PastError::MemoryInUse { bytes: 8 }.into(),
         PastError::TooLarge { changes: 6, state_bytes: 2, bounds }.into(),
     ]
 }

@@ -122,7 +122,7 @@ table! {
     MOMENT_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "name an offset of that partition, a revision or a time";
     REPLAY_UNFINISHED: Deadline, DeadlineExceeded, NOT, SOON, "repeat the request at this node, which then continues";
     AMENDMENT_TOO_SLOW: HuntTooLarge, ResourceExhausted, NOT, NEVER, "pause the hunt, and repeat the amendment";
-    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "name an earlier moment, or read the hunt's events and replay them yourself; to correct such a hunt, append `answers_changed` and use `huntctl player credit`";
+    HUNT_TOO_LARGE: HuntTooLarge, ResourceExhausted, NOT, NEVER, "give the node more memory, name an earlier moment, or read the hunt's events and replay them yourself; to correct such a hunt, append `answers_changed` and use `huntctl player credit`";
 
     // An operator's requests about leadership, snapshots and time.
     NO_VOTER: Invalid, InvalidArgument, NOT, NEVER, "name a voter, or none";

@@ -60,15 +60,25 @@ pub(super) async fn get_hunt(exchange: Exchange) -> Responded {
     with_cursor(&exchange, found.as_of, found, to_json).await
 }
 
+/// Asks the node to keep the view of a first page, and to serve the later pages at its revision from that.
+fn view_revision(at: Option<v1::Moment>, is_first_page: bool) -> Option<u64> {
+    match (at.and_then(|at| at.moment), is_first_page) {
+        (None, true) => Some(0),
+        (Some(v1::moment::Moment::Revision(revision)), false) => Some(revision),
+        _ => None,
+    }
+}
+
 pub(super) async fn list_players(exchange: Exchange) -> Responded {
     let query = &exchange.query;
+    let (at, page_token): (_, String) = (query.moment()?, query.get("page_token")?);
     let request = exchange.request(v1::ListPlayersRequest {
         hunt: exchange.ids[0].clone(),
         page_size: query.get("page_size")?,
-        page_token: query.get("page_token")?,
+        view_revision: view_revision(at, page_token.is_empty()),
+        page_token,
         consistency: query.consistency()?,
-        at: query.moment()?,
-        view_revision: None,
+        at,
     });
     let page = exchange.hunts().list_players(request).await?.into_inner();
     let to_json = |page, cursor: &str| line(&players_response(&page, cursor));
@@ -93,15 +103,20 @@ pub(super) async fn get_player(exchange: Exchange) -> Responded {
 
 pub(super) async fn get_scoreboard(exchange: Exchange) -> Responded {
     let (query, hunt) = (&exchange.query, exchange.ids[0].clone());
+    let (at, skip, public_view) = (
+        query.moment()?,
+        query.get("skip")?,
+        query.flag("public_view")?,
+    );
     let request = exchange.request(v1::GetScoreboardRequest {
         partition: 0,
         hunt: hunt.clone(),
         page_size: query.get("page_size")?,
-        skip: query.get("skip")?,
+        skip,
         consistency: query.consistency()?,
-        at: query.moment()?,
-        public_view: query.flag("public_view")?,
-        view_revision: None,
+        at,
+        public_view,
+        view_revision: view_revision(at, skip == 0).filter(|_| !public_view),
     });
     let board = exchange.hunts().get_scoreboard(request).await?.into_inner();
     let to_json =

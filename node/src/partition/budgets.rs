@@ -32,7 +32,7 @@ pub(crate) struct Budgets {
     /// The active partitions, which limit each other's entries in flight.
     pub(super) activity: Arc<Activity>,
     pub(super) snapshots: Arc<SnapshotTurns>,
-    pub(super) folds: Arc<Folds>,
+    pub(crate) folds: Arc<Folds>,
     /// The entries that do not fit into `retention.max_bytes`.
     pub(super) expired: ExpiredEntries,
     /// The origin of the partitions' periodic timers.
@@ -40,9 +40,13 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    pub(crate) fn new(read_pool: ReadPool) -> Self {
+    /// Creates the budgets of a node that may use `memory_bytes`.
+    pub(crate) fn new(read_pool: ReadPool, memory_bytes: Option<u64>) -> Self {
+        let share = memory_bytes.and_then(|bytes| usize::try_from(bytes / 8).ok());
+        let index_bytes = threshold!(PLAYER_INDEXES_BYTES_MAX).min(share.unwrap_or(usize::MAX));
         Self {
             read_pool,
+            player_indexes: PlayerIndexes::new(index_bytes),
             ..Self::default()
         }
     }

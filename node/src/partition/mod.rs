@@ -27,6 +27,7 @@ mod snapshot_turns;
 mod start;
 mod write;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -46,8 +47,9 @@ pub(crate) use leadership::{
     DigestMismatch, LeaderState, QuorumDisagrees, election_priority, test_call,
 };
 pub(crate) use read::{
-    AppliedMark, EventReader, Flow, Folds, HistoryElsewhere, LogArchive, LogCopy, LogPart,
-    ReadEventsError, ReadIndexError, ReadPool, Step, Work,
+    AppliedMark, CountedRange, EventReader, Flow, Folds, HistoryElsewhere, LagCounts, LogArchive,
+    LogCopy, LogPart, PastMemory, ReadEventsError, ReadIndexError, ReadPool, Reservation, Spare,
+    Step, Work,
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
@@ -81,6 +83,8 @@ pub(crate) struct Partition {
     lead: LeaderState,
     proposer: Proposer,
     pub(crate) definitions_in_flight: Mutex<DefinitionsInFlight>,
+    /// The last count of each group's lag.
+    pub(crate) lag_counts: Mutex<BTreeMap<Arc<str>, Arc<LagCounts>>>,
     read_index: ReadIndex,
     storage: Storage,
     metrics: PartitionMetrics,

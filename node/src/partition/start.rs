@@ -197,6 +197,7 @@ impl Partition {
             lowest_served_level: parts.rules.levels.lowest_served(),
             founded: AtomicBool::new(false),
             definitions_in_flight: Default::default(),
+            lag_counts: Default::default(),
             lead: LeaderState::new(
                 &parts,
                 raft.clone(),

@@ -21,14 +21,15 @@ const DESCRIBING: [&str; 7] = [
     "/proc/pressure/memory",
 ];
 
-/// Returns the host's memory, capped by the limits of the process's cgroups.
+/// Returns the host's memory, capped by the limits of the process's cgroups and by `ulimit -m`.
 pub(super) fn memory_bytes() -> Option<u64> {
     let total = Meminfo::from_file("/proc/meminfo").ok()?.mem_total;
     let groups = ProcessCGroups::from_file("/proc/self/cgroup")
         .into_iter()
         .flatten();
     let limits = groups.filter_map(|group| memory_limit("/sys/fs/cgroup", &group));
-    limits.chain([total]).min()
+    let resident = rustix::process::getrlimit(rustix::process::Resource::Rss).current;
+    limits.chain(resident).chain([total]).min()
 }
 
 /// Returns the lowest limit of a cgroup and its ancestors. Above `memory.high`, the kernel throttles.

@@ -15,8 +15,8 @@ use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
     await_partitions, become_ready, evict_player_indexes, keep_earlier_metrics, measure_directory,
-    measure_log, sample, store_clock, watch_clock, watch_digests, watch_jobs, watch_keys,
-    watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_tasks,
+    measure_log, measure_state, sample, store_clock, watch_clock, watch_digests, watch_jobs,
+    watch_keys, watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_tasks,
     watch_writes,
 };
 use crate::api::finish_amendments;
@@ -59,7 +59,10 @@ impl BringUp {
         }
         self.join_cluster().await?;
         let clock = self.changer.state().own().clock.clone();
-        let budgets = Budgets::new(self.context.read_pool().clone());
+        let budgets = Budgets::new(
+            self.context.read_pool().clone(),
+            self.platform.memory_bytes(),
+        );
         let (cluster, partitions) = (self.changer.state(), self.context.partitions());
         if cluster.identity().is_alone() {
             tasks.spawn(watch_former_peers(cluster.clone(), self.context.clone()));
@@ -68,6 +71,11 @@ impl BringUp {
         // Partition 0 has applied its log by now, and lists the pools.
         partitions.refresh_layout();
         self.start_partitions(&budgets).await?;
+        tasks.spawn(measure_state(
+            budgets.clone(),
+            self.context.clone(),
+            self.platform.clone(),
+        ));
         self.begin_service();
 
         for partition in partitions.all().values() {

@@ -54,6 +54,12 @@ metric_set! {
     pub NodeMetrics {
         in_flight_bytes: Level = "in_flight" in Unit::Bytes,
             "Bytes charged for appends in flight";
+        state_bytes: Level = "state" in Unit::Bytes,
+            "Estimated memory of the hunts, sessions and idempotency keys";
+        past_bytes: Level = "past" in Unit::Bytes,
+            "Memory that is reserved for replays of the past, or holds their results and kept views";
+        past_budget_bytes: Level = "past_budget" in Unit::Bytes,
+            "The most that huntlog_past_bytes can be";
         client_connections: Level = "client_connections",
             "Open connections on the client port";
         subscribing_connections: Level = "subscribing_connections",

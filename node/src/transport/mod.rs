@@ -3,6 +3,7 @@
 
 mod accept;
 mod access_layer;
+mod append_requests;
 mod browser;
 mod handlers;
 mod handshake;
@@ -17,6 +18,7 @@ mod timer;
 
 pub(crate) use accept::{Acceptor, Connection};
 pub(crate) use access_layer::AccessLayer;
+pub(crate) use append_requests::AppendRequests;
 pub(crate) use browser::{is_foreign, is_known_host};
 pub(crate) use handlers::handlers;
 pub(crate) use handshake::secure_dialer;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use huntlog_machine::{
     Batch, EncodedCommand, Event, EventKind, ExpectedRevision, HuntDefinition, KeyWindow,
-    encode_batch,
+    encode_batch, normalise,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -114,6 +114,31 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
             ),
         );
     }
+
+    // A normal form can be eleven times as long as its text, and that of a whole batch takes seconds.
+    let max = limits::COMMAND_BYTES_MAX;
+    if bytes > max / 12 {
+        let mut lengths = foreign_answers(batch).map(|answer| normalise(answer).len());
+        if lengths.try_fold(max, usize::checked_sub).is_none() {
+            let message = format!(
+                "the normalised attempts need more than {max} bytes in the log; send smaller batches"
+            );
+            faults.add("batch", message);
+        }
+    }
+}
+
+/// Returns the answers that are costly to normalise.
+fn foreign_answers(batch: &v1::Batch) -> impl Iterator<Item = &str> {
+    let answers = batch.events.iter().filter_map(|event| match &event.kind {
+        Some(v1::event::Kind::ClueAttempted(attempted)) => Some(attempted.answer.as_str()),
+        _ => None,
+    });
+    answers.filter(|answer| answer.len() <= limits::TYPED_ANSWER_BYTES_MAX && !answer.is_ascii())
+}
+
+pub(crate) fn bytes_to_normalise(batch: &v1::Batch) -> usize {
+    foreign_answers(batch).map(str::len).sum()
 }
 
 /// Checks everything about a request's batch except its size. Strings and payloads are

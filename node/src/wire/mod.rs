@@ -35,7 +35,7 @@ use huntlog_validation::{definition, faults, time};
 pub(crate) use answer_hashing::{definition_in, has_plain_answers};
 pub(crate) use batch::NamedCommand;
 pub use batch::batch_command;
-pub(crate) use batch::key_window;
+pub(crate) use batch::{bytes_to_normalise, key_window};
 pub(crate) use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};

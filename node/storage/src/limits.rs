@@ -12,7 +12,7 @@ pub const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Limit on the entries that wait for the index; above it, the writer pauses.
 pub(crate) const UNINDEXED_ENTRIES_MAX: usize = 64 << 10;
 /// Limit on the bytes of entries and records that wait for the index; above it, adding more blocks.
-pub(crate) const UNINDEXED_BYTES_MAX: usize = 256 << 20;
+pub const UNINDEXED_BYTES_MAX: usize = 256 << 20;
 /// Number of keys changed in one atomic step of the index. Readers wait during each step, so
 /// steps must be short.
 pub(crate) const INDEX_BATCH_KEYS_MAX: usize = 512;

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use crate::input::{LineColumn, TextError};
+use crate::text::shortened;
 
 /// Text that is not a valid list of events, or not a valid definition.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,8 +35,8 @@ pub struct FieldError {
 impl FieldError {
     pub(crate) fn new(path: &str, message: impl ToString) -> Self {
         Self {
-            path: path.to_owned(),
-            message: message.to_string(),
+            path: shortened(path),
+            message: shortened(&message.to_string()),
         }
     }
 

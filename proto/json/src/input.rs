@@ -16,14 +16,45 @@ pub enum TextError {
     NotUnicode(LineColumn),
 }
 
-/// Reads a file, or standard input where `path` is `-`.
-pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    if path != Path::new("-") {
-        return std::fs::read(path);
-    }
+/// The size limit of a file that people write, such as a definition.
+pub const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
+/// The size limit of a file of events or guesses.
+pub const DATA_BYTES_MAX: u64 = 2 << 30;
+/// The most faults of one file that are described. Finding the line of each reads the file again.
+pub const FAULTS_MAX: usize = 40;
+
+/// Reads a file of at most `bytes_max`, or standard input where `path` is `-`.
+pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let source: Box<dyn Read> = match path == Path::new("-") {
+        true => Box::new(io::stdin().lock()),
+        false => Box::new(std::fs::File::open(path)?),
+    };
     let mut bytes = Vec::new();
-    io::stdin().lock().read_to_end(&mut bytes)?;
+    if source.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        let why = format!("it is larger than the limit of {} MiB", bytes_max >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
+    }
     Ok(bytes)
+}
+
+/// Reads a text of at most [`DOCUMENT_BYTES_MAX`].
+pub fn read_document(path: &Path) -> io::Result<String> {
+    io::read_to_string(&read(path, DOCUMENT_BYTES_MAX)?[..])
+}
+
+/// Describes the first [`FAULTS_MAX`] of `faults`, and counts the others in a last line.
+pub fn first_faults<T>(
+    faults: impl IntoIterator<Item = T>,
+    describe: impl FnMut(T) -> String,
+) -> Vec<String> {
+    let mut faults = faults.into_iter();
+    let mut lines = Vec::from_iter(faults.by_ref().take(FAULTS_MAX).map(describe));
+    lines.extend(
+        Some(faults.count())
+            .filter(|more| *more > 0)
+            .map(|more| format!("and {more} more")),
+    );
+    lines
 }
 
 /// Decodes `bytes` as text, and drops the byte order mark that some programs write first.
@@ -92,6 +123,20 @@ mod tests {
                 .expect("its end"),
         );
         assert!(latin.starts_with("line 3, column 1"), "{latin}");
+    }
+
+    #[test]
+    fn a_file_and_its_faults_have_limits() {
+        let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml"));
+        let size = file.metadata().expect("it is there").len();
+        assert_eq!(read(file, size).expect("it fits").len() as u64, size);
+        for (path, max) in [(file, size - 1), (Path::new("/dev/zero"), 1 << 20)] {
+            let error = read(path, max).expect_err("too large");
+            assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
+        }
+        let last = |count| first_faults(1..=count, |it| it.to_string()).pop();
+        assert_eq!(last(FAULTS_MAX), Some(FAULTS_MAX.to_string()));
+        assert_eq!(last(FAULTS_MAX + 1).as_deref(), Some("and 1 more"));
     }
 
     #[test]

@@ -7,8 +7,9 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use crate::diagnostics::most_similar;
-use crate::input::LineColumn;
+use crate::input::{LineColumn, first_faults};
 use crate::source::syntax_error;
+use crate::text::shortened;
 
 type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -71,14 +72,21 @@ pub fn parse<T>(text: &str, read: impl FnOnce(Table<'_>) -> T) -> Result<T, Vec<
     faults.is_empty().then_some(result).ok_or(faults)
 }
 
-/// Returns a message for each fault, in the order of `text`. It adds no value to a message, since
+/// Returns messages for the first faults, in the order of `text`. It adds no value to a message, since
 /// values can be secrets.
 pub fn describe(text: &str, mut faults: Vec<Fault>) -> Vec<String> {
     let place = |fault: &Fault| LineColumn::of(text, fault.span.start);
     faults.sort_by_key(|fault| fault.span.start);
     // Further syntax errors in a line follow from the first.
-    faults
-        .dedup_by(|a, b| matches!(a.problem, Problem::Syntax(_)) && place(a).line == place(b).line);
+    let mut previous_start = None;
+    faults.retain(|fault| {
+        let start = text.floor_char_boundary(fault.span.start);
+        let gap = previous_start
+            .replace(start)
+            .map(|previous| &text[previous..start]);
+        !matches!(fault.problem, Problem::Syntax(_))
+            || gap.is_none_or(|it| it.contains(['\n', '\r']))
+    });
     let describe = |fault: &Fault| match &fault.problem {
         Problem::Syntax(why) => syntax_error(text, fault.span.start, why).to_string(),
         Problem::Value(why) => format!("{}: {}: {why}", place(fault), fault.key),
@@ -90,7 +98,7 @@ pub fn describe(text: &str, mut faults: Vec<Fault>) -> Vec<String> {
             format!("{}: unknown key {:?}; {hint}", place(fault), fault.key)
         }
     };
-    faults.iter().map(describe).collect()
+    first_faults(&faults, |fault| shortened(&describe(fault)))
 }
 
 impl<'a> Table<'a> {

@@ -132,6 +132,17 @@ pub fn is_deceptive(c: char) -> bool {
         )
 }
 
+/// Leaves out the middle of a long message, such as one that quotes much of a file.
+pub fn shortened(message: &str) -> String {
+    const END_BYTES: usize = 1_000;
+    let head = message.floor_char_boundary(END_BYTES);
+    let tail = message.ceil_char_boundary(message.len().saturating_sub(END_BYTES));
+    match head < tail {
+        true => format!("{}…{}", &message[..head], &message[tail..]),
+        false => message.to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::Value;

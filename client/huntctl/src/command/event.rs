@@ -32,7 +32,7 @@ pub(crate) async fn run(
         } => {
             let (events, lines) = parse_events_with_lines(&match event {
                 Some(text) => text.into_bytes(),
-                None => input::read(&file).map_err(Failure::input(&file))?,
+                None => input::read(&file, input::DATA_BYTES_MAX).map_err(Failure::input(&file))?,
             })?;
             if events.is_empty() {
                 return Err(Failure::Usage("no event given".to_owned()));

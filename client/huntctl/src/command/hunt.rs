@@ -268,7 +268,7 @@ async fn list(client: &Client, format: Format) -> Result<(), Failure> {
         }
     }
     if format == Format::Json {
-        return output::json(&hunts.iter().map(huntlog_json::hunt_summary).collect());
+        return output::json_array(hunts.iter().map(huntlog_json::hunt_summary));
     }
     let rows = hunts.into_iter().map(|hunt| {
         vec![

@@ -11,7 +11,7 @@ use crate::append::append_one;
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::scoreboard::fetch_players;
+use crate::scoreboard::read_players;
 use crate::{lookup, past};
 
 pub(crate) async fn run(
@@ -192,13 +192,13 @@ async fn list(
     hunt: String,
     at: Option<proto::Moment>,
 ) -> Result<(), Failure> {
-    let proto::ListPlayersResponse { players, as_of, .. } =
-        fetch_players(client, &hunt, at).await?;
     if format == Format::Json {
-        return output::json(&players.iter().map(huntlog_json::player).collect());
+        let mut array = output::JsonArray::default();
+        let print = |page: &[_]| array.extend(page.iter().map(huntlog_json::player));
+        read_players(client, &hunt, at, print).await?;
+        return array.finish();
     }
-    note_moment(as_of);
-    let rows = players.iter().map(|player| {
+    let cells = |player: &proto::Player| {
         vec![
             rank(player),
             player.id.clone(),
@@ -207,9 +207,15 @@ async fn list(
             player_points(player).to_string(),
             player.solved_clues.len().to_string(),
         ]
-    });
+    };
+    let mut rows = Vec::new();
+    let add = |page: &[_]| {
+        rows.extend(page.iter().map(cells));
+        Ok(())
+    };
+    note_moment(read_players(client, &hunt, at, add).await?);
     let columns = ["RANK#", "PLAYER", "NAME", "STATUS", "POINTS#", "SOLVED#"];
-    table_of_players(&columns, rows.collect())
+    table_of_players(&columns, rows)
 }
 
 /// Reads the player's attempt at `offset`. Any other offset would break ties at random.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::nodes::choose_partitions;
 use huntlog_client::{Client, proto};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::args::SessionCommand;
 use crate::failure::Failure;
@@ -51,7 +51,7 @@ pub(crate) async fn run(
                 "idle_ms": u64::try_from(idle(session).as_millis()).unwrap_or(u64::MAX),
             })
         });
-        return output::json(&Value::Array(sessions.collect()));
+        return output::json_array(sessions);
     }
     let rows = sessions.iter().map(|(partition, session)| {
         vec![

@@ -2,10 +2,11 @@
 //! `verify` later compares the nodes' logs with this file.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read as _, Write};
 use std::path::Path;
 
 use huntlog_client::proto::{self, event_outcome::Outcome};
+use huntlog_json::input::DOCUMENT_BYTES_MAX;
 use huntlog_json::path::absolute;
 use prost::Message;
 use serde::{Deserialize, Serialize};
@@ -94,12 +95,22 @@ impl LedgerWriter {
     }
 }
 
+const BYTES_MAX: u64 = 16 << 30;
+
 pub(super) fn read(path: &Path) -> Result<Vec<Record>, Failure> {
     let name = absolute(path).display().to_string();
     let file = File::open(path).map_err(Failure::io(format!("opening {name}")))?;
-    let mut records = Vec::new();
-    for (index, line) in BufReader::new(file).lines().enumerate() {
-        let line = line.map_err(Failure::io(format!("reading {name}")))?;
+    let (mut file, mut records) = (BufReader::new(file).take(BYTES_MAX), Vec::new());
+    for index in 0.. {
+        let mut line = String::new();
+        let read = file.by_ref().take(DOCUMENT_BYTES_MAX).read_line(&mut line);
+        if read.map_err(Failure::io(format!("reading {name}")))? == 0 {
+            break;
+        }
+        if file.limit() == 0 {
+            let why = format!("{name} is larger than the limit of {} GiB", BYTES_MAX >> 30);
+            return Err(Failure::Usage(why));
+        }
         let record = serde_json::from_str(&line)
             .map_err(|e| Failure::Usage(format!("{name}, line {}: {e}", index + 1)))?;
         records.push(record);

@@ -188,7 +188,7 @@ fn longest_gap(acks: &[(u64, u64)]) -> Value {
 /// exist.
 fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, Failure> {
     let name = absolute(path).display().to_string();
-    let text = match std::fs::read_to_string(path) {
+    let text = match huntlog_json::input::read_document(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(Failure::io(format!("reading {name}"))(source)),

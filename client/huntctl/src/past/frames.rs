@@ -15,7 +15,7 @@ const FRAMES_MAX: i128 = 1_000;
 
 /// The rows of the frames so far, by player.
 #[derive(Default)]
-struct Rows(BTreeMap<String, ScoreboardRow>);
+pub(super) struct Rows(BTreeMap<String, ScoreboardRow>);
 
 impl Rows {
     fn apply(&mut self, frame: &mut ScoreboardFrame) {
@@ -26,6 +26,15 @@ impl Rows {
         self.0.extend(changed.map(|row| (row.player.clone(), row)));
     }
 
+    /// Gives the next frame all its rows, by rank, in place of those that have changed.
+    pub(super) fn make_whole(&mut self, frame: &mut ScoreboardFrame) {
+        if frame.whole {
+            self.0.clear();
+        }
+        self.apply(frame);
+        frame.rows = self.by_rank();
+    }
+
     fn by_rank(&self) -> Vec<ScoreboardRow> {
         let mut rows = Vec::from_iter(self.0.values().cloned());
         rows.sort_unstable_by_key(|row| row.rank);
@@ -33,14 +42,20 @@ impl Rows {
     }
 }
 
-/// Gives each frame all its rows, by rank, in place of those that have changed.
 pub(crate) fn make_whole(mut frames: Vec<ScoreboardFrame>) -> Vec<ScoreboardFrame> {
     let mut rows = Rows::default();
     for frame in &mut frames {
-        rows.apply(frame);
-        frame.rows = rows.by_rank();
+        rows.make_whole(frame);
     }
     frames
+}
+
+/// Gives the frame of a change, and its marks, the events' own times.
+pub(super) fn use_occurred_times(frame: &mut ScoreboardFrame, timeline: &Timeline) {
+    frame.time = Some(timeline.time(frame.as_of.unwrap_or_default().offset));
+    for mark in &mut frame.marks {
+        mark.time = Some(timeline.time(mark.offset + 1));
+    }
 }
 
 /// Turns the frames of all `changes` into whole frames by the events' own times. They reach from
@@ -52,10 +67,7 @@ pub(crate) fn by_occurred_times(
     spacing: Frames,
 ) -> Result<Vec<ScoreboardFrame>, Failure> {
     for frame in &mut changes {
-        frame.time = Some(timeline.time(frame.as_of.unwrap_or_default().offset));
-        for mark in &mut frame.marks {
-            mark.time = Some(timeline.time(mark.offset + 1));
-        }
+        use_occurred_times(frame, timeline);
     }
     let time = |end: Option<Timestamp>, frame: Option<&ScoreboardFrame>| {
         end.or(frame.and_then(|it| it.time)).map_or(0, ns_of)

@@ -1,9 +1,11 @@
 //! `hunt history`: the scoreboard over time.
 
+use std::ops::ControlFlow;
+
 use crate::{lookup, scoreboard};
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
-use huntlog_client::{Client, proto};
+use huntlog_client::{Client, Timeline, proto};
 use huntlog_json::text::fitted;
 use huntlog_json::time::{format_time_if, ns_of};
 use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
@@ -11,7 +13,7 @@ use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 
 use super::args::HistoryArguments;
-use super::frames::{by_occurred_times, make_whole};
+use super::frames::{Rows, by_occurred_times, make_whole, use_occurred_times};
 use super::moment::{Clock, resolve_by};
 use super::plot;
 use crate::failure::Failure;
@@ -78,10 +80,7 @@ pub(crate) async fn history(
         if let (None, Some(frame)) = (first, frames.first()) {
             note_late_start(client, hunt, frame.as_of.unwrap_or_default()).await?;
         }
-        // The last frame is at the end of the range, also if that is the last change.
-        if arguments.changes && arguments.to.is_none() {
-            frames.pop_if(|it| !it.whole && it.rows.len() + it.gone.len() + it.marks.len() == 0);
-        }
+        frames.pop_if(|it| arguments.changes && arguments.to.is_none() && is_empty(it));
         let Some(timeline) = timeline else {
             return Ok(make_whole(frames));
         };
@@ -90,7 +89,14 @@ pub(crate) async fn history(
     };
 
     let Some(file) = &arguments.plot else {
-        return print_frames(format, &fetch(request).await?);
+        if !arguments.changes {
+            return print_frames(format, &fetch(request).await?);
+        }
+        let start = print_changes(client, format, request, timeline).await?;
+        return match start.filter(|_| first.is_none()) {
+            Some(start) => note_late_start(client, hunt, start).await,
+            None => Ok(()),
+        };
     };
     // Those who end at the top are followed from the start, wherever they stand.
     let room = 100_usize
@@ -122,6 +128,51 @@ pub(crate) async fn history(
             frames.len()
         )),
     }
+}
+
+/// The last frame is at the end of the range, also if that is the last change. It then says nothing.
+fn is_empty(frame: &proto::ScoreboardFrame) -> bool {
+    !frame.whole && frame.rows.len() + frame.gone.len() + frame.marks.len() == 0
+}
+
+/// Prints the frames of all changes as they arrive, and returns the moment of the first.
+async fn print_changes(
+    client: &Client,
+    format: Format,
+    request: proto::GetScoreboardHistoryRequest,
+    timeline: Option<&Timeline>,
+) -> Result<Option<proto::AsOf>, Failure> {
+    let (mut rows, mut frames, has_end) = (Rows::default(), Vec::new(), request.last.is_some());
+    let (mut start, mut printed) = (None, Ok(()));
+    // After a break, the frames begin again. Those up to the last offset are then left out.
+    let (mut last_offset, mut repeated_offset) = (None, None);
+    let receive = |mut frame: proto::ScoreboardFrame| {
+        let (offset, is_wanted) = (
+            frame.as_of.map(|it| it.offset),
+            has_end || !is_empty(&frame),
+        );
+        if frame.whole {
+            (start, repeated_offset) = (start.or(frame.as_of), last_offset);
+        }
+        rows.make_whole(&mut frame);
+        if is_wanted && offset > repeated_offset {
+            if frames.len() * (frame.rows.len() + 1) >= output::TABLE_ROWS_MAX {
+                printed = print_frames(format, &std::mem::take(&mut frames));
+            }
+            if let Some(timeline) = timeline {
+                use_occurred_times(&mut frame, timeline);
+            }
+            last_offset = offset;
+            frames.push(frame);
+        }
+        match printed {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
+    };
+    client.read_scoreboard_history(request, receive).await?;
+    printed?;
+    print_frames(format, &frames).map(|()| start)
 }
 
 fn print_frames(format: Format, frames: &[proto::ScoreboardFrame]) -> Result<(), Failure> {

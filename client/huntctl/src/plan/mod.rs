@@ -60,7 +60,7 @@ pub(crate) struct PlanArguments {
 
 fn read<T>(path: &Path, parse: fn(&[u8]) -> Result<T, Failure>) -> Result<T, Failure> {
     let name = path.display().to_string();
-    let bytes = input::read(path).map_err(Failure::input(path))?;
+    let bytes = input::read(path, input::DOCUMENT_BYTES_MAX).map_err(Failure::input(path))?;
     parse(&bytes).map_err(|failure| failure.during(&name))
 }
 

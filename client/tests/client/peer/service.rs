@@ -451,11 +451,14 @@ impl proto::hunt_service_server::HuntService for Service {
         &self,
         _: Request<proto::GetScoreboardHistoryRequest>,
     ) -> Result<Response<Self::GetScoreboardHistoryStream>, Status> {
-        let message = proto::GetScoreboardHistoryResponse {
-            frames: vec![proto::ScoreboardFrame::default()],
+        let message = |whole| proto::GetScoreboardHistoryResponse {
+            frames: vec![proto::ScoreboardFrame {
+                whole,
+                ..Default::default()
+            }],
             ..Default::default()
         };
-        Ok(self.replay(message.clone(), message))
+        Ok(self.replay(message(true), message(false)))
     }
 
     async fn what_if(

@@ -24,7 +24,7 @@ async fn pages_work_in_a_browser() {
         }
     };
     succeed(play).await;
-    ask_about_too_large_a_hunt(&client).await;
+    ask_about_too_large_a_hunt(&cluster, &client).await;
 
     let console = Console::start(&cluster, "root").await;
     let huntctl = command(&cluster, "root", "-o json");

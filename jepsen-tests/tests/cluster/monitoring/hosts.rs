@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
 use std::process::Command;
 
 use huntlog_conditions::Condition::*;
@@ -10,9 +9,10 @@ use huntlog_jepsen::{Cluster, LoopDisk};
 
 use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
-    LONG_TIMERS, Load, ask_text, assert_contains, create_hunt, events_at, forget_clocks, get,
-    libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer, require,
-    resident_bytes, start_nodes, start_waiting, until, with_name_servers, with_node, write,
+    LONG_TIMERS, Load, MemoryGroup, ask_text, assert_contains, create_hunt, events_at,
+    forget_clocks, get, libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer,
+    require, resident_bytes, start_nodes, start_waiting, until, with_name_servers, with_node,
+    write,
 };
 
 fn run_program(program: &str, words: &[&str]) {
@@ -260,39 +260,16 @@ async fn dropped_log_lines_are_detected() {
         .await;
 }
 
-/// Creates a child of this process's cgroup (version 1). It is removed when dropped.
-fn memory_group() -> Option<MemoryGroup> {
-    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
-    let (_, own) = own.lines().find_map(|line| line.split_once(":memory:"))?;
-    let dir = format!("/sys/fs/cgroup/memory{own}/huntlog-{}", std::process::id());
-    fs::create_dir(&dir).ok().map(|()| MemoryGroup(dir.into()))
-}
-
-struct MemoryGroup(PathBuf);
-
-impl Drop for MemoryGroup {
-    fn drop(&mut self) {
-        // The kernel takes the threads of a dead process out of the group a little later.
-        let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
-        while let Err(error) = fs::remove_dir(&self.0) {
-            assert!(
-                std::time::Instant::now() < deadline,
-                "the group stays in use: {error}"
-            );
-            std::thread::yield_now();
-        }
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
 async fn memory_near_the_cgroup_limit_is_detected() {
-    let group = memory_group().expect("this test needs a memory cgroup of version 1");
+    // The group outlives the node.
+    let group;
     let mut monitored = MonitoredCluster::start(1, "").await;
     let node = monitored.cluster.node(1);
     let (pid, limit) = (node.pid().expect("it runs"), resident_bytes(node) / 10 * 11);
-    fs::write(group.0.join("memory.limit_in_bytes"), limit.to_string()).expect("set");
-    fs::write(group.0.join("cgroup.procs"), pid.to_string()).expect("moved");
+    group = MemoryGroup::new("near", limit);
+    fs::write(group.processes(), pid.to_string()).expect("moved");
     monitored.finds(MemoryNearLimit, "MiB").await;
 }
 

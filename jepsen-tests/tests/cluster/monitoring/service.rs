@@ -148,7 +148,8 @@ async fn a_stalled_subscriber_is_detected() {
 #[ignore = "scripts/test --all conditions"]
 async fn refused_folds_of_an_oversized_hunt_are_detected() {
     let monitored = MonitoredCluster::start(1, "").await;
-    crate::past::ask_about_too_large_a_hunt(&client_of(&monitored.cluster)).await;
+    crate::past::ask_about_too_large_a_hunt(&monitored.cluster, &client_of(&monitored.cluster))
+        .await;
     monitored.finds(FoldsRefused, "1 refused").await;
 }
 

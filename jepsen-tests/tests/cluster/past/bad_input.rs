@@ -2,6 +2,7 @@
 
 use huntlog_client::proto::{self, moment::Moment};
 use huntlog_client::{CallError, Client, event};
+use huntlog_jepsen::Cluster;
 
 use super::{Played, definition};
 use crate::support::{append, assert_contains, run};
@@ -151,8 +152,15 @@ async fn after_retention_the_earliest_moment_is_a_snapshot() {
     refusal(client.amend(repeated, |_| {}).await, "OUT_OF_RANGE");
 }
 
-/// Makes a hunt with more state than a fold may have, and asks for its past.
-pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
+/// Makes a hunt whose past does not fit into the nodes' memory, and asks for it.
+pub(crate) async fn ask_about_too_large_a_hunt(cluster: &Cluster, client: &Client) {
+    for pid in cluster.nodes().iter().filter_map(|node| node.pid()) {
+        let mut prlimit = std::process::Command::new("prlimit");
+        let status = prlimit
+            .args([format!("--pid={pid}"), format!("--rss={}", 400 << 20)])
+            .status();
+        assert!(status.expect("prlimit").success());
+    }
     append(
         client,
         vec![
@@ -168,19 +176,15 @@ pub(crate) async fn ask_about_too_large_a_hunt(client: &Client) {
         };
         append(client, (first..first + 4_000).map(register).collect()).await;
     }
-    // A freeze doubles the state.
-    let freeze = event::of_kind(
-        "large",
-        "",
-        proto::event::Kind::ScoreboardFrozen(Default::default()),
-    );
-    append(client, vec![event::hunt_started("large"), freeze]).await;
+    append(client, vec![event::hunt_started("large")]).await;
     for player in ["late", "last"] {
         append(client, vec![event::player_registered("large", player, "")]).await;
     }
     let at = |revision| scoreboard_at(client, "large", Moment::Revision(revision), None);
-    at(players + 4).await.expect("the moment of the freeze");
-    let refused = refusal(at(players + 5).await, "HUNT_TOO_LARGE");
+    // The nodes measure their state and their limit every few seconds.
+    tokio::time::sleep(std::time::Duration::from_secs(11)).await;
+    at(players + 5).await.expect("the present needs no replay");
+    let refused = refusal(at(players + 4).await, "HUNT_TOO_LARGE");
     assert!(
         refused.number("state_bytes") > refused.number("state_bytes_max"),
         "{refused:?}"

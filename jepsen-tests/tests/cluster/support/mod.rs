@@ -1,6 +1,7 @@
 //! Support functions that the tests on real clusters share.
 
 mod admin_port;
+mod cgroups;
 mod clocks;
 mod clusters;
 mod commands;
@@ -21,6 +22,7 @@ mod stored;
 mod transcripts;
 
 pub(crate) use admin_port::*;
+pub(crate) use cgroups::*;
 pub(crate) use clocks::*;
 pub(crate) use clusters::*;
 pub(crate) use commands::*;

@@ -87,7 +87,20 @@ pub(crate) struct Allowance {
 }
 
 /// The estimated memory of a player without names and lists, with its nodes in the hunt's trees.
-pub(crate) const PLAYER_BYTES: usize = size_of::<Player>() + 200;
+pub(crate) const PLAYER_BYTES: usize = size_of::<Player>() + 500;
+
+/// Inserts into a list that grows by an eighth. With doubling, up to half of a hunt's memory would be unused.
+fn insert<T>(list: &mut Vec<T>, place: usize, item: T) {
+    if list.len() == list.capacity() {
+        list.reserve_exact((list.len() / 8).max(4));
+    }
+    list.insert(place, item);
+}
+
+/// Returns the most memory that such a list takes, if the allocator rounds sizes up by a quarter.
+fn list_bytes<T>(list: &[T]) -> usize {
+    size_of_val(list) * 7 / 5 + list.len().min(3) * size_of::<T>()
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Player {
@@ -170,8 +183,9 @@ impl Player {
         let place = self
             .positions
             .partition_point(|other| other.order() <= solve.order());
-        self.solved.insert(self.unplaced() + place, clue);
-        Arc::make_mut(&mut self.positions).insert(place, solve);
+        let unplaced = self.unplaced();
+        insert(&mut self.solved, unplaced + place, clue);
+        insert(Arc::make_mut(&mut self.positions), place, solve);
     }
 
     /// Removes a solved clue. Returns the solve, if its position is known.
@@ -230,7 +244,7 @@ impl Player {
             .allowances
             .binary_search_by_key(&clue, |(clue, _)| *clue);
         let place = found.unwrap_or_else(|place| {
-            self.allowances.insert(place, (clue, Allowance::default()));
+            insert(&mut self.allowances, place, (clue, Allowance::default()));
             place
         });
         &mut self.allowances[place].1
@@ -378,13 +392,14 @@ impl Player {
         PLAYER_BYTES
             + self.id.len()
             + self.display_name.len()
-            + size_of_val(&self.solved[..])
-            + size_of_val(&self.positions[..])
-            + size_of_val(&self.attempts[..])
-            + size_of_val(&self.allowances[..])
-            + size_of_val(&self.hints[..])
-            + size_of_val(&self.treasures[..])
-            + (self.gains.as_ref()).map_or(0, |it| size_of_val(&it.claims[..]))
+            + list_bytes(&self.solved)
+            + list_bytes(&self.positions)
+            + list_bytes(&self.attempts)
+            + list_bytes(&self.allowances)
+            + 2 * size_of_val(&self.solved_bits[..])
+            + 2 * size_of_val(&self.hints[..])
+            + 2 * size_of_val(&self.treasures[..])
+            + (self.gains.as_ref()).map_or(0, |it| 2 * size_of_val(&it.claims[..]))
     }
 
     pub(crate) fn attempts(&self, clue: ClueIndex) -> u32 {
@@ -400,7 +415,7 @@ impl Player {
             (Ok(position), 0) => drop(self.attempts.remove(position)),
             (Ok(position), _) => self.attempts[position].1 = count,
             (Err(_), 0) => {}
-            (Err(position), _) => self.attempts.insert(position, (clue, count)),
+            (Err(position), _) => insert(&mut self.attempts, position, (clue, count)),
         }
     }
 

@@ -400,4 +400,14 @@ impl Hunt {
             ..self.clone()
         }
     }
+
+    /// Empties the frozen copy. The public view has no past, so in a fold it would only double the memory.
+    pub(crate) fn drop_frozen_players(&mut self) {
+        if let Freeze::Frozen(frozen) = &mut self.freeze
+            && !frozen.hunt.players.is_empty()
+        {
+            let copy = &mut Arc::make_mut(frozen).hunt;
+            (copy.players, copy.rankings) = Default::default();
+        }
+    }
 }

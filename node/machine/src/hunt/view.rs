@@ -143,16 +143,21 @@ impl Hunt {
         self.rules.definition.answer_rule
     }
 
-    /// Returns the estimated memory of the hunt, as if it shared nothing. Looks at every player.
+    /// Returns the estimated memory of the hunt without its frozen copy, as if it shared nothing. Looks
+    /// at every player.
     #[must_use]
-    pub(crate) fn size_bytes(&self) -> u64 {
-        let players: usize = self
-            .players
-            .values()
-            .map(|player| player.size_bytes())
-            .sum();
-        let copy = self.frozen().map_or(0, |frozen| frozen.hunt.size_bytes());
-        (size_of::<Self>() + self.rules.size_bytes() + players) as u64 + copy
+    pub fn size_bytes(&self) -> u64 {
+        let players: usize = self.players.values().map(|it| it.size_bytes()).sum();
+        (size_of::<Self>() + self.rules.size_bytes() + players) as u64
+    }
+
+    /// Returns the estimated memory of the frozen copy's players who have changed since the freeze.
+    #[must_use]
+    pub fn frozen_bytes(&self) -> u64 {
+        let copies = self.frozen().into_iter().flat_map(|it| &it.hunt.players);
+        let changed = copies
+            .filter(|(id, copy)| (self.players.get(*id)).is_none_or(|it| !Arc::ptr_eq(it, copy)));
+        changed.map(|(_, copy)| copy.size_bytes() as u64).sum()
     }
 
     /// Returns the number of players who have registered, including those who withdrew or

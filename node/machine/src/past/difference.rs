@@ -55,6 +55,8 @@ pub(super) struct Difference {
     postponed: Solves,
     /// The target's clues at which the solve or the progress differs.
     pub(super) clues: Vec<ClueIndex>,
+    /// The memory that correcting the player takes besides this.
+    pub(super) trial_bytes: usize,
 }
 
 impl Difference {
@@ -77,6 +79,7 @@ impl Difference {
             real_result(same_clue(clue, target, real))
                 != ClueResult::of(target, wanted, Some(clue), time_ms)
         });
+        clues.shrink_to_fit();
         let (claims, wanted_claims) = (claims_of(real, player), claims_of(target, wanted));
         if clues.is_empty()
             && !loses_clue
@@ -124,7 +127,17 @@ impl Difference {
             solves,
             postponed,
             clues,
+            trial_bytes: 0,
         })
+    }
+
+    fn size_bytes(&self) -> u64 {
+        let ids = self.lost_solves.iter().chain(&self.lost_treasures);
+        let ids: usize = ids.map(|id| 2 * size_of::<String>() + id.len() + 8).sum();
+        // The solves of all players are also sorted in one list.
+        let solves = 3 * (self.solves.capacity() + self.postponed.capacity());
+        let lists = solves * size_of::<(LogOrder, usize)>() + 2 * size_of_val(&self.clues[..]);
+        (2 * size_of::<Self>() + ids + lists + self.trial_bytes) as u64
     }
 
     /// Returns whether the player of the `real` hunt loses a solve, a treasure or points.
@@ -149,9 +162,20 @@ pub(super) struct Differences {
     pub(super) pending: BTreeMap<Arc<str>, Difference>,
     /// The players whose results neither the hunt's definition nor the changed one explains.
     pub(super) unexplained: BTreeSet<Arc<str>>,
+    /// The estimated memory of `pending`.
+    pub(super) size_bytes: u64,
 }
 
 impl Differences {
+    pub(super) fn set_pending(&mut self, id: &Arc<str>, difference: Option<Difference>) {
+        self.size_bytes += difference.as_ref().map_or(0, Difference::size_bytes);
+        let replaced = match difference {
+            Some(difference) => self.pending.insert(Arc::clone(id), difference),
+            None => self.pending.remove(id),
+        };
+        self.size_bytes -= replaced.as_ref().map_or(0, Difference::size_bytes);
+    }
+
     pub(super) fn with_lost_solves(&self) -> impl Iterator<Item = &Difference> {
         (self.pending.values()).filter(|difference| !difference.lost_solves.is_empty())
     }

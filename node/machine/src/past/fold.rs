@@ -2,15 +2,15 @@
 
 use std::ops::ControlFlow;
 
-use super::{Archive, Change, Past, PastError, Point, Visitor};
+use super::{Archive, Change, Past, PastError, Point, Visitor, replay_bytes};
 use crate::effect::{Effects, EventNames};
 use crate::hunt::{PLAYER_BYTES, Position, Rules, UnlockedNames};
 use crate::limits::CHECKPOINT_BYTES_PER_CHANGE;
 use crate::reject::Rejection;
 use crate::ruling::EncodedRuling;
 use crate::{
-    DecodeError, EventRef, EventType, Hunt, HuntDefinition, KindRef, LEVEL_AMENDMENTS, Limits,
-    Ruling, Timestamp,
+    DecodeError, EventRef, Hunt, HuntDefinition, KindRef, LEVEL_AMENDMENTS, Limits, Ruling,
+    Timestamp,
 };
 
 /// A hunt between two entries. It is derived data: losing it only makes a fold longer.
@@ -47,7 +47,8 @@ pub(super) struct Folded {
 }
 
 impl Folded {
-    pub(super) fn of(hunt: Hunt) -> Self {
+    pub(super) fn of(mut hunt: Hunt) -> Self {
+        hunt.drop_frozen_players();
         Self {
             size_bytes: hunt.size_bytes(),
             ..Self::unmeasured(hunt)
@@ -92,9 +93,7 @@ impl Folded {
         if let KindRef::PlayerRegistered { display_name, .. } = event.kind {
             self.size_bytes += (PLAYER_BYTES + event.player.len() + display_name.len()) as u64;
         }
-        if event.kind.event_type() == EventType::ScoreboardFrozen {
-            self.size_bytes = hunt.size_bytes();
-        }
+        hunt.drop_frozen_players();
         Ok(Effects::decode(&self.effects, EventNames::of(&event.kind))
             .expect("it has just been encoded"))
     }
@@ -142,6 +141,10 @@ impl Folded {
         self.apply(&event, at, limits).map(drop)
     }
 
+    pub(super) fn measure(&mut self) {
+        self.size_bytes = self.hunt.as_ref().map_or(0, Hunt::size_bytes);
+    }
+
     /// Returns the number of changes after which the state is worth measuring and keeping.
     pub(super) fn changes_per_checkpoint(&self) -> u64 {
         threshold!(CHECKPOINT_CHANGES_MIN).max(self.size_bytes / CHECKPOINT_BYTES_PER_CHANGE)
@@ -159,8 +162,10 @@ pub struct Fold {
     /// The entries below this index, and the events below `next_offset`, have been applied.
     next_index: u64,
     next_offset: u64,
-    /// The changes since the last checkpoint.
-    unsaved: u64,
+    /// Whether a change has been read since the last checkpoint.
+    is_unsaved: bool,
+    /// The changes since the state was measured.
+    unmeasured: u64,
 }
 
 impl Fold {
@@ -170,12 +175,15 @@ impl Fold {
         self.folded.hunt()
     }
 
-    fn save(&mut self, archive: &mut impl Archive) {
-        let Some(hunt) = &self.folded.hunt else {
+    /// Measures the hunt, and offers it as a checkpoint unless it exceeds `bytes_max`.
+    fn save(&mut self, archive: &mut impl Archive, bytes_max: u64) {
+        self.folded.measure();
+        self.unmeasured = 0;
+        let is_small = self.folded.size_bytes <= bytes_max;
+        let Some(hunt) = self.folded.hunt.as_ref().filter(|_| is_small) else {
             return;
         };
-        self.folded.size_bytes = hunt.size_bytes();
-        self.unsaved = 0;
+        self.is_unsaved = false;
         let mut next_index = self.next_index;
         planted!(checkpoint_one_entry_early(&mut next_index));
         archive.cache(Checkpoint {
@@ -194,10 +202,19 @@ impl<A: Archive> Past<A> {
     /// caller has gone away, or when the archive cannot be read.
     pub fn fold_to(&mut self, point: Point) -> Result<Fold, PastError<A::Error>> {
         let mut fold = self.begin(point)?;
-        self.advance(&mut fold, point, |_, _, _| ControlFlow::Continue(()))?;
-        // A slider's next step goes on from here.
-        if fold.unsaved > 0 && !point.is_within_entry {
-            fold.save(&mut self.archive);
+        // A checkpoint lies between two entries. The next page, or a slider's next step, goes on from it.
+        let between = Point {
+            is_within_entry: false,
+            ..point
+        };
+        if between.next_index > self.created_index() {
+            self.advance(&mut fold, between, |_, _, _| ControlFlow::Continue(()))?;
+        }
+        if fold.is_unsaved {
+            fold.save(&mut self.archive, u64::MAX);
+        }
+        if point.is_within_entry {
+            self.advance(&mut fold, point, |_, _, _| ControlFlow::Continue(()))?;
         }
         Ok(fold)
     }
@@ -210,7 +227,8 @@ impl<A: Archive> Past<A> {
             folded,
             next_index: first_index,
             next_offset: 0,
-            unsaved: 0,
+            is_unsaved: false,
+            unmeasured: 0,
         };
         if self.concerned(point.next_index, false).next().is_none() {
             let present = Folded::unmeasured(self.hunt.without_indexes());
@@ -247,17 +265,15 @@ impl<A: Archive> Past<A> {
         }
 
         // A snapshot's hunt is read whole, so its size is judged beforehand.
-        self.check_bounds(self.hunt.size_bytes())?;
+        self.hold_states(1)?;
         let mut snapshots = self.archive.snapshots();
         snapshots.retain(|next| (first..=point.next_index).contains(next));
         for next_index in snapshots.into_iter().rev() {
             if let Some(hunt) = self.archive.restore(next_index) {
-                let mut fold = fold(
-                    Origin::Snapshot,
-                    next_index,
-                    Folded::of(hunt.without_indexes()),
-                );
-                fold.save(&mut self.archive);
+                let folded = Folded::of(hunt.without_indexes());
+                let mut fold = fold(Origin::Snapshot, next_index, folded);
+                fold.is_unsaved = true;
+                fold.save(&mut self.archive, threshold!(CHECKPOINT_BYTES_MAX));
                 return Ok(fold);
             }
         }
@@ -317,7 +333,7 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
         past: &Past<A>,
         change: &Change<'_>,
     ) -> Result<ControlFlow<()>, DecodeError> {
-        self.fold.unsaved += 1;
+        (self.fold.is_unsaved, self.fold.unmeasured) = (true, self.fold.unmeasured + 1);
         if change.rejected.is_some() || planted!(ClockLeftOutOfFold) && change.is_of_clock {
             return Ok(ControlFlow::Continue(()));
         }
@@ -337,17 +353,23 @@ impl<A: Archive, O: FnMut(&Hunt, &Change<'_>, Effects<'_>) -> ControlFlow<()>> V
 
     fn leave_entry(&mut self, past: &mut Past<A>, log_index: u64) {
         self.fold.next_index = log_index + 1;
-        let is_due = self.fold.unsaved >= self.fold.folded.changes_per_checkpoint();
+        let is_due = self.fold.unmeasured >= self.fold.folded.changes_per_checkpoint();
         crossed!(CHECKPOINT_CHANGES_MIN if is_due);
-        if past.archive.take_checkpoint_request() || is_due {
-            self.fold.save(&mut past.archive);
+        let bytes_max = match past.archive.take_checkpoint_request() {
+            true => u64::MAX,
+            false if is_due => threshold!(CHECKPOINT_BYTES_MAX),
+            false => return,
+        };
+        self.fold.save(&mut past.archive, bytes_max);
+        crossed!(CHECKPOINT_BYTES_MAX if self.fold.is_unsaved);
+        if !self.fold.is_unsaved {
             let ppm = past.progress_ppm(log_index, self.point);
             past.archive.note_progress(ppm);
         }
     }
 
     fn state_bytes(&self) -> u64 {
-        self.fold.folded.size_bytes
+        replay_bytes(1, self.fold.folded.size_bytes)
     }
 }
 

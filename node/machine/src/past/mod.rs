@@ -53,7 +53,7 @@ use thiserror::Error;
 
 use crate::codec::Reader;
 use crate::erasure::blank_entry;
-use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL, FOLD_STATE_BYTES_MAX};
+use crate::limits::{FOLD_CHANGES_MAX, FOLD_CHANGES_PER_POLL};
 use crate::record::changes::{self, Changes};
 use crate::topics::Topics;
 use crate::{DecodeError, DefinitionFault, Hunt, Limits, RecordHeader, View};
@@ -83,6 +83,9 @@ pub trait Archive {
     /// Reads the hunt from one of [`Self::snapshots`]; `None` if that snapshot is unusable.
     fn restore(&mut self, next_index: u64) -> Option<Hunt>;
 
+    /// Asks for `bytes` of memory in all, before they are used. Returns `false` if others hold them now.
+    fn hold(&mut self, bytes: u64) -> bool;
+
     /// Returns whether the caller has gone away.
     fn is_abandoned(&self) -> bool;
 
@@ -111,15 +114,19 @@ pub enum PastError<E> {
     )]
     NotKept { earliest: Point },
     #[error(
-        "the hunt is too large to replay: it has reached {changes} changes and {state_bytes} bytes of state, and at most {} and {} are allowed",
+        "the hunt is too large to replay: it takes {changes} changes or more and about {state_bytes} bytes of memory, and this node allows {} changes and {} bytes",
         bounds.changes_max, bounds.state_bytes_max
     )]
     TooLarge {
         changes: u64,
-        /// The estimated memory of the state so far.
+        /// The estimated memory that the request needs.
         state_bytes: u64,
         bounds: Bounds,
     },
+    #[error(
+        "this request needs about {bytes} bytes of memory, and other requests about the past hold them"
+    )]
+    MemoryInUse { bytes: u64 },
     #[error("the change is not valid: {}", .0[0])]
     Definition(Vec<DefinitionFault>),
     #[error("the caller has gone away")]
@@ -139,7 +146,7 @@ fn damaged<E>(index: u64) -> impl Fn(DecodeError) -> PastError<E> {
 pub struct Bounds {
     /// The most changes read. An entry without a change counts as one.
     pub changes_max: u64,
-    /// The most memory of a folded hunt, by [`Hunt::size_bytes`].
+    /// The most memory of a request, by [`replay_bytes`].
     pub state_bytes_max: u64,
 }
 
@@ -147,9 +154,16 @@ impl Default for Bounds {
     fn default() -> Self {
         Self {
             changes_max: FOLD_CHANGES_MAX,
-            state_bytes_max: FOLD_STATE_BYTES_MAX,
+            state_bytes_max: u64::MAX,
         }
     }
+}
+
+/// Returns the memory of a request that holds `states` folded hunts of `hunt_bytes` each. It also holds
+/// the present as it was at the request's start, of which play soon copies a part.
+#[must_use]
+pub fn replay_bytes(states: u64, hunt_bytes: u64) -> u64 {
+    states * hunt_bytes + hunt_bytes / 2
 }
 
 /// The past of one hunt, up to the view that it was taken from.
@@ -317,15 +331,27 @@ impl<A: Archive> Past<A> {
         self.check_bounds(state_bytes)
     }
 
-    fn check_bounds(&self, state_bytes: u64) -> Result<(), PastError<A::Error>> {
+    /// Checks beforehand that there is memory for `states` folded hunts as large as the present one.
+    ///
+    /// # Errors
+    /// When that exceeds the bounds, or others hold the memory.
+    pub fn hold_states(&mut self, states: u64) -> Result<(), PastError<A::Error>> {
+        self.check_bounds(replay_bytes(states, self.hunt.size_bytes()))
+    }
+
+    fn check_bounds(&mut self, bytes: u64) -> Result<(), PastError<A::Error>> {
         let (changes, bounds) = (self.changes, self.bounds);
-        match changes > bounds.changes_max || state_bytes > bounds.state_bytes_max {
-            true => Err(PastError::TooLarge {
+        if changes > bounds.changes_max || bytes > bounds.state_bytes_max {
+            return Err(PastError::TooLarge {
                 changes,
-                state_bytes,
+                // A fold stops at the bound, and the hunt may have grown much more.
+                state_bytes: bytes.max(replay_bytes(1, self.hunt.size_bytes())),
                 bounds,
-            }),
-            false => Ok(()),
+            });
+        }
+        match self.archive.hold(bytes) {
+            true => Ok(()),
+            false => Err(PastError::MemoryInUse { bytes }),
         }
     }
 }
@@ -346,6 +372,6 @@ trait Visitor<A> {
     /// Called after all changes of an entry.
     fn leave_entry(&mut self, _past: &mut Past<A>, _log_index: u64) {}
 
-    /// Returns the estimated memory of the hunt that is being folded.
+    /// Returns the estimated memory that the visitor needs by now.
     fn state_bytes(&self) -> u64;
 }

@@ -109,6 +109,15 @@ impl World {
         self.folded.hunt.replace(hunt)
     }
 
+    /// Frees this world's copy of a player who is the same in `other`.
+    pub(super) fn share_player(&mut self, id: &Arc<str>, other: &Hunt) {
+        if let Some((hunt, shared)) = self.folded.hunt.as_mut().zip(other.players.get(id))
+            && let Some(player) = hunt.players.get_mut(id).filter(|it| *it == shared)
+        {
+            *player = Arc::clone(shared);
+        }
+    }
+
     /// Notes an event of an amendment. After it, a revocation can mean the solve by the attempt.
     pub(super) fn see_amendment(&mut self, player: &str, ruling: &Ruling) {
         let credits = &mut self.needless_credits;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use huntlog_machine::past::{Bounds, Comparison, Past};
+use huntlog_machine::past::{Comparison, Past};
 use huntlog_machine::{
     Batch, BatchResult, CommandResult, EncodedCommand, Event, EventOutcome, ExpectedRevision, Hunt,
     HuntState, Refusal, encode_batch, encode_open_session,
@@ -21,7 +21,7 @@ use crate::api::append::committed;
 use crate::api::past::{await_records, now};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{LogArchive, Partition};
+use crate::partition::{LogArchive, Partition, Reservation};
 
 /// Appends are held once catching up has read at most so many changes, or has run so many times.
 const CAUGHT_UP_CHANGES: u64 = 64;
@@ -42,10 +42,16 @@ pub(super) enum Appended {
 /// A step that sees the events of an entry before they are proposed.
 pub(super) type Prepare = Arc<dyn Fn(&mut [Event]) -> Result<(), ApiError> + Send + Sync>;
 
+/// A comparison, and the memory that is reserved for it.
+pub(super) struct Replayed {
+    pub(super) comparison: Comparison,
+    pub(super) reservation: Arc<Reservation>,
+}
+
 pub(super) struct Appender {
     partition: Arc<Partition>,
     /// Blocking threads work on it in turn. Freeing it can take long.
-    comparison: Arc<Mutex<DropAside<Comparison>>>,
+    replayed: Arc<Mutex<DropAside<Replayed>>>,
     hunt: String,
     /// The session's next batch, without events.
     batch: Batch,
@@ -73,14 +79,14 @@ pub(super) async fn past_of(
     let hunt = hunt.ok_or_else(|| ApiError::HuntUnknown(id.to_owned()))?;
     let mut archive = partition.archive(id, false);
     prepare(&mut archive);
-    Ok(Past::new(&view, hunt, archive, Bounds::default()))
+    Ok(archive.into_past(&view, hunt))
 }
 
 impl Appender {
-    /// Opens `session` for the events of `comparison`.
+    /// Opens `session` for the events of `replayed`.
     pub(super) async fn open(
         partition: Arc<Partition>,
-        comparison: DropAside<Comparison>,
+        replayed: DropAside<Replayed>,
         session: &str,
     ) -> Result<Self, ApiError> {
         // Every opening takes a log entry, so this nonce is new each time.
@@ -97,8 +103,8 @@ impl Appender {
         };
         Ok(Self {
             partition,
-            hunt: comparison.hunt().id().to_owned(),
-            comparison: Arc::new(Mutex::new(comparison)),
+            hunt: replayed.comparison.hunt().id().to_owned(),
+            replayed: Arc::new(Mutex::new(replayed)),
             batch: Batch {
                 session: session.to_owned(),
                 epoch,
@@ -121,7 +127,7 @@ impl Appender {
             return Ok(Appended::Outdated);
         }
         let (is_last, response);
-        if is_still(self.comparison.lock().hunt()) {
+        if is_still(self.replayed.lock().comparison.hunt()) {
             let Some(next) = self.next_entry(prepare).await? else {
                 return Ok(Appended::Outdated);
             };
@@ -173,12 +179,16 @@ impl Appender {
     /// Takes the comparison to the present, up to `times` times. Returns `false` if it is outdated.
     async fn catch_up(&self, times: usize) -> Result<bool, ApiError> {
         for _ in 0..times {
-            let urgent = |archive: &mut LogArchive| archive.is_urgent = true;
+            let urgent = |archive: &mut LogArchive| {
+                archive.is_urgent = true;
+                archive.reservation = self.replayed.lock().reservation.clone();
+            };
             let mut past = past_of(&self.partition, &self.hunt, urgent).await?;
-            let (comparison, end) = (self.comparison.clone(), now(&past, &self.partition));
+            let (replayed, end) = (self.replayed.clone(), now(&past, &self.partition));
             let advancing = spawn_blocking(move || {
                 let hunt = past.hunt().clone();
-                let is_current = past.advance_comparison(&mut comparison.lock(), end, &hunt);
+                let is_current =
+                    past.advance_comparison(&mut replayed.lock().comparison, end, &hunt);
                 (is_current, past.changes_read())
             });
             let (is_current, changes) = advancing.await.map_err(|_| ApiError::Dropped)?;
@@ -196,15 +206,19 @@ impl Appender {
 
     /// Computes the next entry. Returns `None` if the amendment has no events, or is refused now.
     async fn next_entry(&self, prepare: Prepare) -> Result<Option<Entry>, ApiError> {
-        let (comparison, hunt) = (self.comparison.clone(), self.hunt.clone());
+        let (replayed, hunt) = (self.replayed.clone(), self.hunt.clone());
         let mut batch = self.batch.clone();
         let computing = spawn_blocking(move || {
             let events_max = threshold!(AMENDMENT_ENTRY_EVENTS_MAX);
-            let next = comparison.lock().next_entry(events_max);
+            let replayed = replayed.lock();
+            let next = replayed.comparison.next_entry(events_max);
             if next.events.is_empty() {
                 return Ok(None);
             }
             let is_last = next.event_count == next.events.len() as u64;
+            if !is_last {
+                (replayed.comparison).check_memory_to_finish(replayed.reservation.bytes_max())?;
+            }
             batch.events = next.events;
             batch.expected = vec![(hunt, ExpectedRevision::StateExactly(next.state_revision))];
             prepare(&mut batch.events)?;

@@ -15,24 +15,23 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use huntlog_machine::past::{Caveat, Comparison};
+use huntlog_machine::past::Caveat;
 use huntlog_machine::{Event, EventKind, Hunt, RulingKind};
 use huntlog_proto::v1;
 use huntlog_raft::blocking::DropAside;
 use prost::Message as _;
-use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::Status;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::past::{Question, compare, question_of};
+use super::past::{Question, compare, worlds_of};
 use crate::errors::{ApiError, Operation, Resource, after_unknown_attempt};
 use crate::limits;
 use crate::partition::{Partition, Work};
 use crate::routing::{Call, NodeContext};
 use crate::wire::{correction_to_proto, definition_to_proto, find_hunt};
-use entry::{Appended, Appender, step_deadline};
+use entry::{Appended, Appender, Replayed, step_deadline};
 use unfinished::{finish, or_move_leadership};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -107,7 +106,7 @@ impl Amendment {
             previewed = first => previewed?,
         };
         let complete = match confirmed {
-            Some(comparison) => self.append(comparison).await?,
+            Some(replayed) => self.append(replayed).await?,
             None => what_if.event_count == 0 && what_if.refusals.is_empty(),
         };
         self.report(|report| (report.what_if, report.complete) = (Some(what_if), complete));
@@ -115,11 +114,14 @@ impl Amendment {
     }
 
     /// Appends a confirmed amendment. Returns `false` if it has to be computed again.
-    async fn append(self: &Arc<Self>, comparison: DropAside<Comparison>) -> Result<bool, ApiError> {
-        let (hunt, session) = (comparison.hunt().id().to_owned(), &self.request.session);
+    async fn append(self: &Arc<Self>, replayed: DropAside<Replayed>) -> Result<bool, ApiError> {
+        let (hunt, session) = (
+            replayed.comparison.hunt().id().to_owned(),
+            &self.request.session,
+        );
         // The entry overtakes the queue. The session's opening does not, so it follows all plain answers.
         let in_flight = self.partition.definitions_in_flight.lock().add([&*hunt]);
-        let mut appender = Appender::open(self.partition.clone(), comparison, session).await?;
+        let mut appender = Appender::open(self.partition.clone(), replayed, session).await?;
         for _ in 0..TRIES_MAX {
             let this = self.clone();
             let prepare = Arc::new(move |events: &mut [Event]| this.prepare(events));
@@ -188,20 +190,16 @@ impl Amendment {
     }
 
     fn needs_replay(&self) -> bool {
-        // A new leader's view can be behind, so errors are left to the what-if.
-        let of_hunt = |hunt: &Hunt| {
-            let question = question_of(&self.what_if, hunt).ok()?;
-            Some(question.needs_replay(hunt, self.partition.replica().log_time_ms()))
-        };
-        self.present(of_hunt).flatten().unwrap_or(true)
+        // A new leader's view can be behind, so an unknown hunt is left to the what-if.
+        self.present(|hunt| worlds_of(&self.what_if, hunt, &self.partition)) != Some(0)
     }
 
     /// Returns the what-if, and its comparison if there are confirmed events to append.
     async fn preview(
         self: &Arc<Self>,
-    ) -> Result<(Option<DropAside<Comparison>>, v1::WhatIfResponse), ApiError> {
+    ) -> Result<(Option<DropAside<Replayed>>, v1::WhatIfResponse), ApiError> {
         let (id, hunt) = (self.partition.id(), &self.what_if.hunt);
-        let (question, past) = loop {
+        let (mut question, past) = loop {
             let step = Call {
                 deadline: step_deadline(),
                 ..self.call.clone()
@@ -221,18 +219,22 @@ impl Amendment {
             )
             .await?;
         };
-        let (this, present, runtime) = (self.clone(), question.as_of, Handle::current());
+        question.states = worlds_of(&self.what_if, past.hunt(), &self.partition);
+        let (this, present, reservation) =
+            (self.clone(), question.as_of, question.reservation.clone());
         let mut replay = pin!(question.run(Work::Amendment, past, move |past| {
-            let (comparison, what_if) =
-                compare(past, &this.partition, present, &this.what_if, &runtime)?;
+            let (comparison, what_if) = compare(past, &this.partition, present, &this.what_if)?;
             let needed = confirmation_of(past.hunt(), &what_if);
             let is_confirmed = this.request.confirmation == needed;
             this.report(|report| report.confirmation = needed);
             if what_if.event_count > 0 && is_confirmed {
-                return Ok((Some(DropAside::new(comparison)), what_if));
+                let replayed = Replayed {
+                    comparison,
+                    reservation,
+                };
+                return Ok((Some(DropAside::new(replayed)), what_if));
             }
-            let folds = this.partition.folds();
-            folds.keep_what_if(&this.what_if.hunt, comparison, &runtime);
+            this.partition.folds().memory.keep_what_if(comparison);
             Ok((None, what_if))
         }));
         loop {

@@ -3,15 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::past::{Form, PastError, Question};
+use huntlog_machine::past::{Form, PastError, Question, replay_bytes};
 use huntlog_raft::blocking::{DropAside, in_background};
 use tokio::time::sleep;
 
-use super::entry::{Appended, Appender, past_of};
+use super::entry::{Appended, Appender, Replayed, past_of};
 use crate::api::past::now;
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{HistoryElsewhere, LogArchive, Partition, Partitions, WriteError};
+use crate::partition::{
+    HistoryElsewhere, LogArchive, Partition, Partitions, Reservation, WriteError,
+};
 use crate::routing::NodeContext;
 use crate::telemetry::Condition;
 
@@ -66,13 +68,20 @@ pub(super) async fn finish(
 ) -> Result<(), ApiError> {
     loop {
         let mut _abandon = None;
-        let guard =
-            |archive: &mut LogArchive| _abandon = Some(archive.abandoned.clone().drop_guard());
-        let mut past = past_of(partition, hunt, guard).await?;
+        let memory = &partition.folds().memory;
+        let reservation = Arc::new(Reservation::new(memory.clone()));
+        let prepare = |archive: &mut LogArchive| {
+            _abandon = Some(archive.abandoned.clone().drop_guard());
+            archive.reservation = reservation.clone();
+        };
+        let mut past = past_of(partition, hunt, prepare).await?;
         let (real, end) = (past.hunt().clone(), now(&past, partition));
         if real.amending().is_none() {
             return Ok(());
         }
+        reservation
+            .wait_for(replay_bytes(2, memory.size_of(&real)))
+            .await;
         let replay = in_background("fold", move || {
             // During an amendment, every question is about that amendment.
             let question = Question {
@@ -84,12 +93,15 @@ pub(super) async fn finish(
             };
             let mut comparison = past.begin_comparison(end, &real, &question)?;
             past.advance_comparison(&mut comparison, end, &real)?;
-            Ok(DropAside::new(comparison))
+            Ok(DropAside::new(Replayed {
+                comparison,
+                reservation,
+            }))
         });
         let replayed = replay.await.map_err(|_| ApiError::Dropped)?;
-        let comparison = or_move_leadership(partition, replayed).await?;
+        let replayed = or_move_leadership(partition, replayed).await?;
 
-        let mut appender = Appender::open(partition.clone(), comparison, session).await?;
+        let mut appender = Appender::open(partition.clone(), replayed, session).await?;
         loop {
             let (hold_max, has_proposed) = (limits::AMENDMENT_HOLD_MAX, false.into());
             match appender

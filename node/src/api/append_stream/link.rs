@@ -49,6 +49,8 @@ struct LeaderStream {
     /// The memory reservation and the send time of each batch that has no response from the leader
     /// yet.
     owed: VecDeque<(AppendRoom, Instant)>,
+    /// Whether a batch has made the buffers at both ends large.
+    has_large_buffers: bool,
 }
 
 enum StreamState {
@@ -154,6 +156,7 @@ impl LeaderStreams {
             responses: StreamState::Opening(opening),
             deposed,
             owed: VecDeque::new(),
+            has_large_buffers: false,
         });
         Ok(self.links.len() - 1)
     }
@@ -178,6 +181,13 @@ impl LeaderStreams {
         let response = ready!(link.poll_response(name, sequence, cx));
         link.settle_oldest(forward_result(&response));
         Poll::Ready(response)
+    }
+
+    /// Notes the `bytes` of a batch that has its response. A link with large buffers is closed once
+    /// it owes nothing, since only that frees them.
+    pub(super) fn close_after(&mut self, number: u64, bytes: usize) {
+        self.link(number).has_large_buffers |= bytes > threshold!(STREAM_BUFFER_BYTES_MAX);
+        (self.links).retain(|link| !link.has_large_buffers || !link.owed.is_empty());
     }
 
     /// Stops waiting for the response to the oldest batch of link `number`. This breaks the

@@ -25,7 +25,7 @@ use huntlog_raft::PartitionId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_stream::wrappers::WatchStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::append::{
     admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
@@ -38,7 +38,7 @@ use crate::limits;
 use crate::partition::WriteResult;
 use crate::routing::{NodeContext, Route, Service};
 use crate::telemetry::{AppendTrace, Method};
-use crate::transport::{ConnectionInfo, named_fault};
+use crate::transport::{AppendRequests, ConnectionInfo, named_fault};
 use crate::wire::session_id;
 use link::LeaderStreams;
 
@@ -51,7 +51,7 @@ const RESPONSES_IN_A_ROW_MAX: usize = 64;
 ///
 /// When the client goes away, only its responses are lost: the batches already taken are
 /// proposed all the same.
-pub(crate) struct AppendStream<S = Streaming<v1::AppendRequest>> {
+pub(crate) struct AppendStream<S = AppendRequests> {
     context: Arc<NodeContext>,
     caller: Caller,
     /// The client's requests; `None` once there are no more.
@@ -356,6 +356,9 @@ where
                     &oldest.key
                 };
                 let response = ready!(self.links.poll_response(*link, name, oldest.sequence, cx));
+                if let Charge::Capacity { bytes } = oldest.charge {
+                    self.links.close_after(*link, bytes);
+                }
                 trace.note_answer(matches!(response, Ok(Wire::Appended(_))));
                 response.unwrap_or_else(|error| Wire::Failure(error.into_failure()))
             }

@@ -355,8 +355,8 @@ fn load(
 /// Reads the plan in `file`, and returns the part for the node of `config`.
 fn read_share(file: &Path, config: &Config) -> Result<Plan, RestoreFailure> {
     let read = || {
-        let opened = fs::File::open(file).map_err(|it| format!("cannot be read: {it}"))?;
-        let parsed = serde_json::from_reader(io::BufReader::new(opened));
+        let text = huntlog_json::input::read_document(file);
+        let parsed = serde_json::from_str(&text.map_err(|it| format!("cannot be read: {it}"))?);
         let mut plan: Plan = parsed.map_err(|it| format!("is not a plan of --write-plan: {it}"))?;
         plan.keep_share(config).map(|()| plan)
     };

@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use huntlog_machine::Hunt;
-use huntlog_machine::past::{Archive, Checkpoint};
+use huntlog_machine::past::{Archive, Bounds, Checkpoint, Past};
+use huntlog_machine::{Hunt, View};
 use huntlog_raft::entry_data;
 use huntlog_storage::SnapshotStore;
 use tokio_util::sync::CancellationToken;
 
 use super::disk::{ReadEventsError, cut_record, earliest_index, missing_record};
-use super::folds::HuntKey;
+use super::kept::HuntKey;
+use super::memory::{PastMemory, Reservation};
 use crate::limits;
 use crate::partition::replica::Replica;
 
@@ -29,12 +30,16 @@ pub(crate) struct LogArchive {
     entries: VecDeque<(u64, Bytes)>,
     /// The time at which the fold last offered its core to other threads.
     yielded: Instant,
+    pub(crate) reservation: Arc<Reservation>,
+    /// Whether the kept results have to make room before the next step.
+    needs_room: bool,
     /// Cancelled when the caller has gone away.
     pub(crate) abandoned: CancellationToken,
     /// The part of the replay that a repeat of the request can skip, in parts per million.
     pub(crate) progress_ppm: Arc<AtomicU64>,
     /// Set when the caller's deadline is near.
     pub(crate) wants_checkpoint: Arc<AtomicBool>,
+    has_checkpoint: bool,
     /// Whether the fold keeps its core, because appends wait for it.
     pub(crate) is_urgent: bool,
 }
@@ -48,6 +53,8 @@ impl LogArchive {
     ) -> Self {
         Self {
             hunt: (replica.log().id(), hunt.into()),
+            reservation: Arc::new(Reservation::new(replica.budgets.folds.memory.clone())),
+            needs_room: true,
             replica,
             snapshots,
             uses_cache,
@@ -57,8 +64,22 @@ impl LogArchive {
             abandoned: CancellationToken::new(),
             progress_ppm: Arc::default(),
             wants_checkpoint: Arc::default(),
+            has_checkpoint: false,
             is_urgent: false,
         }
+    }
+
+    /// Takes the past of `hunt`, which is a hunt of `view`, within this node's budget.
+    pub(crate) fn into_past(self, view: &View, hunt: &Hunt) -> Past<Self> {
+        let bounds = Bounds {
+            state_bytes_max: self.reservation.bytes_max(),
+            ..Bounds::default()
+        };
+        Past::new(view, hunt, self, bounds)
+    }
+
+    fn memory(&self) -> &PastMemory {
+        &self.replica.budgets.folds.memory
     }
 
     /// Offers the core to other threads now and then. A low priority alone is not enough: a thread
@@ -143,22 +164,31 @@ impl Archive for LogArchive {
     }
 
     fn cached(&mut self, end_index: u64) -> Option<Checkpoint> {
-        let checkpoints = &self.replica.budgets.folds.checkpoints;
-        self.uses_cache
-            .then(|| checkpoints.lock().find(&self.hunt, end_index))?
+        let kept = &self.memory().kept;
+        (self.uses_cache).then(|| kept.lock().find_checkpoint(&self.hunt, end_index))?
     }
 
     fn cache(&mut self, checkpoint: Checkpoint) {
         if self.uses_cache {
-            let dropped = self
-                .replica
-                .budgets
-                .folds
-                .checkpoints
+            self.memory()
+                .kept
                 .lock()
-                .insert(&self.hunt, checkpoint);
-            drop(dropped);
+                .add_checkpoint(&self.hunt, checkpoint);
+            // The reservation covers the checkpoint until the fold goes on.
+            self.needs_room = true;
         }
+    }
+
+    fn hold(&mut self, bytes: u64) -> bool {
+        let lacks_memory = bytes > self.reservation.bytes();
+        if lacks_memory && !self.reservation.grow_to(bytes) {
+            return false;
+        }
+        if (lacks_memory || self.needs_room) && !self.is_abandoned() {
+            self.memory().trim();
+            self.needs_room = false;
+        }
+        true
     }
 
     fn snapshots(&self) -> Vec<u64> {
@@ -202,10 +232,13 @@ impl Archive for LogArchive {
     }
 
     fn take_checkpoint_request(&mut self) -> bool {
-        self.wants_checkpoint.swap(false, Ordering::Relaxed)
+        self.wants_checkpoint.load(Ordering::Relaxed)
+            && !std::mem::replace(&mut self.has_checkpoint, true)
     }
 
     fn is_abandoned(&self) -> bool {
-        self.abandoned.is_cancelled()
+        // To go on after the requested checkpoint would take the memory of a second state.
+        let is_paused = self.has_checkpoint && self.wants_checkpoint.load(Ordering::Relaxed);
+        is_paused && self.uses_cache || self.abandoned.is_cancelled()
     }
 }

@@ -1,14 +1,17 @@
 //! Reading from the log: applied events, read indexes, and older history.
 
 mod archive;
+mod counts;
 mod disk;
 mod fan_out;
 #[cfg(test)]
 mod filter_tests;
 mod folds;
 mod index_chunk;
+mod kept;
 mod log_copy;
 mod matches;
+mod memory;
 mod peer_history;
 mod player_index;
 mod pool;
@@ -19,11 +22,13 @@ mod runs;
 mod tail;
 
 pub(crate) use archive::LogArchive;
+pub(crate) use counts::{CountedRange, LagCounts};
 pub(crate) use disk::ReadEventsError;
 pub(super) use disk::earliest_offset;
 pub(super) use fan_out::FanOut;
 pub(crate) use folds::{Folds, Work};
 pub(crate) use log_copy::{LogCopy, LogPart};
+pub(crate) use memory::{PastMemory, Reservation, Spare};
 pub(crate) use peer_history::HistoryElsewhere;
 pub(super) use peer_history::PeerHistory;
 pub(super) use player_index::PlayerIndexes;

@@ -12,7 +12,8 @@ use std::time::Duration;
 pub(super) use clocks::{store_clock, watch_clock};
 pub(super) use fatal::{watch_digests, watch_raft, watch_tasks};
 pub(super) use gauges::{
-    evict_player_indexes, keep_earlier_metrics, measure_directory, measure_log, sample,
+    evict_player_indexes, keep_earlier_metrics, measure_directory, measure_log, measure_state,
+    sample,
 };
 pub(super) use keys::watch_keys;
 pub(super) use readiness::{await_partitions, become_ready, watch_leader};

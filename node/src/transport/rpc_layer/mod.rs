@@ -16,6 +16,7 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 
 use super::ConnectionInfo;
+use super::append_requests::share_body;
 use crate::admission::UnsentBytes;
 use crate::errors::{ApiError, Operation};
 use crate::partition::Cuts;
@@ -80,7 +81,11 @@ where
         self.inner.poll_ready(cx)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let method = Method::from_path(request.uri().path());
+        if method == Method::APPEND_STREAM {
+            share_body(&mut request);
+        }
         if request.headers().contains_key(RECEIPTS_HEADER)
             && let Some(connection) = request.extensions().get::<ConnectionInfo>()
         {
@@ -89,7 +94,7 @@ where
         let way = ConnectionInfo::usage_in(request.extensions()).map(|connection| ResponsePath {
             connection,
             unsent: self.layer.unsent.clone(),
-            appends: Method::from_path(request.uri().path()).appends(),
+            appends: method.appends(),
             pages: None,
         });
         let own = self.layer.peers.identity();

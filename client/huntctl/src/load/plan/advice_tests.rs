@@ -87,7 +87,7 @@ fn the_scarcest_resource_is_the_bottleneck() {
         ),
         (
             "",
-            "[machine]\nmemory = '103 MB'".to_owned(),
+            "[machine]\nmemory = '2150483648 bytes'".to_owned(),
             Resource::Memory,
             3.0,
         ),

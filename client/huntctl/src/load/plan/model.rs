@@ -4,6 +4,7 @@
 //! leader puts all waiting requests into one entry, so the busier a resource is, the fewer entries
 //! there are for each request. A resource is exhausted when even the fewest entries leave no room.
 
+use huntlog_validation::limits::{BUFFERS_BYTES_MAX, PAST_BYTES_MIN};
 use serde::Serialize;
 
 use super::load::{Group, HuntLoad};
@@ -294,8 +295,9 @@ impl Model<'_> {
                 true => MEMORY_BYTES_PER_LARGE_ENTRY,
                 false => MEMORY_BYTES_PER_ENTRY,
             };
-            let memory =
-                profile.memory_bytes + players * profile.player_bytes + entries * entry_bytes;
+            // Requests can fill every budget, whatever the usual load takes.
+            let budgets = (profile.memory_bytes).max((BUFFERS_BYTES_MAX + PAST_BYTES_MIN) as f64);
+            let memory = budgets + players * profile.player_bytes + entries * entry_bytes;
             uses.push(use_of(Resource::Memory, memory, load.machine.memory_bytes));
             if let Some(kept) = kept {
                 let bytes = self.growth(multiple) * kept.as_secs_f64();

@@ -123,7 +123,7 @@ impl Recording {
     /// Reads a file, or standard input where `path` is `-`, and passes the notes on as notices.
     pub(super) fn read(path: &Path, layout: &Layout) -> Result<Self, Failure> {
         let name = path.display();
-        let bytes = input::read(path).map_err(Failure::input(path))?;
+        let bytes = input::read(path, input::DATA_BYTES_MAX).map_err(Failure::input(path))?;
         let recording = Self::parse(&bytes, layout)
             .map_err(|error| Failure::Usage(format!("{name}: {error}")))?;
         for note in &recording.notes {

@@ -17,6 +17,8 @@ pub(crate) const EXPORT_HEADER: &str = "time,team,puzzle,guess,verdict,team_name
 const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
 /// The most rows among which the header is looked for.
 const HEAD_ROWS_MAX: usize = 20;
+/// The most fields of a row. A spreadsheet has no more columns.
+const FIELDS_MAX: usize = 16_384;
 
 /// The file's column for some of [`COLUMNS`]: a name in the header, or a number from 1.
 #[derive(Debug, Clone, Default)]
@@ -148,6 +150,11 @@ impl Iterator for Rows<'_> {
             self.is_spaced = false;
             loop {
                 match self.read_field(&mut fields) {
+                    Ok(true) if fields.len() >= FIELDS_MAX => {
+                        return Some(Err(format!(
+                            "line {line}: a row has at most {FIELDS_MAX} fields"
+                        )));
+                    }
                     Ok(true) => {}
                     Ok(false) => break,
                     Err(fault) => return Some(Err(fault)),

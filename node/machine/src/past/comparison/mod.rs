@@ -29,7 +29,7 @@ use super::refusal::admits_all;
 use super::survey::Survey;
 use super::timeline::Recorded;
 use super::world::World;
-use super::{Archive, Form, Past, PastError, Point, Question, damaged};
+use super::{Archive, Bounds, Form, Past, PastError, Point, Question, damaged, replay_bytes};
 use crate::erasure::ErasedPlayers;
 use crate::hunt::Position;
 use crate::{DecodeError, DefinitionFault, Hunt, HuntState, Limits};
@@ -67,6 +67,10 @@ pub struct Comparison {
     replayed: Replayed,
     /// The changes since the size of the state was measured.
     unmeasured: u64,
+    /// The estimated memory of the real hunt at the first point.
+    real_bytes: u64,
+    /// The hunts of that size: both worlds, and the real one unless it is the present.
+    states: u64,
 
     /// The latest point, with the real hunt and copies of both worlds at that point.
     point: Point,
@@ -111,6 +115,11 @@ impl<A: Archive> Past<A> {
         if needs_replay && !self.is_whole() {
             return Err(self.too_early()?);
         }
+        let (mut real_bytes, states) = (0, 2 + u64::from(point.revision < self.present.revision));
+        if needs_replay {
+            real_bytes = real.size_bytes();
+            self.check_bounds(replay_bytes(states, real_bytes))?;
+        }
         // Even a new title or end in a file can revert a correction.
         if needs_replay || asked.form == Form::File && self.is_whole() {
             self.survey(&mut survey, 0, point)?;
@@ -154,6 +163,8 @@ impl<A: Archive> Past<A> {
             solves_kept: 0,
             replayed: Replayed::default(),
             unmeasured: 0,
+            real_bytes,
+            states,
             point,
             real: real.clone(),
             own: Folded::unmeasured(real.clone()),
@@ -216,6 +227,15 @@ impl<A: Archive> Past<A> {
         comparison.evidence.conclude();
         let end = comparison.end();
         let Worlds { own, target } = &mut comparison.worlds;
+        let stale = comparison.stale.get_or_insert_with(|| {
+            let hunts = [&own, &target].map(|world| world.folded.hunt.as_ref());
+            let ids = hunts.into_iter().flatten().flat_map(|it| it.players.keys());
+            ids.cloned().collect()
+        });
+        // The first world repeats the real hunt. Its memory is needed to try the corrections out.
+        for id in &*stale {
+            own.share_player(id, &comparison.real);
+        }
         let [Some(own), Some(target)] = [own, target].map(|world| world.at_end(end, &self.limits))
         else {
             let what = "list of changes";
@@ -223,14 +243,6 @@ impl<A: Archive> Past<A> {
                 what,
             }));
         };
-        let everybody = || {
-            own.players
-                .keys()
-                .chain(target.players.keys())
-                .cloned()
-                .collect()
-        };
-        let stale = comparison.stale.get_or_insert_with(everybody);
         stale.append(&mut comparison.evidence.with_kept_solves);
         let mut left = stale.len() as u64;
         let total = left.max(target.player_count());
@@ -244,6 +256,7 @@ impl<A: Archive> Past<A> {
             if self.archive.is_abandoned() {
                 return Err(PastError::Abandoned);
             }
+            self.check_bounds(comparison.size_bytes())?;
         }
         Ok(())
     }
@@ -278,6 +291,42 @@ impl Comparison {
     #[must_use]
     pub fn needs_replay(&self) -> bool {
         self.needs_replay
+    }
+
+    /// Returns whether the comparison has reached its point, and was not interrupted.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.stale.as_ref().is_some_and(BTreeSet::is_empty)
+    }
+
+    /// Returns the estimated memory that the comparison needs.
+    #[must_use]
+    pub fn size_bytes(&self) -> u64 {
+        let has_recorded = self.until_redefinition.is_some() || self.redefinition.is_some();
+        let hunt_bytes = self.real_bytes.max(self.worlds.target.folded.size_bytes);
+        replay_bytes(self.states + u64::from(has_recorded), hunt_bytes)
+            + self.differences.size_bytes
+    }
+
+    /// Checks that an amendment of several entries can be finished within `bytes_max`, unless it has begun.
+    /// The rest needs two more states: the hunt's frozen copy, and the hunt before a redefinition.
+    ///
+    /// # Errors
+    /// [`PastError::TooLarge`].
+    pub fn check_memory_to_finish<E>(&self, bytes_max: u64) -> Result<(), PastError<E>> {
+        let state_bytes = self.size_bytes() + 2 * self.real_bytes;
+        if self.real.amending.is_some() || state_bytes <= bytes_max {
+            return Ok(());
+        }
+        let bounds = Bounds {
+            state_bytes_max: bytes_max,
+            ..Bounds::default()
+        };
+        Err(PastError::TooLarge {
+            changes: self.real.state_revision,
+            state_bytes,
+            bounds,
+        })
     }
 
     /// Returns the number of real solves that the target lacks.
@@ -320,10 +369,12 @@ impl Comparison {
         if difference.is_some() || is_ranked(real) != is_ranked(target) {
             differences.affected.insert(Arc::clone(id));
         }
-        match difference {
-            Some(difference) => differences.pending.insert(Arc::clone(id), difference),
-            None => differences.pending.remove(id),
-        };
+        if let Some(difference) = &mut difference
+            && (own.players.get(id)).is_some_and(|own| !Arc::ptr_eq(own, &real.players[id]))
+        {
+            difference.trial_bytes = difference.wanted.size_bytes();
+        }
+        differences.set_pending(id, difference);
         set_membership(&mut differences.unexplained, id, is_unexplained);
 
         let is_credited_early = self.survey.owed.is_credited_early(id, &self.real);

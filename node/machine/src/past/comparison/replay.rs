@@ -188,11 +188,9 @@ impl<A: Archive> Visitor<A> for Comparison {
             self.with_new_solves.insert(player.into());
         }
         self.unmeasured += 1;
-        if let (true, Some(hunt)) = (
-            self.unmeasured >= target.folded.changes_per_checkpoint(),
-            &target.folded.hunt,
-        ) {
-            (target.folded.size_bytes, self.unmeasured) = (hunt.size_bytes(), 0);
+        if self.unmeasured >= target.folded.changes_per_checkpoint() {
+            target.folded.measure();
+            self.unmeasured = 0;
         }
         (self.outcomes).add(change, &self.question.listed, before, after);
         Ok(ControlFlow::Continue(()))
@@ -210,10 +208,6 @@ impl<A: Archive> Visitor<A> for Comparison {
     }
 
     fn state_bytes(&self) -> u64 {
-        self.worlds
-            .own
-            .folded
-            .size_bytes
-            .max(self.worlds.target.folded.size_bytes)
+        self.size_bytes()
     }
 }

@@ -119,6 +119,10 @@ impl Archive for Shelf<'_> {
         .ok()?
     }
 
+    fn hold(&mut self, _bytes: u64) -> bool {
+        true
+    }
+
     fn take_checkpoint_request(&mut self) -> bool {
         self.wants_checkpoint.take()
     }
@@ -166,13 +170,7 @@ fn describe(hunt: &Hunt, time_ms: u64) -> String {
         .unwrap();
     }
     if let Some(frozen) = hunt.frozen() {
-        write!(
-            text,
-            "frozen at {}: {}",
-            frozen.end_offset,
-            describe(&frozen.hunt, frozen.time_ms)
-        )
-        .unwrap();
+        write!(text, "frozen at {}", frozen.end_offset).unwrap();
     }
     text
 }

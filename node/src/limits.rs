@@ -747,9 +747,9 @@ pub(crate) const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of larger messages of appends that are converted at once.
 pub(crate) const HTTP_CONVERSIONS_MAX: usize = 2;
-/// Maximum size of the larger messages that are arriving, or wait for their conversion. Appends
-/// and reads each have this much.
-pub(crate) const HTTP_WAITING_BYTES_MAX: usize = 64 * MIB;
+/// Maximum size of the larger messages that are arriving, or wait for their conversion. Requests,
+/// also over gRPC, have this much, and so do the responses to reads.
+pub(crate) const ARRIVING_BYTES_MAX: usize = 64 * MIB;
 /// Time after which a page of events ends, even if it is not full. The page ends with the next progress
 /// message, and so before a proxy's timeout of 5 s.
 pub(crate) const HTTP_PAGE_TIME_MAX: Duration = Duration::from_secs(3);
@@ -838,7 +838,7 @@ pub(crate) use huntlog_validation::limits::{BUFFERS_BYTES_MAX, PAST_BYTES_MIN};
 const _: () = {
     use huntlog_storage::limits as storage;
     let appends =
-        IN_FLIGHT_BYTES_MAX + 2 * HTTP_WAITING_BYTES_MAX + REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX;
+        IN_FLIGHT_BYTES_MAX + 2 * ARRIVING_BYTES_MAX + REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX;
     let log = storage::QUEUE_BYTES_MAX + storage::UNINDEXED_BYTES_MAX + 2 * TAIL_CACHE_BYTES;
     let disk_reads = ENTRIES_KEPT_BYTES_MAX + DISK_READS_MAX * RECORDS_READ_BYTES_MAX;
     let readers = UNSENT_BYTES_MAX + PLAYER_INDEXES_BYTES_MAX + LOOK_AHEAD_NODE_BYTES_MAX;

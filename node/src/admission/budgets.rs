@@ -14,6 +14,8 @@ use crate::partition::AppendBudget;
 /// The budgets for appends, reads, subscriptions and their responses.
 pub(crate) struct RequestBudgets {
     append_budget: AppendBudget,
+    /// A permit for each byte of the large requests that are arriving, or wait for their conversion from JSON.
+    pub(crate) arriving_bytes: Arc<Semaphore>,
     pool_queue: Arc<Semaphore>,
     scans: ReadSlots,
     /// Reads that the index of players' events serves, which scans must not lock out.
@@ -48,6 +50,7 @@ impl RequestBudgets {
         let budget = |bytes_max| MessageBudget::new(bytes_max, unsent.clone());
         Self {
             append_budget: AppendBudget::default(),
+            arriving_bytes: Arc::new(Semaphore::new(limits::ARRIVING_BYTES_MAX)),
             pool_queue: Arc::new(Semaphore::new(limits::READS_QUEUED_MAX)),
             scans: ReadSlots::new(limits::SCANS_MAX),
             lookups: ReadSlots::new(limits::LOOKUPS_MAX),

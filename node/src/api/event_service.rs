@@ -18,12 +18,13 @@ use super::forward_read::client;
 use super::reading::{start_read, start_subscribe};
 use crate::admission::PageStream;
 use crate::errors::{ApiError, Operation, is_not_applied, refused};
+use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{
     Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
 };
 use crate::telemetry::{AppendTrace, Method, OldConsumer};
-use crate::transport::{AppendRequests, ConnectionInfo, NoPages, attach_pages, handlers};
+use crate::transport::{ConnectionInfo, NoPages, RequestStream, attach_pages, handlers};
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
 pub(crate) struct EventApi {
@@ -145,7 +146,7 @@ impl EventApi {
         let partition = partition
             .and_then(|id| id.to_str().ok()?.parse().ok())
             .map(PartitionId);
-        let requests = AppendRequests::of(request);
+        let requests = RequestStream::new(request, limits::CLIENT_MESSAGE_BYTES_MAX);
         let stream = AppendStream::new(
             self.context.clone(),
             caller,

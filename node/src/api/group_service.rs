@@ -25,7 +25,7 @@ use crate::errors::{ApiError, partly_done, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
-use crate::transport::handlers;
+use crate::transport::{RequestStream, handlers};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, RequestedPolicy};
 
 pub(crate) struct GroupApi {
@@ -349,7 +349,8 @@ macro_rules! group_service {
                 request: Request<Streaming<v1::WorkRequest>>,
             ) -> Result<Response<WorkStream>, Status> {
                 let call = Call::of(&request);
-                start_work(&self.context, &self.coordinators, call, request.into_inner()).await
+                let requests = RequestStream::new(request, crate::limits::WORK_MESSAGE_BYTES_MAX);
+                start_work(&self.context, &self.coordinators, call, requests).await
             }
         }
     };

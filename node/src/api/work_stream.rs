@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::{Fuse, FusedFuture as _, FutureExt as _};
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use huntlog_proto::encoded::WorkPage;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::{PartitionId, Purpose};
@@ -18,12 +18,12 @@ use crate::errors::{ApiError, refused};
 use crate::limits;
 use crate::partition::Partition;
 use crate::routing::{Call, Hop, LEADER, NodeContext, RemoteNode, Rights, Route, add_header};
-use crate::transport::named_fault;
+use crate::transport::{RequestStream, named_fault};
 use crate::wire::{InvalidRequest, Visibility, attach_from_proto, worker_message};
 
 pub(super) type WorkStream = ReceiverStream<Result<WorkPage, Status>>;
 type Pages = mpsc::Sender<Result<WorkPage, Status>>;
-type Requests = Streaming<v1::WorkRequest>;
+type Requests = RequestStream<v1::WorkRequest>;
 
 /// The far end of a worker's stream.
 enum Upstream {
@@ -54,7 +54,7 @@ pub(super) async fn start_work(
     call: Call,
     mut requests: Requests,
 ) -> Result<Response<WorkStream>, Status> {
-    let first = timeout_at(call.deadline, requests.message())
+    let first = timeout_at(call.deadline, requests.try_next())
         .await
         .map_err(|_| refused(ApiError::Deadline))?;
     let first = first.map_err(named_fault)?.unwrap_or_default();
@@ -262,7 +262,7 @@ async fn serve_here(
                     place.send(Ok(visibility.redact_deliveries(page)));
                 }
             }
-            request = requests.message(), if is_open => match request.map_err(named_fault)? {
+            request = requests.try_next(), if is_open => match request.map_err(named_fault)? {
                 Some(request) if request.attach.is_some() => {
                     let fault = InvalidRequest::of_field("attach", "it is allowed only in the first message");
                     return Err(refused(fault));
@@ -289,7 +289,7 @@ async fn relay(
     visibility: Visibility<'_>,
 ) -> Result<(), Status> {
     let up = async move {
-        while let Some(request) = requests.message().await.map_err(named_fault)?
+        while let Some(request) = requests.try_next().await.map_err(named_fault)?
             && upward.send(request).await.is_ok()
         {}
         // The leader ends the stream, once it has seen this side end.

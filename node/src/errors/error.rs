@@ -322,7 +322,7 @@ pub(crate) enum Resource {
     /// Requests about the past that wait for a fold.
     Folds,
     ScoreboardHistories,
-    HttpBytes,
+    ArrivingBytes,
     LongConversions,
 }
 
@@ -342,7 +342,7 @@ impl Resource {
             Self::LongConversions => format!("this node is normalising the texts of {} large batches, its limit", limits::LONG_CONVERSIONS_MAX),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
-            Self::HttpBytes => format!("this node has {} MiB of large HTTP messages in progress, its limit", limits::HTTP_WAITING_BYTES_MAX >> 20),
+            Self::ArrivingBytes => format!("this node has {} MiB of large messages in progress, its limit", limits::ARRIVING_BYTES_MAX >> 20),
             Self::ScoreboardHistories => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
             Self::Watchers => format!(
                 "this node accepts at most {} watchers of the cluster, and {} on one connection",

@@ -49,19 +49,23 @@ struct HttpApi {
     /// The permits to convert the large documents of appends.
     conversions: Arc<Semaphore>,
     /// A permit for each byte of the large appends that wait for their conversion.
-    waiting_bytes: Semaphore,
+    waiting_bytes: Arc<Semaphore>,
     /// The same for the responses to reads.
     waiting_read_bytes: Semaphore,
 }
 
 /// Returns the service of the client port: `grpc`, and the HTTP routes on top of it.
-pub(crate) fn with_http(grpc: PortService, access: AccessLayer) -> PortService {
+pub(crate) fn with_http(
+    grpc: PortService,
+    access: AccessLayer,
+    waiting_bytes: Arc<Semaphore>,
+) -> PortService {
     let api = Arc::new(HttpApi {
         access,
         grpc,
         conversions: Arc::new(Semaphore::new(limits::HTTP_CONVERSIONS_MAX)),
-        waiting_bytes: Semaphore::new(limits::HTTP_WAITING_BYTES_MAX),
-        waiting_read_bytes: Semaphore::new(limits::HTTP_WAITING_BYTES_MAX),
+        waiting_bytes,
+        waiting_read_bytes: Semaphore::new(limits::ARRIVING_BYTES_MAX),
     });
     PortService::new(service_fn(move |request| match is_grpc(&request) {
         true => api.grpc.clone().oneshot(request).left_future(),
@@ -215,7 +219,7 @@ async fn discard(mut body: Body) -> bool {
 fn reserve(budget: &Semaphore, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
     let counted = bytes.saturating_sub(limits::HTTP_SMALL_BYTES_MAX);
     let permit = budget.try_acquire_many(counted.try_into().unwrap_or(u32::MAX));
-    let resource = Resource::HttpBytes;
+    let resource = Resource::ArrivingBytes;
     permit.map_err(|_| ApiError::TooMuch { resource })
 }
 

@@ -108,7 +108,12 @@ impl GrpcServers {
             .layer(access(RpcPort::Client))
             .layer(RpcLayer::new(context.clone()))
             .service(with_read_pool(public, context.clone()));
-        let service = with_http(PortService::new(grpc), access(RpcPort::Client));
+        let arriving_bytes = context.budgets().arriving_bytes.clone();
+        let service = with_http(
+            PortService::new(grpc),
+            access(RpcPort::Client),
+            arriving_bytes,
+        );
         let incoming = connections(
             Acceptor::new(client_port, capacity.clients)
                 .with_handshakes_on(handshakes)

@@ -89,6 +89,10 @@ impl Method {
         self.0.starts_with("huntlog.v1.EventService/Append")
     }
 
+    pub(crate) fn takes_large_messages(self) -> bool {
+        self.appends() || self.0 == "huntlog.v1.GroupService/Work"
+    }
+
     /// Returns the label's text: `huntlog.v1.EventService/Append`, or `other`.
     pub(crate) fn name(self) -> &'static str {
         self.0

@@ -114,8 +114,8 @@ pub enum PastError<E> {
     )]
     NotKept { earliest: Point },
     #[error(
-        "the hunt is too large to replay: it takes {changes} changes or more and about {state_bytes} bytes of memory, and this node allows {} changes and {} bytes",
-        bounds.changes_max, bounds.state_bytes_max
+        "the hunt is too large to replay: it needs about {state_bytes} bytes of memory and has read {changes} changes, and this node allows {} and {}",
+        bounds.state_bytes_max, bounds.changes_max
     )]
     TooLarge {
         changes: u64,

@@ -38,7 +38,7 @@ use crate::limits;
 use crate::partition::WriteResult;
 use crate::routing::{NodeContext, Route, Service};
 use crate::telemetry::{AppendTrace, Method};
-use crate::transport::{AppendRequests, ConnectionInfo, named_fault};
+use crate::transport::{ConnectionInfo, RequestStream, named_fault};
 use crate::wire::session_id;
 use link::LeaderStreams;
 
@@ -51,7 +51,7 @@ const RESPONSES_IN_A_ROW_MAX: usize = 64;
 ///
 /// When the client goes away, only its responses are lost: the batches already taken are
 /// proposed all the same.
-pub(crate) struct AppendStream<S = AppendRequests> {
+pub(crate) struct AppendStream<S = RequestStream<v1::AppendRequest>> {
     context: Arc<NodeContext>,
     caller: Caller,
     /// The client's requests; `None` once there are no more.

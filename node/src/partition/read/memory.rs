@@ -57,7 +57,10 @@ impl PastMemory {
             }
         }
         *self.hunt_bytes.lock() = sizes;
-        *self.budget.lock() = memory_bytes.map(|bytes| budget_of(bytes, state_bytes));
+        // The limit cannot be read while the node lacks file descriptors.
+        if let Some(memory_bytes) = memory_bytes {
+            *self.budget.lock() = Some(budget_of(memory_bytes, state_bytes));
+        }
         self.released.notify_waiters();
         self.trim_to(self.budget_bytes());
         state_bytes
@@ -220,6 +223,15 @@ mod tests {
         for memory in [2_560 * MIB, 16_384 * MIB] {
             let sum = 512 * MIB + limits::BUFFERS_BYTES_MAX + budget_of(memory, 512 * MIB);
             assert_eq!(sum, memory);
+        }
+    }
+
+    #[test]
+    fn the_budget_stays_while_the_limit_is_unknown() {
+        let memory = PastMemory::default();
+        for limit in [Some(400), None] {
+            memory.measure(&[], limit);
+            assert_eq!(memory.budget_bytes(), 300);
         }
     }
 

@@ -12,11 +12,12 @@ use std::task::{Context, Poll, ready};
 use http::{HeaderMap, HeaderValue, Request, Response};
 use huntlog_proto::{CLUSTER_ID_HEADER, RECEIPTS_HEADER};
 use pin_project_lite::pin_project;
+use tokio::sync::Semaphore;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
 use super::ConnectionInfo;
-use super::append_requests::share_body;
+use super::large_requests::share_body;
 use crate::admission::UnsentBytes;
 use crate::errors::{ApiError, Operation};
 use crate::partition::Cuts;
@@ -35,6 +36,7 @@ pub(crate) use errors::named_fault;
 pub(crate) struct RpcLayer {
     peers: Arc<Peers>,
     unsent: UnsentBytes,
+    arriving_bytes: Arc<Semaphore>,
     cuts_of: Arc<CutsOf>,
 }
 
@@ -46,6 +48,7 @@ impl RpcLayer {
         Self {
             peers: context.peers().clone(),
             unsent: context.budgets().unsent().clone(),
+            arriving_bytes: context.budgets().arriving_bytes.clone(),
             cuts_of: Arc::new(move |cluster_id| context.partitions().cuts_of(cluster_id)),
         }
     }
@@ -83,8 +86,8 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let method = Method::from_path(request.uri().path());
-        if method == Method::APPEND_STREAM {
-            share_body(&mut request);
+        if method.takes_large_messages() {
+            share_body(&mut request, self.layer.arriving_bytes.clone());
         }
         if request.headers().contains_key(RECEIPTS_HEADER)
             && let Some(connection) = request.extensions().get::<ConnectionInfo>()

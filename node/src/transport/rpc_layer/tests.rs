@@ -67,6 +67,7 @@ impl http_body::Body for Trailers {
 fn layer() -> (Layers, Arc<Metrics>) {
     let metrics = Arc::new(Metrics::new("test", 1, "test"));
     let layer = RpcLayer {
+        arriving_bytes: Arc::new(Semaphore::new(0)),
         peers: Arc::new(Peers::new(
             LocalIdentity {
                 cluster_name: "test".to_owned(),

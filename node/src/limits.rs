@@ -845,6 +845,8 @@ const _: () = {
     assert!((appends + log + disk_reads + readers + 32 * MIB) as u64 <= BUFFERS_BYTES_MAX);
 };
 
+/// The memory that a busy node takes besides its state, with its caches of the newest entries.
+pub(crate) const PROCESS_BYTES: u64 = 64 << 20;
 /// The estimated memory of a session, and of an idempotency key, in the state.
 pub(crate) const SESSION_BYTES: u64 = 1_000;
 pub(crate) const IDEMPOTENCY_KEY_STATE_BYTES: u64 = 200;

@@ -12,14 +12,16 @@ use huntlog_machine::past::{
 };
 use huntlog_machine::{Hunt, View};
 use huntlog_proto::v1::{self, what_if_request::Change};
-use huntlog_raft::{PartitionId, Peers, blocking};
+use huntlog_raft::{PartitionId, Peers};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
 use super::reading::{check_not_pooled, read_view};
 use crate::consumer::unreachable_offsets;
 use crate::errors::{ApiError, Resource};
-use crate::partition::{HistoryElsewhere, LogArchive, Partition, Reservation, Work};
+use crate::partition::{
+    HistoryElsewhere, LogArchive, Partition, Reservation, Work, on_fold_thread,
+};
 use crate::routing::{Call, Hop, NodeContext, QueryError, RemoteNode};
 use crate::wire::{
     At, InvalidRequest, ReadLevel, Visibility, as_of_point, at_from_proto, changed_definition,
@@ -402,9 +404,7 @@ impl Question {
             }
             folded.map(|value| (past, value))
         };
-        blocking::in_background("fold", run)
-            .await
-            .map_err(|_| ApiError::Dropped)?
+        on_fold_thread(run).await.map_err(|_| ApiError::Dropped)?
     }
 
     /// Chooses the responding member with the longest history, if this node has less.

@@ -80,9 +80,9 @@ async fn play(client: Client, players: usize, acknowledged: Arc<AtomicU64>) {
 }
 
 impl Limited {
-    async fn start(limit_mb: u64, players: usize) -> Self {
+    async fn start(limit_mib: u64, players: usize) -> Self {
         let groups =
-            Vec::from_iter((1..=3).map(|id| MemoryGroup::new(&id.to_string(), limit_mb * MB)));
+            Vec::from_iter((1..=3).map(|id| MemoryGroup::new(&id.to_string(), limit_mib << 20)));
         let mut cluster = prepare(3, 1, "");
         let program = started_by(cluster.dir(), "echo $$ >\"$GROUP\"\nexec \"$node\" \"$@\"");
         for (node, group) in cluster.nodes_mut().iter_mut().zip(&groups) {
@@ -199,8 +199,8 @@ async fn a_history_takes_one_state_and_what_ifs_take_two() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all memory"]
 async fn the_past_of_a_large_hunt_fits_into_little_memory() {
-    for (limit_mb, players) in [(256, 4_000), (512, 10_000)] {
-        let limited = Limited::start(limit_mb, players).await;
+    for (limit_mib, players) in [(256, 4_000), (512, 10_000)] {
+        let limited = Limited::start(limit_mib, players).await;
         limited.after("hunt history big").await;
         limited.after("hunt whatif big --points c1=5").await;
         limited.after("hunt freeze big").await;

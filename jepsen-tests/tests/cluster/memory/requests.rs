@@ -163,7 +163,7 @@ fn unique_key() -> String {
 fn history(public_view: bool) -> v1::GetScoreboardHistoryRequest {
     v1::GetScoreboardHistoryRequest {
         hunt: HUNT.to_owned(),
-        frames: Some(Frames::Count(1_000)),
+        frames: Some(Frames::Count(if public_view { 100 } else { 1_000 })),
         top: 100,
         public_view,
         ..Default::default()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_machine::past::{Form, PastError, Question, replay_bytes};
-use huntlog_raft::blocking::{DropAside, in_background};
+use huntlog_raft::blocking::DropAside;
 use tokio::time::sleep;
 
 use super::entry::{Appended, Appender, Replayed, past_of};
@@ -12,7 +12,7 @@ use crate::api::past::now;
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{
-    HistoryElsewhere, LogArchive, Partition, Partitions, Reservation, WriteError,
+    HistoryElsewhere, LogArchive, Partition, Partitions, Reservation, WriteError, on_fold_thread,
 };
 use crate::routing::NodeContext;
 use crate::telemetry::Condition;
@@ -82,7 +82,7 @@ pub(super) async fn finish(
         reservation
             .wait_for(replay_bytes(2, memory.size_of(&real)))
             .await;
-        let replay = in_background("fold", move || {
+        let replay = on_fold_thread(move || {
             // During an amendment, every question is about that amendment.
             let question = Question {
                 definition: real.definition(),

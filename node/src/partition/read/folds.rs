@@ -1,7 +1,9 @@
 //! The turns of a node's questions about the past.
 
+use std::io;
 use std::sync::Arc;
 
+use huntlog_raft::blocking::in_background;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::memory::PastMemory;
@@ -14,6 +16,22 @@ pub(crate) enum Work {
     WhatIf,
     /// The replay of an amendment, which has the turn of [`Folds::wait_to_amend`].
     Amendment,
+}
+
+/// Runs `fold` on a thread of low priority. Fails if there is no thread, or `fold` panics.
+pub(crate) async fn on_fold_thread<T: Send + 'static>(
+    fold: impl FnOnce() -> T + Send + 'static,
+) -> io::Result<T> {
+    in_background("fold", || {
+        // jemalloc keeps freed memory for its arena. In one arena, a fold reuses what the last has freed.
+        #[cfg(all(feature = "jemalloc", target_os = "linux"))]
+        {
+            use tikv_jemalloc_ctl::{Access as _, AsName as _};
+            let _ = "thread.arena\0".name().write(0_u32);
+        }
+        fold()
+    })
+    .await
 }
 
 /// The turns and the memory of one node.

@@ -34,9 +34,12 @@ pub(crate) struct PastMemory {
 /// Returns the budget for the past of a node that may use `memory_bytes`, and whose state takes `state_bytes`.
 /// With little memory it overlaps the buffers, which are seldom all full.
 fn budget_of(memory_bytes: u64, state_bytes: u64) -> u64 {
+    let free = memory_bytes.saturating_sub(state_bytes);
+    let beside_process = free.saturating_sub(limits::PROCESS_BYTES) / 8 * 7;
     // The estimate of the state is high, so small hunts keep their past while the node lives.
-    let free = (memory_bytes.saturating_sub(state_bytes)).max(memory_bytes / 32);
-    let least = (free / 4 * 3).min(limits::PAST_BYTES_MIN);
+    let least = beside_process
+        .max(memory_bytes / 64)
+        .min(limits::PAST_BYTES_MIN);
     free.saturating_sub(limits::BUFFERS_BYTES_MAX).max(least)
 }
 
@@ -217,8 +220,8 @@ mod tests {
 
     #[test]
     fn the_state_and_all_budgets_add_up_to_the_memory_if_there_is_enough() {
-        assert_eq!(budget_of(512 * MIB, 112 * MIB), 300 * MIB);
-        assert_eq!(budget_of(512 * MIB, 600 * MIB), 12 * MIB);
+        assert_eq!(budget_of(512 * MIB, 112 * MIB), 294 * MIB);
+        assert_eq!(budget_of(512 * MIB, 600 * MIB), 8 * MIB);
         assert_eq!(budget_of(2_048 * MIB, 512 * MIB), limits::PAST_BYTES_MIN);
         for memory in [2_560 * MIB, 16_384 * MIB] {
             let sum = 512 * MIB + limits::BUFFERS_BYTES_MAX + budget_of(memory, 512 * MIB);
@@ -229,9 +232,9 @@ mod tests {
     #[test]
     fn the_budget_stays_while_the_limit_is_unknown() {
         let memory = PastMemory::default();
-        for limit in [Some(400), None] {
+        for limit in [Some(72 * MIB), None] {
             memory.measure(&[], limit);
-            assert_eq!(memory.budget_bytes(), 300);
+            assert_eq!(memory.budget_bytes(), 7 * MIB);
         }
     }
 

@@ -26,7 +26,7 @@ pub(crate) use counts::{CountedRange, LagCounts};
 pub(crate) use disk::ReadEventsError;
 pub(super) use disk::earliest_offset;
 pub(super) use fan_out::FanOut;
-pub(crate) use folds::{Folds, Work};
+pub(crate) use folds::{Folds, Work, on_fold_thread};
 pub(crate) use log_copy::{LogCopy, LogPart};
 pub(crate) use memory::{PastMemory, Reservation, Spare};
 pub(crate) use peer_history::HistoryElsewhere;

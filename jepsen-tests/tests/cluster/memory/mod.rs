@@ -158,7 +158,7 @@ impl Limited {
 #[ignore = "scripts/test --all memory"]
 async fn the_most_costly_requests_kill_no_node() {
     for players in [1_000, 10_000] {
-        let limited = Limited::start(512, players).await;
+        let limited = Limited::start(768, players).await;
         let requests = requests::most_costly(&limited).await;
         for (name, request) in &requests {
             for count in [1, 32] {

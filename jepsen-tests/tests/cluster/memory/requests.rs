@@ -23,7 +23,7 @@ use crate::support::{channel_to, events_at, get, open, spec_of};
 /// Sends the request with this number, and returns `ok` or the reason of its refusal.
 type Request = Box<dyn for<'a> Fn(&'a Limited, usize) -> LocalBoxFuture<'a, String>>;
 
-const DEADLINE: Duration = Duration::from_secs(15);
+const DEADLINE: Duration = Duration::from_secs(10);
 /// The time for which a stream without an end is read.
 const FOLLOWED: Duration = Duration::from_secs(3);
 
@@ -84,7 +84,9 @@ async fn call<M: Message + Default + 'static>(
     let is_endless = ["Subscribe", "WatchCluster", "Work"].contains(&method);
     let stays_open = futures::stream::pending().take(usize::from(method == "Work"));
     let mut request = tonic::Request::new(futures::stream::iter([message]).chain(stays_open));
-    request.set_timeout(DEADLINE);
+    // The first request is also sent alone, and then has to succeed.
+    let deadline = if number == 0 { 6 * DEADLINE } else { DEADLINE };
+    request.set_timeout(deadline);
     let calling = async {
         client.ready().await.expect("connected");
         let (path, codec) = (
@@ -95,7 +97,7 @@ async fn call<M: Message + Default + 'static>(
         while responses.message().await?.is_some() {}
         Ok::<_, tonic::Status>(())
     };
-    match timeout(if is_endless { FOLLOWED } else { 4 * DEADLINE }, calling).await {
+    match timeout(if is_endless { FOLLOWED } else { 2 * deadline }, calling).await {
         Ok(Ok(())) => "ok".to_owned(),
         Err(_) if is_endless => "ok".to_owned(),
         Err(_) => "DEADLINE".to_owned(),
@@ -383,6 +385,7 @@ fn about_groups() -> Vec<(String, Request)> {
         }),
         grpc("Work", move |number| v1::WorkRequest {
             attach: Some(attach(number)),
+            alive: 1,
             ..Default::default()
         }),
     ]

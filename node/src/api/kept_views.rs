@@ -23,8 +23,8 @@ struct Kept {
     seen: Seen,
     /// Whether a list has had its last page. Another list, or a retry, may still use the view.
     is_finished: bool,
-    /// Whether the view has served a later page. Most lists over HTTP end with their first.
-    is_continued: bool,
+    /// Whether a caller has asked for the view. Over HTTP only a later page does, and most lists have none.
+    is_asked: bool,
     /// Play can copy every player, so a view counts as a whole hunt.
     _memory: Spare,
     /// The task that drops the view once it has been unused for too long, or a replay needs its memory.
@@ -74,16 +74,15 @@ impl KeptViews {
     pub(super) fn keep(
         &self,
         seen: &Seen,
-        is_first: bool,
+        mut is_asked: bool,
         has_more: bool,
         memory: &Arc<PastMemory>,
     ) {
         let mut views = self.views.lock();
         let same = (views.iter()).position(|kept| kept.matches(seen, seen.as_of.revision));
-        let mut is_continued = !is_first;
         if let Some(same) = same.map(|same| &mut views[same]) {
-            is_continued |= same.is_continued;
-            (same.is_finished, same.is_continued) = (!has_more, is_continued);
+            is_asked |= same.is_asked;
+            (same.is_finished, same.is_asked) = (!has_more, is_asked);
         }
         // A public view is not renewed, because it may show a player who has been hidden since.
         if !has_more || !changes_with_play(seen) || same.is_some() && seen.as_of.public_view {
@@ -98,11 +97,11 @@ impl KeptViews {
             .flatten();
         if spare.is_none() {
             // Public views go before others that are in use, so that spectators cannot spoil an export.
-            let need = |seen: &Seen, is_continued| (!seen.as_of.public_view, is_continued);
+            let need = |seen: &Seen, is_asked| (!seen.as_of.public_view, is_asked);
             let needs =
-                (views.iter()).map(|it| (!it.is_finished).then(|| need(&it.seen, it.is_continued)));
+                (views.iter()).map(|it| (!it.is_finished).then(|| need(&it.seen, it.is_asked)));
             let least_needed = (needs.zip(0..).min())
-                .filter(|(least, _)| is_full || *least <= Some(need(seen, is_continued)));
+                .filter(|(least, _)| is_full || *least <= Some(need(seen, is_asked)));
             if let Some(evicted) = same.or(least_needed.map(|(_, place)| place)) {
                 views.remove(evicted);
             }
@@ -123,7 +122,7 @@ impl KeptViews {
             number,
             seen: seen.clone(),
             is_finished: false,
-            is_continued,
+            is_asked,
             _memory: spare,
             _expiry: AbortOnDropHandle::new(expiry),
         });

@@ -17,6 +17,7 @@ use super::{HttpApi, PortService, Responded, reserve, response};
 use crate::errors::{ApiError, Resource};
 use crate::limits;
 use crate::routing::NodeContext;
+use crate::routing::OverHttp;
 use crate::transport::{ConnectionInfo, ResponsePath};
 
 pub(super) struct Exchange {
@@ -52,6 +53,7 @@ impl Exchange {
         headers.insert(POOLS_HEADER, HeaderValue::from_static("true"));
         let mut extensions = Extensions::new();
         extensions.insert(self.connection.clone());
+        extensions.insert(OverHttp);
         tonic::Request::from_parts(MetadataMap::from_headers(headers), extensions, message)
     }
 

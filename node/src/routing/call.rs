@@ -52,11 +52,17 @@ pub(crate) struct Call {
     pub relayed: bool,
     /// Whether the client covers the partitions of pools.
     pub knows_pools: bool,
+    pub is_over_http: bool,
 }
+
+/// Marks a request that an HTTP route makes.
+#[derive(Clone, Copy)]
+pub(crate) struct OverHttp;
 
 impl Call {
     pub(crate) fn of<Q>(request: &tonic::Request<Q>) -> Self {
         let mut call = Self::new(request.metadata(), Caller::of(request));
+        call.is_over_http = request.extensions().get::<OverHttp>().is_some();
         if let Some(QueuedSince(arrival)) = request.extensions().get()
             && let Some(named) = &mut call.named_deadline
         {
@@ -88,6 +94,7 @@ impl Call {
             forwarded: is_forwarded(headers),
             relayed: headers.contains_key(RELAYED),
             knows_pools: headers.contains_key(huntlog_proto::POOLS_HEADER),
+            is_over_http: false,
         }
     }
 

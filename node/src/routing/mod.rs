@@ -13,7 +13,7 @@ pub(crate) mod scripted_leader;
 
 pub(crate) use call::{
     Call, FORWARDED_BY, FORWARDED_FOR, FORWARDED_PUBLIC, FORWARDED_TO, FORWARDED_WITHOUT_IDS,
-    GROUPS_READER, LEADER, QueuedSince, RELAYED, add_header, named_timeout,
+    GROUPS_READER, LEADER, OverHttp, QueuedSince, RELAYED, add_header, named_timeout,
 };
 pub(crate) use context::{NodeContext, Service};
 pub(crate) use failover::{FailoverWait, is_failover};

@@ -1,10 +1,10 @@
 //! Work that a node does not repeat.
 
+use huntlog_client::{event, proto};
 use serde_json::Value;
 
 use super::{HUNT, fill_hunt, player};
 use crate::support::{LONG_TIMERS, append, client_of, get, metric_of, spec_of, start_cluster};
-use huntlog_client::event;
 
 #[tokio::test]
 async fn a_later_page_over_http_shows_the_first_pages_moment_without_a_replay() {
@@ -43,4 +43,33 @@ async fn a_later_page_over_http_shows_the_first_pages_moment_without_a_replay() 
     let replayed: u64 = folded().await.parse().expect("a count");
     assert_eq!(page(&within).await["rows"][0]["player"], player(0));
     assert_eq!(folded().await, (replayed + 2).to_string());
+}
+
+#[tokio::test]
+async fn first_pages_over_http_do_not_displace_the_view_of_an_export() {
+    let cluster = start_cluster(1, LONG_TIMERS).await;
+    let (client, node) = (client_of(&cluster), spec_of(&cluster, 1));
+    let revision = fill_hunt(&client, 3).await;
+    let revision_of_page = async |skip, wanted| {
+        let request = proto::GetScoreboardRequest {
+            hunt: HUNT.to_owned(),
+            page_size: 1,
+            skip,
+            view_revision: Some(wanted),
+            ..Default::default()
+        };
+        let page = client.scoreboard(request).await.expect("a page");
+        page.as_of.unwrap_or_default().revision
+    };
+    revision_of_page(0, 0).await;
+    // A node keeps 16 views.
+    for _ in 0..17 {
+        append(&client, vec![event::custom(HUNT, "", "note", vec![])]).await;
+        get(
+            &node.client_address(),
+            "/v1/hunts/big/scoreboard?page_size=1",
+        )
+        .await;
+    }
+    assert_eq!(revision_of_page(1, revision).await, revision);
 }

@@ -496,7 +496,11 @@ proptest! {
 #[ignore = "slow: scripts/test --ci"]
 fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
     let (mut runner, mut covered) = (TestRunner::deterministic(), Covered::default());
-    for _ in 0..300 {
+    for case in 0..2_000 {
+        // A few keys need a rare definition.
+        if case >= 300 && KEYS.iter().all(|it| covered.applied.contains(it.0)) {
+            break;
+        }
         run(
             any_case().new_tree(&mut runner).unwrap().current(),
             &mut covered,
@@ -504,14 +508,12 @@ fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
     }
     assert_eq!(covered.kinds.len(), 12, "{:?}", covered.kinds);
     let never_applied = KEYS.iter().filter(|it| !covered.applied.contains(it.0));
-    assert_eq!(
-        Vec::from_iter(never_applied.map(|it| it.0)),
-        ["HuntDefinition.max_players"]
-    );
+    assert_eq!(Vec::from_iter(never_applied.map(|it| it.0)), [""; 0]);
     assert_eq!(
         Vec::from_iter(covered.refused),
         [
             "clues[e] (removed)",
+            "clues[f] (removed)",
             "freeze_at",
             "max_players",
             "starts_at"

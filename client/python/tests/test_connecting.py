@@ -69,7 +69,7 @@ def test_public_cursor_remembers_a_passed_freeze(secure, monkeypatch, tmp_path):
     append("frozen", "announced", '{"text":"withheld"}')
     append("other", "hunt_started")
     with huntlog.Client(token_file=secure.directory / "screen.token") as screen:
-        with screen.subscribe(["frozen", "other"]) as reader:
+        with screen.subscribe(["frozen", "other"], start="earliest") as reader:
             seen = list(islice(reader, 5))
         assert seen[-1].event.hunt == "other"
         append("frozen", "scoreboard_thawed")

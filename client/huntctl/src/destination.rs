@@ -16,6 +16,7 @@ use huntlog_tls::{Authorities, Chain, in_utc};
 
 use crate::context::{Context, find_context};
 use crate::failure::Failure;
+use crate::nodes::find_address;
 use crate::output;
 
 /// The maximum number of bytes to read from a token file, which could be an endless device.
@@ -122,10 +123,13 @@ impl Destination {
         })
     }
 
-    /// Returns the address for a single-node command: the `given` one, or the first endpoint.
-    pub(crate) fn choose_node(&self, given: Option<String>) -> Result<String, Failure> {
+    /// Returns the address for a single-node command: that of the `given` node, or the first endpoint.
+    pub(crate) async fn choose_node(&self, given: Option<String>) -> Result<String, Failure> {
         let endpoints = &self.context.endpoints;
         let node = given.unwrap_or_else(|| endpoints[0].clone());
+        if let Ok(id) = node.parse() {
+            return find_address(&self.client()?, &self.options, id).await;
+        }
         if self.endpoints_only && !endpoints.contains(&node) {
             return Err(Failure::Usage(format!(
                 "{node} is not an endpoint of the current context; give --context to send its \

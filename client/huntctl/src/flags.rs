@@ -16,7 +16,7 @@ pub(crate) fn stale() -> clap::Arg {
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgument {
-    /// The node, as host:port; by default the first endpoint.
+    /// The node, as its id or as host:port; by default the first endpoint.
     #[arg(long)]
     pub node: Option<String>,
 }

@@ -169,7 +169,9 @@ async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure>
             let commands = console::Commands::new(flags, context)?;
             console::run(&destination()?, commands, format, console).await
         }
-        Command::Debug(command) => interruptible(debug::run(sampler()?, format, command)).await,
+        Command::Debug(command) => {
+            interruptible(debug::run(&destination()?, format, command)).await
+        }
         Command::Replay(replay) => {
             interruptible(load::replay::run(&client()?, format, replay)).await
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, ConfigError, Reason, proto};
+use huntlog_conditions::Condition;
 use huntlog_proto::resolver;
 
 use crate::failure::Failure;
@@ -17,6 +18,8 @@ pub(crate) struct NodeReport {
     /// The node's address as host:port.
     pub address: String,
     pub status: Result<proto::GetStatusResponse, CallError>,
+    /// What the node waits for before it belongs to a cluster, in its own words.
+    pub waits_for: Option<String>,
 }
 
 impl NodeReport {
@@ -48,7 +51,7 @@ impl NodeReport {
             Ok(node) if node.quarantined.iter().any(|it| it.partition == partition) => {
                 "quarantined (see `huntctl doctor`)"
             }
-            Ok(_) => "has no partition",
+            Ok(_) => self.waits_for.as_deref().unwrap_or("has no partition"),
         };
         format!("{}: {why}", self.address)
     }
@@ -119,6 +122,27 @@ pub(crate) async fn survey(
     }
 }
 
+/// Returns the address at which the node with this id responds.
+pub(crate) async fn find_address(
+    client: &Client,
+    options: &ClientOptions,
+    id: u64,
+) -> Result<String, Failure> {
+    let reports = survey(client, options).await?;
+    check_admitted(&reports)?;
+    let meant = meant_cluster(&client.known_nodes(), &reports);
+    let is_it = |report: &&NodeReport| {
+        report.cluster_id() == meant.as_deref()
+            && report.status.as_ref().is_ok_and(|it| it.node_id == id)
+    };
+    let found = reports.iter().find(is_it).map(|it| it.address.clone());
+    found.ok_or_else(|| {
+        Failure::Unavailable(format!(
+            "no node with id {id} responds; see `huntctl cluster status`"
+        ))
+    })
+}
+
 /// Fetches the status of the nodes at the `wanted` addresses, and of every member listed in
 /// their answers. DNS has a timeout of its own, so that a slow look-up does not count as a dead node.
 pub(crate) async fn survey_from(
@@ -135,9 +159,15 @@ pub(crate) async fn survey_from(
             .collect::<Result<Vec<_>, ConfigError>>()?;
         let answers = clients.into_iter().map(|(address, client)| async move {
             resolver::refresh(&address, lookup_timeout).await;
+            let status = client.status().await;
+            let waits_for = match &status {
+                Ok(node) if node.partitions.is_empty() => ask_what_it_waits_for(&client).await,
+                _ => None,
+            };
             NodeReport {
                 address,
-                status: client.status().await,
+                status,
+                waits_for,
             }
         });
         asked.append(&mut wanted);
@@ -156,6 +186,12 @@ pub(crate) async fn survey_from(
         drop_silent(&mut reports);
     }
     Ok(without_aliases(reports))
+}
+
+async fn ask_what_it_waits_for(node: &Client) -> Option<String> {
+    let mut conditions = node.diagnostics().await.ok()?.conditions.into_iter();
+    let forming = conditions.find(|it| it.code == Condition::Forming.row().id)?;
+    Some(forming.message)
 }
 
 /// Drops the addresses that are silent although all members have responded, such as a replaced

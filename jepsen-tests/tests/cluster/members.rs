@@ -121,7 +121,8 @@ async fn a_dead_node_is_replaced_under_a_new_id() {
     let alive: Vec<u64> = (1..=3).filter(|id| *id != dead).collect();
     let endpoints = endpoints_of(&cluster, &alive);
     let words = format!("member replace {dead}");
-    with_node(&endpoints, &words, &node).await.done();
+    let replaced = with_node(&endpoints, &words, &node).await;
+    replaced.done_saying("cluster.initial_members");
     let again = with_node(&endpoints, &words, &node).await.done();
     assert_eq!(again["already_done"], true);
     load.progress(&cluster, 50).await;
@@ -217,6 +218,10 @@ async fn member_add_reports_why_a_node_is_refused() {
     with_node(&endpoints, "member add", &at_known)
         .await
         .refused("ADDRESS_TAKEN");
+    let (peer, client) = (node.peer_address(), node.client_address());
+    let swapped = format!("member add 4 --peer-address {client} --client-address {peer}");
+    let error = ask(&endpoints, &swapped).await.refused("WRONG_NODE");
+    assert_contains!(error, "may be swapped");
     let another_id = NodeSpec {
         id: 7,
         ..node.clone()
@@ -271,6 +276,8 @@ async fn cluster_init_forms_a_cluster_only_once() {
     let probe = get(&admin_address, "/readyz").await;
     assert!(probe.starts_with("HTTP/1.1 503"), "{probe}");
     assert_contains!(probe, "huntctl cluster init");
+    let health = run(&cluster, "cluster health").await.text();
+    assert_contains!(health, "waiting for `huntctl cluster init`");
     let init = init_line(&cluster);
 
     // No cluster is formed while a member is missing.
@@ -470,8 +477,9 @@ async fn a_drained_node_does_not_lead_until_it_is_undrained() {
     for _ in 0..2 {
         let leader = cluster.leader().await.expect("a leader");
         assert!(!drained.contains(&leader), "a drained node leads");
-        let there = endpoints_of(&cluster, &[leader]);
-        let answer = ask(&there, "node drain").await.done();
+        let by_id = format!("node drain --node {leader}");
+        let answer = run(&cluster, &by_id).await.done();
+        assert_eq!(answer["node_id"], leader);
         assert_eq!(answer["draining"], true);
         drained.push(leader);
         until(&cluster, "a leader that is in service", async || {

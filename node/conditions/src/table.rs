@@ -429,11 +429,11 @@ conditions! {
         command: "huntctl cluster finalize",
     }
     SettingsDiffer = "settings_differ", Warning {
-        meaning: "Nodes differ in Raft's timers or their retention, or one lists only itself \
-            in `cluster.initial_members`",
+        meaning: "Nodes differ in Raft's timers or their retention, or one has an outdated \
+            `cluster.initial_members`",
         impact: "Different timers cause needless elections, and a different retention leaves \
             history with fewer copies. A node that lists only itself can form a second cluster if \
-            it loses its disk.",
+            it loses its disk, and a restored cluster waits for every listed node.",
         next_step: "Compare the nodes' files, environments and flags, and restart the nodes \
             that you correct.",
         command: "huntlog-node check node*.toml",

@@ -105,10 +105,12 @@ pub(crate) async fn run(
     }
     let causes = Vec::from_iter(stored.summary.failed.iter().map(Failed::to_string));
     if !causes.is_empty() {
-        let words = format!(
-            "{}; any other partition was copied into {location}",
-            causes.join("; ")
-        );
+        let mut words = causes.join("; ");
+        let failed = &stored.summary.failed;
+        let mut partitions = 0..stored.summary.manifest.total_partitions();
+        if partitions.any(|partition| failed.iter().all(|it| it.partition != partition)) {
+            words += &format!("; the other partitions were copied into {location}");
+        }
         // A lasting fault decides the status, so that a timer does not try again in vain.
         let errors = stored.summary.failed.into_iter().map(|it| it.error);
         let worst = errors.min_by_key(CopyError::is_transient);

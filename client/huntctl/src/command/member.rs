@@ -57,6 +57,7 @@ pub(crate) async fn run(
         }
         MemberCommand::Remove { id, force, .. } => {
             let already = remove(client, id, force, wait_timeout).await?;
+            remind_of_initial_members(id);
             let (is, was) = ("is removed", "had been removed already");
             done(id, already, [is, was])
         }
@@ -71,11 +72,18 @@ pub(crate) async fn run(
             if is_placed(client).await {
                 follow_moves(client, wait_timeout, |it| !has_running_move(it)).await?;
             }
+            remind_of_initial_members(old);
             let is = format!("has taken the place of node {old}");
             let was = format!("had taken the place of node {old} already");
             done(new, already, [&is, &was])
         }
     }
+}
+
+fn remind_of_initial_members(removed: u64) {
+    output::print_message(&format!(
+        "if a node's cluster.initial_members has node {removed}, list the present members there; a restored cluster waits for every listed node"
+    ));
 }
 
 /// Whether placement is on. Without a response it counts as off.

@@ -17,7 +17,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     use NodeCommand::{Drain, Reload, Undrain};
     let (Drain(target) | Undrain(target) | Reload(target)) = &command;
-    let node = destination.choose_node(target.node.clone())?;
+    let node = destination.choose_node(target.node.clone()).await?;
     let client = only(&node, &destination.options)?;
     match command {
         Drain(_) => drain_node(&client, format, &node, false).await,

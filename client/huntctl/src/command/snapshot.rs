@@ -14,7 +14,7 @@ pub(crate) async fn run(
     node: Option<String>,
     partition: Option<u32>,
 ) -> Result<(), Failure> {
-    let node = destination.choose_node(node)?;
+    let node = destination.choose_node(node).await?;
     let client = only(&node, &destination.options)?;
     let absent = placed_elsewhere(&client.status().await?);
     call_each(&client, format, partition, &absent, async |client| {

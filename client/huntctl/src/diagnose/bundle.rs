@@ -106,7 +106,11 @@ impl Contents {
         }
         for node in &sample.nodes {
             let (address, status) = (node.address.clone(), Ok(node.status.clone()));
-            let status = node_json(&NodeReport { address, status });
+            let status = node_json(&NodeReport {
+                address,
+                status,
+                waits_for: None,
+            });
             self.add_file(node, "status.json", format!("{status:#}\n"));
             if let Some(why) = &node.missing {
                 self.errors

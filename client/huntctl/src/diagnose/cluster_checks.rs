@@ -11,7 +11,7 @@ use super::node_checks::{LEADERLESS, partial_answer};
 use super::partitions::name_partitions;
 use super::sample::{NodeSample, Replicas, Sample, in_seconds};
 use crate::command::pool::pool_of;
-use crate::nodes::{is_former_peer, members_of};
+use crate::nodes::is_former_peer;
 
 /// A voter counts as up if its last heartbeat is more recent than this.
 const HEARD_SECONDS_MAX: f64 = 1.0;
@@ -266,18 +266,27 @@ pub(super) fn settings_differ(sample: &Sample) -> Vec<Evidence> {
         };
         Some(format!("{key} is {}", found?))
     });
-    let outgrown = sample.nodes.iter().filter_map(lists_only_itself);
+    let outdated = sample.nodes.iter().filter_map(outdated_initial_members);
     differing
         .map(Evidence::of_cluster)
-        .chain(outgrown)
+        .chain(outdated)
         .collect()
 }
 
-fn lists_only_itself(node: &NodeSample) -> Option<Evidence> {
-    let listed = node.config["cluster.initial_members"].as_array()?.len();
-    let count = members_of(&node.status).len();
-    let text = format!("cluster.initial_members lists only this node; list all {count} members");
-    (listed == 1 && count > 1).then(|| Evidence::of_node(node, text))
+/// A list that lacks some members does no harm, unless it lets the node form a cluster alone.
+fn outdated_initial_members(node: &NodeSample) -> Option<Evidence> {
+    let listed = node.config["cluster.initial_members"].as_array()?;
+    // Only partition 0 has every member.
+    let first = node.status.partitions.iter().find(|it| it.partition == 0)?;
+    let members = Vec::from_iter(first.members.iter().map(|it| it.node_id));
+    let mut ids = listed.iter().filter_map(|it| it["id"].as_u64());
+    let fault = match ids.find(|id| !members.contains(id)) {
+        Some(gone) if !members.is_empty() => format!("node {gone}, which is no member"),
+        None if listed.len() == 1 && members.len() > 1 => "only this node".to_owned(),
+        _ => return None,
+    };
+    let text = format!("cluster.initial_members lists {fault}; list the members {members:?}");
+    Some(Evidence::of_node(node, text))
 }
 
 pub(super) fn history_differs(partition: &Replicas<'_>) -> Option<String> {

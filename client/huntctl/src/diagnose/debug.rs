@@ -5,7 +5,9 @@ use serde_json::Value;
 use super::args::DebugCommand;
 use super::bundle::{fetch_lines, write_bundle};
 use super::sample::Sampler;
+use crate::destination::Destination;
 use crate::failure::Failure;
+use crate::nodes::only;
 use crate::output::{self, Format};
 
 /// The columns of the slow-request table: each heading, and its key in the JSON log line.
@@ -27,18 +29,20 @@ const COLUMNS: [(&str, &str); 14] = [
 ];
 
 pub(crate) async fn run(
-    sampler: Sampler,
+    destination: &Destination,
     format: Format,
     command: DebugCommand,
 ) -> Result<(), Failure> {
     let (node, slow_requests) = match command {
         DebugCommand::Bundle { file, names } => {
+            let endpoints = destination.client()?.known_nodes();
+            let sampler = Sampler::new(endpoints, destination.options.clone());
             return write_bundle(sampler, format, &file, names).await;
         }
         DebugCommand::Log(target) => (target.node, false),
         DebugCommand::Slow(target) => (target.node, true),
     };
-    let client = sampler.client_of(node.as_ref().unwrap_or(&sampler.endpoints[0]))?;
+    let client = only(&destination.choose_node(node).await?, &destination.options)?;
     let (lines, ended) = fetch_lines(&client, slow_requests).await;
     if slow_requests && format == Format::Table && ended.is_ok() {
         let rows: Vec<Value> = lines

@@ -98,7 +98,10 @@ impl Sampler {
 
         let mut sample = Sample::default();
         let mut questions = Vec::new();
-        for NodeReport { address, status } in reports {
+        for NodeReport {
+            address, status, ..
+        } in reports
+        {
             match status {
                 Ok(status) => questions.push(ask_node(self.client_of(&address)?, address, status)),
                 Err(error) if is_locked_out(&error) => {

@@ -83,6 +83,22 @@ fn conditions_that_cannot_be_provoked_are_found() {
 }
 
 #[test]
+fn initial_members_are_outdated_if_one_is_gone_or_alone() {
+    let found_with = |ids: &[u64]| {
+        let mut sample = healthy_sample();
+        let listed = Vec::from_iter(ids.iter().map(|id| json!({"id": id})));
+        sample.nodes[0].config = json!({"cluster.initial_members": listed});
+        found_in(&sample)
+    };
+    for harmless in [&[][..], &[1, 2], &[1, 2, 3]] {
+        assert_eq!(found_with(harmless), []);
+    }
+    for outdated in [&[1][..], &[1, 2, 4]] {
+        assert_eq!(found_with(outdated), [Condition::SettingsDiffer]);
+    }
+}
+
+#[test]
 fn a_node_that_waits_for_a_cluster_is_not_reported_as_starting() {
     let mut sample = healthy_sample();
     report(&mut sample.nodes[1], "starting");

@@ -113,7 +113,10 @@ pub(crate) async fn run(
     let reports = survey(client, options).await?;
     check_admitted(&reports)?;
     let reports = replicas_of(reports, ledger.partition);
-    for NodeReport { address, status } in &reports {
+    for NodeReport {
+        address, status, ..
+    } in &reports
+    {
         if let Err(error) = status {
             return Err(Failure::Unavailable(format!("{address}: {error}")));
         }

@@ -11,6 +11,7 @@ use huntlog_tls::Holder;
 use crate::flags::{NodeArgument, stale};
 
 pub(super) const CA_DAYS: u16 = 3_653;
+const CERTIFICATE_DAYS: u16 = 365;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertCommand {
@@ -24,7 +25,7 @@ pub(crate) enum CertCommand {
         #[arg(long = "node", required = true, value_parser = parse_node, value_name = "ID=HOST,..")]
         nodes: Vec<NodeHosts>,
         /// The days for which the certificates are valid. The CA is valid for ten years.
-        #[arg(long, default_value_t = 365, value_parser = days())]
+        #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = days())]
         days: u16,
     },
     /// Issue a certificate under the CA that `cert init` has made.
@@ -63,7 +64,7 @@ pub(crate) struct IssueArguments {
     #[arg(long = "host", value_delimiter = ',', value_name = "HOST,..")]
     pub hosts: Vec<String>,
     /// The days for which the certificate is valid.
-    #[arg(long, default_value_t = 90, value_parser = days())]
+    #[arg(long, default_value_t = CERTIFICATE_DAYS, value_parser = days())]
     pub days: u16,
     /// Replace the holder's certificate and key.
     #[arg(long)]
@@ -90,7 +91,8 @@ pub(crate) enum TokenCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     /// Store --endpoints, --tls-ca, --tls-cert, --tls-key, --token-file and --session-prefix
-    /// under a name, replacing any context of that name. The first context becomes the current one.
+    /// under a name. An existing context keeps the settings that are not given. The first context
+    /// becomes the current one.
     Add {
         /// The name.
         #[arg(value_parser = parse_name)]

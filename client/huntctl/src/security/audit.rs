@@ -24,7 +24,10 @@ pub(crate) async fn run(
     command: AuditCommand,
 ) -> Result<(), Failure> {
     let AuditCommand::Tail { target, lines } = command;
-    let client = only(&destination.choose_node(target.node)?, &destination.options)?;
+    let client = only(
+        &destination.choose_node(target.node).await?,
+        &destination.options,
+    )?;
     let answer = client.audit_lines(lines).await?;
     if answer.lines.len() == lines as usize {
         output::print_message(&format!(

@@ -50,7 +50,10 @@ async fn check_node(
     format: Format,
     node: String,
 ) -> Result<(), Failure> {
-    let client = only(&destination.choose_node(Some(node))?, &destination.options)?;
+    let client = only(
+        &destination.choose_node(Some(node)).await?,
+        &destination.options,
+    )?;
     let node = &client.known_nodes()[0];
     let chain = chain_json(&fetch_chain(destination, node).await?);
     let status = client.status().await;

@@ -37,11 +37,12 @@ pub(crate) fn run(flags: &Context, format: Format, command: ContextCommand) -> R
             if file.contexts.is_empty() {
                 file.current = Some(name.clone());
             }
-            let old = file.contexts.insert(name.clone(), prepare_context(flags)?);
-            format!(
-                "context {name} is {}; ",
-                old.map_or("added", |_| "replaced")
-            )
+            let mut context = flags.clone();
+            context.fill_from(file.contexts.get(&name).cloned().unwrap_or_default());
+            let old = file
+                .contexts
+                .insert(name.clone(), prepare_context(context)?);
+            format!("context {name} is {}; ", old.map_or("added", |_| "updated"))
         }
         ContextCommand::Use { name, none } => {
             name.as_deref().map(|name| file.context(name)).transpose()?;
@@ -57,14 +58,14 @@ pub(crate) fn run(flags: &Context, format: Format, command: ContextCommand) -> R
     }
 }
 
-/// Checks `flags` without calling a node, and makes their paths absolute. Symbolic links stay
+/// Checks `context` without calling a node, and makes its paths absolute. Symbolic links stay
 /// as they are, since a renewal can swap them.
-fn prepare_context(flags: &Context) -> Result<Context, Failure> {
+fn prepare_context(context: Context) -> Result<Context, Failure> {
     let Destination {
         mut context,
         options,
         ..
-    } = Destination::read(flags.clone(), ClientOptions::default())?;
+    } = Destination::read(context, ClientOptions::default())?;
     for endpoint in &context.endpoints {
         only(endpoint, &options)?;
     }

@@ -187,6 +187,15 @@ fn a_token_stays_in_its_own_private_file() {
 }
 
 #[test]
+fn a_context_keeps_its_credentials_when_its_endpoints_change() {
+    let home = Home::new();
+    let tls = "--tls-ca certs/ca.pem --tls-cert certs/admin.pem --tls-key certs/admin.key";
+    let mut expected = home.json(&format!("context add a --endpoints 127.0.0.1:1 {tls}"));
+    expected[0]["endpoints"] = json!(["127.0.0.1:2"]);
+    assert_eq!(home.json("context add a --endpoints 127.0.0.1:2"), expected);
+}
+
+#[test]
 fn a_context_applies_only_to_the_intended_commands() {
     let home = Home::new();
     home.expect("token new a --out token", 0, "");

@@ -42,6 +42,18 @@ async fn a_caller_without_a_token_has_no_role() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_first_backup_leaves_its_directory_empty() {
+    let cluster = start(1, "[[identity]]\nname = 'local'\nroles = ['reader']\n").await;
+    let directory = cluster.dir().join("backup");
+    for flags in ["", " --keep 2"] {
+        let line = format!("backup {}{flags}", directory.display());
+        let error = ask(&cluster.endpoints(), &line).await.refused("FORBIDDEN");
+        assert!(!error.contains("copied"), "{error}");
+        assert_eq!(directory.read_dir().expect("made").count(), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn such_a_caller_has_the_roles_of_the_identity_local() {
     let local = "[[identity]]\nname = 'local'\nroles = ['producer']\nlifecycle = true\n";
     let cluster = start(1, local).await;

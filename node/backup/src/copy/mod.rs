@@ -165,17 +165,17 @@ pub async fn back_up(
     }
     let partitions = status.partition_count.max(1);
     let mut manifest = Manifest::new(status.cluster_id, status.cluster_name, partitions);
+    let exists = stored.is_some();
     match stored {
         Some(stored) if stored.cluster_id == manifest.cluster_id => manifest = stored,
         Some(stored) => {
             let (theirs, ours) = (stored.cluster(), manifest.cluster());
             return Err(CopyError::OtherCluster { theirs, ours });
         }
-        // The manifest marks the directory as a backup's, for the run that resumes this one.
-        None => manifest.save(store)?,
+        None => {}
     }
     let (before, bytes_before) = (manifest.clone(), manifest.total_bytes());
-    let mut run = Run::new(store, settings, report, manifest);
+    let mut run = Run::new(store, settings, report, manifest, exists);
     // The last result of each partition. One that fails waits until all others have had their turn.
     let mut results: BTreeMap<u32, Result<(), Failed>> = BTreeMap::new();
     let is_open =
@@ -201,7 +201,7 @@ pub async fn back_up(
                     ..
                 }) => {
                     // A partition that was idle in between has continued with the other history.
-                    if run.manifest != before {
+                    if run.exists && run.manifest != before {
                         run.manifest.roll_back(before, store)?;
                     }
                     return Err(error);
@@ -218,10 +218,12 @@ pub async fn back_up(
         sleep(RETRY_PAUSE).await;
     };
     let mut failed = Vec::from_iter(results.into_values().filter_map(Result::err));
-    // After a failed write, the partitions' errors say more than this one.
-    let saved = run.manifest.save_both(store);
-    if failed.is_empty() {
-        saved?;
+    if run.exists {
+        // After a failed write, the partitions' errors say more than this one.
+        let saved = run.manifest.save_both(store);
+        if failed.is_empty() {
+            saved?;
+        }
     }
     failed.extend(
         run.manifest

@@ -86,7 +86,13 @@ pub async fn back_up_into(
     }
     let mut stored = match stored {
         Some(stored) => stored,
-        None => copy(Directory::lock(&generations::next(path, all.last()))?).await?,
+        None => {
+            let next = generations::next(path, all.last());
+            let copied = copy(Directory::lock(&next)?).await;
+            // This succeeds only if nothing was copied.
+            fs::remove_dir(&next).ok();
+            copied?
+        }
     };
     if let Some(rotation) = rotation.filter(|_| stored.summary.failed.is_empty()) {
         stored.deleted = delete_oldest(path, rotation.keep)?;

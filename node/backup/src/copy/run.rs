@@ -19,6 +19,8 @@ pub(super) struct Run<'a> {
     settings: &'a Settings,
     report: &'a (dyn Fn(Progress) + Sync),
     pub manifest: Manifest,
+    /// Whether the store has a manifest. A run that gets nothing to copy leaves none.
+    pub exists: bool,
     received_bytes: u64,
     /// The time until which the bytes so far have used up the rate.
     due: Instant,
@@ -30,12 +32,14 @@ impl<'a> Run<'a> {
         settings: &'a Settings,
         report: &'a (dyn Fn(Progress) + Sync),
         manifest: Manifest,
+        exists: bool,
     ) -> Self {
         Self {
             store,
             settings,
             report,
             manifest,
+            exists,
             received_bytes: 0,
             due: Instant::now(),
         }
@@ -114,6 +118,11 @@ impl<'a> Run<'a> {
         let Some(Part::Head(head)) = stream.next().await? else {
             return Err(broken("the stream has no head").into());
         };
+        if !self.exists {
+            // The manifest marks the directory as a backup's, for the run that resumes this one.
+            self.manifest.save(self.store)?;
+            self.exists = true;
+        }
         if partition == 0 {
             // The node now knows every pool that this stream lists.
             self.manifest.add_pools(&client.status().await?.pools);

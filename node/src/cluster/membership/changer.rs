@@ -114,9 +114,17 @@ impl MemberChanger {
             Recipient::Node(id),
         )
         .await
-        .map_err(|status| MemberError::Unreachable {
-            address: node.peer_address.clone(),
-            cause: status.message().to_owned(),
+        .map_err(|status| match status.code() {
+            tonic::Code::Unimplemented => MemberError::WrongNode {
+                address: node.peer_address.clone(),
+                what:
+                    "serves no peers on that port, so its peer and client addresses may be swapped"
+                        .to_owned(),
+            },
+            _ => MemberError::Unreachable {
+                address: node.peer_address.clone(),
+                cause: status.message().to_owned(),
+            },
         })?;
         check_newcomer(&own, &members, id, &node.peer_address, &response)?;
         self.check_newcomer_level(partition, &node.peer_address, &response)

@@ -25,6 +25,7 @@ fn report(id: u64, (version, level_max): Release) -> NodeReport {
     };
     NodeReport {
         address: format!("node{id}:7650"),
+        waits_for: None,
         status: Ok(proto::GetStatusResponse {
             node_id: id,
             version: version.to_owned(),
@@ -131,6 +132,7 @@ fn an_unreachable_non_member_does_not_block_the_upgrade() {
     reports.push(NodeReport {
         address: "node9:7650".to_owned(),
         status: Err(CallError::Closed),
+        waits_for: None,
     });
     assert_eq!(Levels::of(&reports).finalize_to(), Some(LATEST));
     assert_eq!(judge(0, &reports).faults, [""; 0]);

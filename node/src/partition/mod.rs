@@ -49,7 +49,7 @@ pub(crate) use leadership::{
 pub(crate) use read::{
     AppliedMark, CountedRange, EventReader, Flow, Folds, HistoryElsewhere, LagCounts, LogArchive,
     LogCopy, LogPart, PastMemory, ReadEventsError, ReadIndexError, ReadPool, Reservation, Spare,
-    Step, Work, on_fold_thread,
+    Step, Work, in_fold_arena, on_fold_thread, purge_fold_arena,
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;

@@ -21,7 +21,7 @@ use crate::api::append::committed;
 use crate::api::past::{await_records, now};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{LogArchive, Partition, Reservation};
+use crate::partition::{LogArchive, Partition, Reservation, in_fold_arena, purge_fold_arena};
 
 /// Appends are held once catching up has read at most so many changes, or has run so many times.
 const CAUGHT_UP_CHANGES: u64 = 64;
@@ -187,8 +187,8 @@ impl Appender {
             let (replayed, end) = (self.replayed.clone(), now(&past, &self.partition));
             let advancing = spawn_blocking(move || {
                 let hunt = past.hunt().clone();
-                let is_current =
-                    past.advance_comparison(&mut replayed.lock().comparison, end, &hunt);
+                let comparison = &mut replayed.lock().comparison;
+                let is_current = in_fold_arena(|| past.advance_comparison(comparison, end, &hunt));
                 (is_current, past.changes_read())
             });
             let (is_current, changes) = advancing.await.map_err(|_| ApiError::Dropped)?;
@@ -211,7 +211,9 @@ impl Appender {
         let computing = spawn_blocking(move || {
             let events_max = threshold!(AMENDMENT_ENTRY_EVENTS_MAX);
             let replayed = replayed.lock();
-            let next = replayed.comparison.next_entry(events_max);
+            let next = in_fold_arena(|| replayed.comparison.next_entry(events_max));
+            // Applying the entry copies every player that it corrects, since the comparison still has them.
+            purge_fold_arena();
             if next.events.is_empty() {
                 return Ok(None);
             }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use huntlog_raft::blocking::in_background;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::arena::in_fold_arena;
 use super::memory::PastMemory;
 use crate::limits;
 
@@ -22,16 +23,7 @@ pub(crate) enum Work {
 pub(crate) async fn on_fold_thread<T: Send + 'static>(
     fold: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    in_background("fold", || {
-        // jemalloc keeps freed memory for its arena. In one arena, a fold reuses what the last has freed.
-        #[cfg(all(feature = "jemalloc", target_os = "linux"))]
-        {
-            use tikv_jemalloc_ctl::{Access as _, AsName as _};
-            let _ = "thread.arena\0".name().write(0_u32);
-        }
-        fold()
-    })
-    .await
+    in_background("fold", || in_fold_arena(fold)).await
 }
 
 /// The turns and the memory of one node.

@@ -1,6 +1,7 @@
 //! Reading from the log: applied events, read indexes, and older history.
 
 mod archive;
+mod arena;
 mod counts;
 mod disk;
 mod fan_out;
@@ -22,6 +23,7 @@ mod runs;
 mod tail;
 
 pub(crate) use archive::LogArchive;
+pub(crate) use arena::{in_fold_arena, purge_fold_arena};
 pub(crate) use counts::{CountedRange, LagCounts};
 pub(crate) use disk::ReadEventsError;
 pub(super) use disk::earliest_offset;

@@ -207,9 +207,10 @@ impl<A: Archive> Past<A> {
             comparison.stale = None;
         }
         (comparison.point, comparison.real) = (point, real.clone());
+        // With the worlds' earlier copies, the replay would have to copy each player that it changes.
+        comparison.own = Folded::unmeasured(real.clone());
+        comparison.target = Folded::unmeasured(real.clone());
         if !comparison.needs_replay {
-            comparison.own = Folded::unmeasured(real.clone());
-            comparison.target = Folded::unmeasured(real.clone());
             return Ok(!comparison.question.needs_replay(real, point.time_ms));
         }
 

@@ -136,7 +136,10 @@ impl<A: Archive> Visitor<A> for Comparison {
         if let Some(stale) = &mut self.stale
             && !stale.contains(change.event.player)
         {
-            stale.insert(change.event.player.into());
+            let player = change.event.player.into();
+            // The difference shares the target's player, who would otherwise be copied.
+            self.differences.set_pending(&player, None);
+            stale.insert(player);
         }
 
         // Rejected events share the offset of the next accepted one, so they are also numbered.

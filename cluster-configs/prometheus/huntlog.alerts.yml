@@ -468,8 +468,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nodes differ in Raft's timers or their retention, or one lists only itself in `cluster.initial_members`"
-          description: "Different timers cause needless elections, and a different retention leaves history with fewer copies. A node that lists only itself can form a second cluster if it loses its disk. Compare the nodes' files, environments and flags, and restart the nodes that you correct."
+          summary: "Nodes differ in Raft's timers or their retention, or one has an outdated `cluster.initial_members`"
+          description: "Different timers cause needless elections, and a different retention leaves history with fewer copies. A node that lists only itself can form a second cluster if it loses its disk, and a restored cluster waits for every listed node. Compare the nodes' files, environments and flags, and restart the nodes that you correct."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#settings_differ
       - alert: HuntlogHistoryDiffers

@@ -21,6 +21,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::write(out_dir.join("huntlog.bin"), descriptors.encode_to_vec())?;
     tonic_prost_build::configure()
         .bytes(".")
+        // A retry has to be encoded in the same order, and an empty tree costs nothing to create.
+        .btree_map(".huntlog.v1.Event.metadata")
         .codec_path("crate::sized_codec::SizedCodec")
         .compile_fds(descriptors.clone())?;
     let encoded_dir = out_dir.join("encoded");

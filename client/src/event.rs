@@ -11,8 +11,8 @@ pub fn of_kind(hunt: &str, player: &str, kind: Kind) -> v1::Event {
     v1::Event {
         hunt: hunt.to_owned(),
         player: player.to_owned(),
-        occurred_at: None,
         kind: Some(kind),
+        ..v1::Event::default()
     }
 }
 

@@ -124,6 +124,9 @@ pub struct SessionOptions {
     /// session. Otherwise that process could open the session in another partition later, and so
     /// fence its own successor.
     pub open_all_partitions: bool,
+    /// A hash of all that the session is going to send, such as a file. A session that was opened with
+    /// another one or with none is refused as PAYLOAD_MISMATCH. 0 checks nothing.
+    pub fingerprint: u64,
 }
 
 impl Default for SessionOptions {
@@ -134,6 +137,7 @@ impl Default for SessionOptions {
             max_batch_bytes: 256 << 10,
             timeout: None,
             open_all_partitions: false,
+            fingerprint: 0,
         }
     }
 }

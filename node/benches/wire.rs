@@ -16,6 +16,7 @@ fn request(events: usize) -> v1::AppendRequest {
             r#type: "position".to_owned(),
             payload: Bytes::from_static(&[7; 256]),
         })),
+        metadata: Default::default(),
     };
     v1::AppendRequest {
         batch: Some(v1::Batch {

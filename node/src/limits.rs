@@ -39,7 +39,6 @@ pub use huntlog_validation::limits::{
     TEXT_BYTES_MAX, TYPED_ANSWER_BYTES_MAX,
 };
 
-pub(crate) const ANNOUNCEMENT_BYTES_MAX: usize = 4_096;
 pub(crate) const BATCH_EVENTS_MAX: usize = 4096;
 /// Maximum number of expected revisions in one batch: one for each hunt that its events can
 /// concern.
@@ -51,6 +50,10 @@ pub(crate) const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 pub(crate) const SESSION_IN_FLIGHT_BATCHES_MAX: usize = 32;
 /// Maximum number of hunts, players and types in one filter, together.
 pub(crate) const FILTER_VALUES_MAX: usize = 1024;
+/// Maximum number of the newest events that one read can ask for.
+pub(crate) const READ_LAST_MAX: u32 = 10_000;
+/// Number of offsets that the search for the newest events reads first. Each further window is twice as wide.
+pub(crate) const LAST_WINDOW_OFFSETS_MIN: u64 = 1_024;
 /// Number of items on a page when the request names no size.
 pub(crate) const PAGE_ITEMS_DEFAULT: usize = 100;
 /// Maximum number of items on a page. A request for more is refused.

@@ -119,6 +119,13 @@ struct Field {
     fields: &'static [Field],
 }
 
+/// An entry of an event's metadata. The first one allocates a node of a tree, of about this size.
+const METADATA: Field = Field {
+    tag: 4,
+    item_bytes: size_of::<v1::Event>(),
+    fields: &[],
+};
+
 /// The repeated message fields of an append, and the fields that lead to them.
 const APPEND_REQUEST: &[Field] = &[Field {
     tag: 2,
@@ -127,30 +134,33 @@ const APPEND_REQUEST: &[Field] = &[Field {
         Field {
             tag: 4,
             item_bytes: size_of::<v1::Event>(),
-            fields: &[Field {
-                tag: 10,
-                item_bytes: size_of::<v1::HuntCreated>(),
-                fields: &[Field {
-                    tag: 1,
-                    item_bytes: size_of::<v1::HuntDefinition>(),
-                    fields: &[
-                        Field {
-                            tag: 2,
-                            item_bytes: size_of::<v1::Clue>(),
-                            fields: &[Field {
-                                tag: 9,
-                                item_bytes: size_of::<v1::Hint>(),
+            fields: &[
+                METADATA,
+                Field {
+                    tag: 10,
+                    item_bytes: size_of::<v1::HuntCreated>(),
+                    fields: &[Field {
+                        tag: 1,
+                        item_bytes: size_of::<v1::HuntDefinition>(),
+                        fields: &[
+                            Field {
+                                tag: 2,
+                                item_bytes: size_of::<v1::Clue>(),
+                                fields: &[Field {
+                                    tag: 9,
+                                    item_bytes: size_of::<v1::Hint>(),
+                                    fields: &[],
+                                }],
+                            },
+                            Field {
+                                tag: 3,
+                                item_bytes: size_of::<v1::Treasure>(),
                                 fields: &[],
-                            }],
-                        },
-                        Field {
-                            tag: 3,
-                            item_bytes: size_of::<v1::Treasure>(),
-                            fields: &[],
-                        },
-                    ],
-                }],
-            }],
+                            },
+                        ],
+                    }],
+                },
+            ],
         },
         Field {
             tag: 5,

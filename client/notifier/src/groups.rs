@@ -16,8 +16,14 @@ use crate::output::{print, print_message};
 /// another filter than the one in its file.
 pub(crate) fn name(endpoint: &Endpoint) -> String {
     let (filter, ordering) = (&endpoint.filter, i32::from(endpoint.ordering));
-    let content = serde_json::json!([filter.hunts, filter.types, filter.effects, ordering]);
-    let hash = digest(&SHA256, content.to_string().as_bytes());
+    let mut content =
+        serde_json::json!([filter.hunts, filter.types, filter.effects, ordering]).to_string();
+    // Without custom types, the name is that of the endpoint's stored group.
+    filter
+        .custom_types
+        .iter()
+        .for_each(|name| content.extend(["\n", name]));
+    let hash = digest(&SHA256, content.as_bytes());
     format!(
         "notify-{}-{}",
         endpoint.name,
@@ -180,6 +186,7 @@ mod tests {
         for other in [
             "hunts = ['x']",
             "kinds = ['custom']",
+            "custom_types = ['purchase']",
             "effects = ['hunt_won']",
             "ordering = 'player'",
         ] {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// The size of the configuration file, and of a token's.
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
-/// The hunts, kinds and effects in one filter, as nodes limit them for a group.
+/// The hunts, kinds, effects and custom types in one filter, as nodes limit them for a group.
 pub(crate) const FILTER_VALUES_MAX: usize = 128;
 /// The length of an endpoint's name. With the rest of its group's name, it fits 48 bytes.
 pub(crate) const NAME_BYTES_MAX: usize = 32;

@@ -177,6 +177,7 @@ impl OpenSession {
             nonce: nonce.clone(),
             // The epoch keeps a fenced producer from taking the session back.
             epoch: self.sequencer.epoch(),
+            fingerprint: self.owner.options.fingerprint,
         };
         let (cluster, timeout) = (Arc::clone(&self.cluster), self.timeout);
         let mut fenced = self.owner.fenced.subscribe();

@@ -38,7 +38,7 @@ pub struct Skipped {
 impl Reader {
     pub(crate) fn new(pages: Pages<v1::ReadResponse>, request: v1::ReadRequest) -> Self {
         Self {
-            cursor: Cursor::new(request.from_offset, is_filter(request.filter.as_ref())),
+            cursor: cursor_of(&request),
             pages,
             request,
             buffer: VecDeque::new(),
@@ -108,7 +108,7 @@ impl Reader {
             skipped.to_offset = offset;
             skipped.older_elsewhere |= readable.is_some();
             self.request.from_offset = offset;
-            self.cursor = Cursor::new(offset, is_filter(self.request.filter.as_ref()));
+            self.cursor = cursor_of(&self.request);
         }
     }
 
@@ -146,6 +146,10 @@ impl Reader {
         self.request.passed_freezes = page.passed_freezes;
         self.end_offset = Some(page.end_offset);
         self.staleness = page.staleness;
+        if self.request.last > 0 && !page.events.is_empty() {
+            // Another node has to continue with these events, not with those that are the newest by then.
+            (self.request.last, self.request.until_offset) = (0, Some(page.end_offset));
+        }
         if self.request.max_events > 0 {
             let delivered = page.events.len() as u64;
             self.request.max_events = self.request.max_events.saturating_sub(delivered);
@@ -161,7 +165,8 @@ impl Reader {
         self.cursor.next_offset()
     }
 
-    /// Returns the end of the committed log, exclusive, as reported with the latest page.
+    /// Returns the end of the read, exclusive, as reported with the latest page. That is the end of the
+    /// committed log, unless the request ends earlier.
     #[must_use]
     pub fn end_offset(&self) -> Option<u64> {
         self.end_offset
@@ -172,6 +177,14 @@ impl Reader {
     pub fn staleness(&self) -> Option<&v1::Staleness> {
         self.staleness.as_ref()
     }
+}
+
+fn cursor_of(request: &v1::ReadRequest) -> Cursor {
+    let starts_later = request.from_time.is_some() || request.last > 0;
+    Cursor::new(
+        request.from_offset,
+        starts_later || is_filter(request.filter.as_ref()),
+    )
 }
 
 /// Returns whether the filter leaves anything out.

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use huntlog_proto::v1;
 use huntlog_proto::v1::CommittedEvent;
+use prost_types::Timestamp;
 
 use super::cursor::Cursor;
 use super::pages::{Page, Pages};
@@ -19,6 +20,8 @@ pub enum Start {
     /// The first event committed after a node has accepted the subscription. The node has
     /// accepted it by the time [`Subscription::next_page`] first returns a page.
     End,
+    /// The first event committed at this time of the log or later.
+    Time(Timestamp),
 }
 
 /// A subscription in progress. It never ends by itself.
@@ -26,9 +29,11 @@ pub enum Start {
 pub struct Subscription {
     pages: Pages<v1::SubscribeResponse>,
     filter: Option<v1::Filter>,
-    /// The position in the log. With [`Start::End`], it is `None` until a node has reported
-    /// where the log ends.
+    /// The position in the log. Without [`Start::Offset`], it is `None` until a node has reported
+    /// where the subscription begins.
     cursor: Option<Cursor>,
+    /// Sent with every request, since the time can still be to come.
+    pub(super) from_time: Option<Timestamp>,
     /// The partition of the pages so far.
     partition: Option<u32>,
     /// From the last page. With them, the next node can tell whether a thaw was missed.
@@ -43,14 +48,16 @@ impl Subscription {
         filter: Option<v1::Filter>,
     ) -> Self {
         pages.message_interval = limits::PROGRESS_INTERVAL;
-        let cursor = match start {
-            Start::Offset(offset) => Some(Cursor::new(offset, is_filter(filter.as_ref()))),
-            Start::End => None,
+        let (cursor, from_time) = match start {
+            Start::Offset(offset) => (Some(Cursor::new(offset, is_filter(filter.as_ref()))), None),
+            Start::End => (None, None),
+            Start::Time(time) => (None, Some(time)),
         };
         Self {
             pages,
             filter,
             cursor,
+            from_time,
             partition: None,
             passed_freezes: Vec::new(),
             buffer: VecDeque::new(),
@@ -119,7 +126,7 @@ impl Subscription {
             let first = page.events.first().map(|event| event.offset);
             Cursor::new(first.unwrap_or(page.next_offset), filtered)
         });
-        cursor.note_filter(self.pages.filtered);
+        cursor.note_filter(self.pages.filtered || self.from_time.is_some());
         let mut events = page.events;
         if planted!(SubscriptionBeginsLate) {
             events.retain(|event| event.revision != 2);
@@ -135,6 +142,7 @@ impl Subscription {
         let too_far = u64::from(planted!(SubscriptionSkips));
         let start = match &self.cursor {
             Some(cursor) => At::FromOffset(cursor.next_offset() + too_far),
+            None if self.from_time.is_some() => At::FromOffset(0),
             None => At::FromEnd(()),
         };
         v1::SubscribeRequest {
@@ -142,12 +150,13 @@ impl Subscription {
             start: Some(start),
             filter: self.filter.clone(),
             passed_freezes: self.passed_freezes.clone(),
+            from_time: self.from_time,
         }
     }
 
     /// Returns the offset from which another subscription can continue: every matching
     /// event below it has been received from the cluster. `None` until the first page if
-    /// this subscription began at the end of the log.
+    /// this subscription began at the end of the log or at a time.
     #[must_use]
     pub fn next_offset(&self) -> Option<u64> {
         self.cursor.as_ref().map(Cursor::next_offset)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use huntlog_ids::Layout;
 use huntlog_proto::v1::{CommittedEvent, ErrorReason, Filter};
+use prost_types::Timestamp;
 use tokio::task::JoinSet;
 use tonic::Code;
 
@@ -24,6 +25,8 @@ pub enum StartAll {
     End,
     /// The position that [`SubscriptionAll::cursor`] has returned.
     Cursor(VectorCursor),
+    /// The first event of each partition that was committed at this time of its log or later.
+    Time(Timestamp),
 }
 
 /// A subscription to all partitions. The events of a partition, and so of a hunt, keep their order.
@@ -32,6 +35,7 @@ pub enum StartAll {
 pub struct SubscriptionAll {
     cluster: Arc<Cluster>,
     filter: Filter,
+    from_time: Option<Timestamp>,
     /// One fetch for each partition. Each runs as a task, so that its time-out measures the node's
     /// response time and not the time between the subscriber's calls.
     fetches: JoinSet<Fetched>,
@@ -56,6 +60,7 @@ async fn start_fetches(
     cluster: &Arc<Cluster>,
     position: &VectorCursor,
     start: fn(u64) -> Start,
+    from_time: Option<Timestamp>,
     filter: &Filter,
 ) -> JoinSet<Fetched> {
     // The unread pages of many streams fill a connection's HTTP/2 window. On the client's
@@ -89,6 +94,7 @@ async fn start_fetches(
         pages.window_bytes = window_bytes;
         let mut subscription = Subscription::new(pages, start(*offset), Some(filter));
         subscription.passed_freezes = position.passed_freezes(partition);
+        subscription.from_time = from_time;
         fetches.spawn(fetch_page(partition as usize, subscription));
     }
     fetches
@@ -129,17 +135,21 @@ impl SubscriptionAll {
         cluster.note_covers_pools();
         let mut position = match &from {
             StartAll::Cursor(cursor) => position_in(cursor, &layout, cluster.id())?,
-            StartAll::Beginning | StartAll::End => vec![0; layout.total() as usize].into(),
+            _ => vec![0; layout.total() as usize].into(),
         };
         let start = match from {
             StartAll::End => |_| Start::End,
-            StartAll::Beginning | StartAll::Cursor(_) => Start::Offset,
+            _ => Start::Offset,
+        };
+        let from_time = match from {
+            StartAll::Time(time) => Some(time),
+            _ => None,
         };
         let filter = filter.unwrap_or_default();
-        let mut fetches = start_fetches(cluster, &position, start, &filter).await;
+        let mut fetches = start_fetches(cluster, &position, start, from_time, &filter).await;
 
-        // The cursor needs the ends of the logs, which the first pages report.
-        if from == StartAll::End {
+        // The cursor needs the offsets of the ends or of the time, which the first pages report.
+        if from == StartAll::End || from_time.is_some() {
             let mut firsts = std::mem::take(&mut fetches);
             while let Some(fetched) = firsts.join_next().await {
                 let (partition, subscription, page) = fetched.map_err(|_| CallError::Closed)?;
@@ -154,6 +164,7 @@ impl SubscriptionAll {
         Ok(Self {
             cluster: Arc::clone(cluster),
             filter,
+            from_time,
             fetches,
             position,
             buffer: VecDeque::new(),
@@ -206,7 +217,14 @@ impl SubscriptionAll {
     async fn cover_new_partitions(&mut self) {
         let mut position = self.position.clone();
         (position.offsets_mut()).resize(self.cluster.total() as usize, 0);
-        self.fetches = start_fetches(&self.cluster, &position, Start::Offset, &self.filter).await;
+        self.fetches = start_fetches(
+            &self.cluster,
+            &position,
+            Start::Offset,
+            self.from_time,
+            &self.filter,
+        )
+        .await;
         self.position = position;
     }
 

@@ -324,6 +324,7 @@ async fn a_fenced_producer_cannot_reclaim_the_session_by_reopening() {
             session: "s".to_owned(),
             nonce: vec![7; 16].into(),
             epoch: 0,
+            fingerprint: 0,
         };
         state.open(&other).expect("opens");
     }

@@ -218,6 +218,8 @@ bugs! {
     SolveBlanked "solve-blanked" => "I37",
     /// Blanking leaves the payloads of custom events.
     PayloadNotBlanked "payload-not-blanked" => "I38",
+    /// Blanking leaves the metadata of events whose texts stay.
+    MetadataNotBlanked "metadata-not-blanked" => "I38",
     /// A coordinator delivers the events that it has read before an erasure.
     LookAheadKeepsErased "look-ahead-keeps-erased" => "I38",
     /// A compaction leaves the erased names in earlier snapshots.
@@ -266,6 +268,12 @@ bugs! {
     FullMessageOffByOne "full-message-off-by-one" => "I46",
     /// A run of entries counts as read although its last entry did not fit.
     CutRunOffByOne "cut-run-off-by-one" => "I46",
+    /// A chunk of the players' index claims the first entry of an evicted neighbour.
+    IndexChunkOffByOne "index-chunk-off-by-one" => "I46",
+    /// A backup ends without its last entry if the message before it was full.
+    BackupEndOffByOne "backup-end-off-by-one" => "I22",
+    /// The search for the newest events misses the first event of each window.
+    LastWindowOffByOne "last-window-off-by-one" => "I46",
     /// A list continues after the item that did not fit into its page's bytes.
     FullPageOffByOne "full-page-off-by-one" => "I21",
     /// A list's kept view is evicted while there is room for one more.

@@ -29,6 +29,7 @@ thresholds! {
     FEEDS_TESTED_MAX: [1, 2],
     PLAYER_INDEXES_BYTES_MAX: [1, 8_192, 32_768],
     PLAYER_INDEX_BUCKETS: [1, 2],
+    LAST_WINDOW_OFFSETS_MIN: [1, 3, 20],
     // Twice the largest message, which is the least that the node's assertion allows.
     SUBSCRIBER_BUFFERS_BYTES_MAX: [4_608 << 10],
     RELAYED_SMALL_PAGE_BYTES_MAX: [1, 500],

@@ -242,6 +242,12 @@ conditions! {
         next_step: "Remove the cause that the log names. The node retries automatically.",
         command: "huntctl debug log --node {address}",
     }
+    RetentionWaits = "retention_waits", Info as Warning {
+        meaning: "A node keeps expired events, because it has just started or the clocks have jumped",
+        impact: "The wait ends within an hour. A node that restarts more often deletes nothing by age.",
+        next_step: "Check the clocks, and find the cause of frequent restarts.",
+        command: "huntctl debug log --node {address}",
+    }
     PartitionQuarantined = "partition_quarantined", Critical as Warning {
         meaning: "A node has stopped a partition, because its state is damaged or differs from another node's",
         impact: "The partition has one replica fewer, and becomes unavailable if a majority of \

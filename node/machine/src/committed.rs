@@ -3,7 +3,7 @@
 
 use crate::codec::batch::{Body, CommandRef, Events};
 use crate::codec::entry::{Commands, EncodedCommandRef, EntryRef};
-use crate::codec::event::EventRef;
+use crate::codec::event::{EventRef, KindRef};
 use crate::codec::runs::{Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::record::{ClockEvent, ClockEvents, RecordRef, RecordedResult, Results};
@@ -39,8 +39,9 @@ pub struct Filter {
     pub hunts: Vec<String>,
     pub players: Vec<String>,
     pub types: Vec<EventType>,
-    /// Kinds of effects. Together with `types`, an event has to match only one of the two.
+    /// Kinds of effects. An event has to match only one of `types`, `effects` and `custom_types`.
     pub effects: Vec<EffectType>,
+    pub custom_types: Vec<String>,
 }
 
 impl Filter {
@@ -50,11 +51,18 @@ impl Filter {
         self.hunts.is_empty() || self.hunts.iter().any(|wanted| wanted == hunt)
     }
 
+    /// Returns whether the filter names no kind, effect or custom type.
+    pub(crate) fn admits_all_topics(&self) -> bool {
+        self.types.is_empty() && self.effects.is_empty() && self.custom_types.is_empty()
+    }
+
     #[must_use]
     pub fn matches(&self, committed: &CommittedEvent<'_>) -> bool {
         let (event, mut effects) = (&committed.event, committed.effects);
-        let has_topic = (self.types.is_empty() && self.effects.is_empty())
+        let has_topic = self.admits_all_topics()
             || self.types.contains(&event.kind.event_type())
+            || matches!(event.kind, KindRef::Custom { type_name, .. }
+                if self.custom_types.iter().any(|wanted| wanted == type_name))
             || effects.any(|effect| self.effects.contains(&effect.effect_type()));
         has_topic
             && self.wants_hunt(event.hunt)
@@ -76,6 +84,7 @@ static MATCH_ALL: Filter = Filter {
     players: Vec::new(),
     types: Vec::new(),
     effects: Vec::new(),
+    custom_types: Vec::new(),
 };
 
 /// Returns the accepted events of an entry that match a filter, from an offset on and in

@@ -1,6 +1,8 @@
 //! Batches and events as clients submit them: owned types, mirrors of `huntlog.v1.Batch`
 //! and `huntlog.v1.Event`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 use crate::level::{
@@ -73,6 +75,8 @@ pub struct Event {
     pub player: String,
     /// The time at which the event happened, by the client's clock.
     pub occurred_at: Option<Timestamp>,
+    /// The application's own notes, which no rule reads.
+    pub metadata: BTreeMap<String, String>,
     pub kind: EventKind,
 }
 

@@ -97,6 +97,9 @@ pub(crate) const LEVEL_LATE_CUSTOM: u32 = 13;
 /// Adds the events at the beginning and the end of an amendment, and the effect of a lost treasure.
 pub(crate) const LEVEL_RECORDED_AMENDMENTS: u32 = 13;
 
+/// Adds metadata, hunts without clues, the fingerprints of sessions, and the index and filter of custom types.
+pub const LEVEL_EVENT_LOG: u32 = 13;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

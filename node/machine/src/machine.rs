@@ -10,6 +10,7 @@ use crate::level::LEVEL_VERSIONING;
 use crate::names::Names;
 use crate::record::{Finished, RecordHeader};
 use crate::sessions::{Key, KeyIndex, KeyWindow, Keys, SessionIndex};
+use crate::topics::TopicSet;
 use crate::{
     Applied, CommandResult, DecodeError, Digest, EntryRef, LevelRange, Limits, LogId, PartitionId,
     View,
@@ -124,10 +125,11 @@ impl Machine {
         self.check_next(log_id)?;
         let unreadable = |source| ApplyError::Decode { log_id, source };
         let decoded = EntryRef::decode(entry).map_err(unreadable)?;
-        let mut has_only_custom_events = true;
+        let (mut has_only_custom_events, mut custom_topics) = (true, TopicSet::default());
         let needs = decoded
-            .validate_and_inspect(|event| {
-                has_only_custom_events &= matches!(event.kind, KindRef::Custom { .. })
+            .validate_and_inspect(|event| match event.kind {
+                KindRef::Custom { type_name, .. } => custom_topics.add_custom_type(type_name),
+                _ => has_only_custom_events = false,
             })
             .map_err(unreadable)?;
         self.check_level(log_id, &needs)?;
@@ -144,6 +146,7 @@ impl Machine {
             bytes: entry,
             entry: &decoded,
             has_only_custom_events,
+            custom_topics,
             hunts: Vec::new(),
             erased: Vec::new(),
         };
@@ -228,7 +231,7 @@ impl Machine {
     /// Returns whether the last entry had an accepted event that is not `Custom`.
     #[must_use]
     pub fn last_had_topics(&self) -> bool {
-        self.scratch.topics != crate::topics::TopicSet::default()
+        self.scratch.topics != TopicSet::default()
     }
 
     /// Returns whether the last entry had an operator's change of a group.

@@ -99,6 +99,8 @@ pub enum SessionRefusal {
         "epoch {epoch} of the session was fenced by epoch {current}; nothing was changed; another program owns the session now: stop, or open it as a new owner, without an epoch"
     )]
     Fenced { epoch: u64, current: u64 },
+    #[error("the session was opened for other content; nothing was changed; use another name")]
+    OtherFingerprint,
     #[error(transparent)]
     Forked(Forked),
 }
@@ -406,6 +408,7 @@ mod tests {
             player: String::new(),
             occurred_at: None,
             kind: EventKind::HuntOpened,
+            metadata: Default::default(),
         };
         let command = encode_batch(&Batch {
             session: "s".into(),

@@ -1,51 +1,59 @@
-//! The index of topics: for each kind of event and of effect, the log entries that have one.
+//! The index of topics: for each kind of event, kind of effect and custom type, the log entries that have one.
 //!
 //! A reader of a rare kind skips all other entries without reading them. The index is part of the
 //! state, so snapshots carry it, and nothing has to be rebuilt after a restart. It begins where
-//! feature level 5 does; earlier entries are read one by one.
+//! feature level 5 does, and for custom types where level 13 does. Earlier entries are read one by one.
 
 use imbl::OrdMap;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::committed::Filter;
 use crate::{EffectType, EntryIndex, EventType, View};
 
 /// The number of the first effect's topic. The kinds of events have the numbers below it.
 const FIRST_EFFECT: u8 = 48;
+/// The number of the first topic of custom types.
+const FIRST_CUSTOM: usize = 64;
+/// Clients choose the types, so those share this many topics by their hash, which bounds the index.
+const CUSTOM_TOPICS: usize = 1024;
 
 /// A set of topics, one bit for each.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct TopicSet(u64);
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct TopicSet([u64; (FIRST_CUSTOM + CUSTOM_TOPICS) / 64]);
 
 impl TopicSet {
     pub(crate) fn add_kind(&mut self, kind: EventType) {
-        self.0 |= 1 << kind.number();
+        self.0[0] |= 1 << kind.number();
     }
 
     pub(crate) fn add_effect(&mut self, kind: EffectType) {
-        self.0 |= 1 << (FIRST_EFFECT + kind.number());
+        self.0[0] |= 1 << (FIRST_EFFECT + kind.number());
     }
 
-    fn numbers(self) -> impl Iterator<Item = u8> {
-        let mut left = self.0;
-        std::iter::from_fn(move || {
-            let number = u8::try_from(left.trailing_zeros())
-                .ok()
-                .filter(|_| left != 0)?;
-            left &= left - 1;
-            Some(number)
+    #[inline]
+    pub(crate) fn add_custom_type(&mut self, name: &str) {
+        let [low, high, ..] = xxh3_64(name.as_bytes()).to_le_bytes();
+        let number = FIRST_CUSTOM + usize::from(u16::from_le_bytes([low, high])) % CUSTOM_TOPICS;
+        self.0[number / 64] |= 1 << (number % 64);
+    }
+
+    fn numbers(&self) -> impl Iterator<Item = u32> {
+        (0..).step_by(64).zip(self.0).flat_map(|(first, mut left)| {
+            std::iter::from_fn(move || {
+                let number = (left != 0).then(|| first + left.trailing_zeros())?;
+                left &= left - 1;
+                Some(number)
+            })
         })
     }
 
-    /// Returns the topics of which a matching event has at least one. `None` if the filter admits
-    /// `Custom` events: most entries have one, so they are not indexed.
+    /// Returns the topics of which a matching event has at least one, if the filter is indexed.
     fn of_filter(filter: &Filter) -> Option<Self> {
-        let mut topics = Self::default();
+        let mut topics = filter.is_indexed().then(Self::default)?;
         filter.types.iter().for_each(|kind| topics.add_kind(*kind));
-        filter
-            .effects
-            .iter()
-            .for_each(|kind| topics.add_effect(*kind));
-        (topics.0 != 0 && !filter.types.contains(&EventType::Custom)).then_some(topics)
+        (filter.effects.iter()).for_each(|kind| topics.add_effect(*kind));
+        (filter.custom_types.iter()).for_each(|name| topics.add_custom_type(name));
+        Some(topics)
     }
 }
 
@@ -54,7 +62,7 @@ impl TopicSet {
 pub(crate) struct Topics {
     /// The log index of the first entry that is indexed; `None` below feature level 5.
     pub(crate) first_index: Option<u64>,
-    pub(crate) entries: OrdMap<u8, EntryIndex>,
+    pub(crate) entries: OrdMap<u32, EntryIndex>,
 }
 
 impl Topics {
@@ -64,15 +72,15 @@ impl Topics {
     }
 
     pub(crate) fn of_kind(&self, kind: EventType) -> Option<&EntryIndex> {
-        self.entries.get(&kind.number())
+        self.entries.get(&u32::from(kind.number()))
     }
 
     pub(crate) fn of_effect(&self, kind: EffectType) -> EntryIndex {
-        let entries = self.entries.get(&(FIRST_EFFECT + kind.number()));
+        let entries = self.entries.get(&u32::from(FIRST_EFFECT + kind.number()));
         entries.cloned().unwrap_or_default()
     }
 
-    pub(crate) fn add_entry(&mut self, log_index: u64, topics: TopicSet) {
+    pub(crate) fn add_entry(&mut self, log_index: u64, topics: &TopicSet) {
         for number in topics.numbers() {
             self.entries.entry(number).or_default().push(log_index);
         }
@@ -80,10 +88,17 @@ impl Topics {
 }
 
 impl Filter {
-    /// Whether every matching event has a topic, so that the index can skip all other entries.
+    /// Whether every matching event has a topic, so that the index can skip all other entries. The
+    /// kind `Custom` is no topic, since most entries have one.
     #[must_use]
-    pub fn is_of_topics(&self) -> bool {
-        TopicSet::of_filter(self).is_some()
+    pub fn is_indexed(&self) -> bool {
+        !self.admits_all_topics() && !self.types.contains(&EventType::Custom)
+    }
+
+    /// Whether no custom event can match.
+    #[must_use]
+    pub fn excludes_custom(&self) -> bool {
+        self.is_indexed() && self.custom_types.is_empty()
     }
 }
 
@@ -93,11 +108,15 @@ impl View {
     #[must_use]
     pub fn next_concerned(&self, filter: &Filter, mut from_index: u64) -> Option<u64> {
         let topics = TopicSet::of_filter(filter);
+        let indexed_from = match filter.custom_types.is_empty() {
+            true => self.topics.first_index,
+            false => self.recorded_from,
+        };
         // Each index in turn skips what it rules out, until both agree (a leapfrog join).
         for _ in 0..LEAPS_MAX {
             if !filter.hunts.is_empty() {
-                // No topic is `Custom`, so a hunt's changes have all that the filter can match.
-                let by_changes = topics.is_some() && self.topics.covers(from_index);
+                // A hunt's changes are all of its events but the custom ones.
+                let by_changes = filter.excludes_custom() && self.topics.covers(from_index);
                 let hunts = filter.hunts.iter().filter_map(|id| self.hunt(id));
                 let hunts = hunts.map(|hunt| {
                     if by_changes {
@@ -112,7 +131,8 @@ impl View {
                 });
                 from_index = deleted.chain(first_from(hunts, from_index)).min()?;
             }
-            let Some(topics) = topics.filter(|_| self.topics.covers(from_index)) else {
+            let is_covered = indexed_from.is_some_and(|first| first <= from_index);
+            let Some(topics) = topics.as_ref().filter(|_| is_covered) else {
                 break;
             };
             let indexes = topics

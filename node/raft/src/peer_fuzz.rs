@@ -95,6 +95,7 @@ fn entry() -> Bytes {
                     clue: "c".to_owned(),
                     answer: "a".to_owned(),
                 },
+                metadata: Default::default(),
             })
             .collect(),
     };

@@ -61,8 +61,14 @@ impl GroupApi {
             let order = check(asked.clone(), &self.context.partitions().layout());
             let order = order.map_err(refused)?;
             let unchecked = self.check_scope(&order, &call).await.map_err(refused)?;
+            let has_custom_types = matches!(&order.request,
+                GroupRequest::Create(asked, _) | GroupRequest::Update(asked)
+                if !asked.policy.filter.custom_types.is_empty());
             let one = async |id: u32| {
                 let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
+                partition
+                    .check_new_fields(has_custom_types)
+                    .map_err(refused)?;
                 let Route::Forward(leader) =
                     Route::of(&partition, call.forwarded).map_err(refused)?
                 else {
@@ -299,7 +305,15 @@ impl GroupApi {
                 return Err(ApiError::BeyondEnd { asked, end });
             }
             Position::Offset(offset) => offset,
-            Position::Time(time_ms) => offset_at_time(&self.context, partition, time_ms).await?,
+            Position::Time(time_ms) => {
+                match offset_at_time(&self.context, partition, time_ms).await {
+                    // A program may create its group with the same time at every start.
+                    Err(ApiError::BeforeEarliestTime {
+                        earliest_offset, ..
+                    }) => earliest_offset,
+                    found => found?,
+                }
+            }
             Position::Beginning | Position::End => {
                 let skipped = unreachable_offsets(partition).await?;
                 let (asked, readable) = (skipped.start, skipped.end);

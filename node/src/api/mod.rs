@@ -23,6 +23,7 @@ mod open_stream;
 mod page_sender;
 mod past;
 mod public_cursor;
+mod read_range;
 mod reading;
 mod scoreboard_history;
 mod work_stream;

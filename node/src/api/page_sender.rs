@@ -41,6 +41,10 @@ struct PageInProgress {
     partition: PartitionId,
     /// The types and effects that the client has asked for. The reader may select others too.
     topics: Filter,
+    /// The log's time before which events are left out.
+    from_ms: u64,
+    /// The end of a read, which can be inside the last entry that the reader passes.
+    until_offset: u64,
     events: Events,
     /// The number of events that the client still wants.
     wanted: u64,
@@ -56,7 +60,8 @@ impl PageInProgress {
         log_index: u64,
         committed: &CommittedEvent<'_>,
     ) -> Flow {
-        if !self.topics.matches(committed) {
+        let is_within = committed.time_ms >= self.from_ms && committed.offset < self.until_offset;
+        if !is_within || !self.topics.matches(committed) {
             return Flow::More;
         }
         match visibility.add_committed(self.partition, log_index, committed, &mut self.events) {
@@ -108,6 +113,7 @@ impl PageSender {
             hunts,
             types,
             effects,
+            custom_types,
             ..
         }: Filter,
         page_queue: PageQueue,
@@ -133,8 +139,11 @@ impl PageSender {
                 topics: Filter {
                     types,
                     effects,
+                    custom_types,
                     ..Filter::default()
                 },
+                from_ms: 0,
+                until_offset: u64::MAX,
                 events: Events::default(),
                 wanted: if max_events == 0 {
                     u64::MAX
@@ -154,6 +163,7 @@ impl PageSender {
     /// Sends everything up to `end`. The last message gives the offset to resume from, even
     /// if it has no events.
     pub(super) async fn read_to(&mut self, end: AppliedMark) -> Result<(), Interruption> {
+        self.batch.until_offset = end.end_offset.max(self.reader.next_offset());
         let mut step = Step::Short;
         while !self.chunk(end, step).await? && self.batch.wanted > 0 {
             self.reveal_offset();
@@ -162,6 +172,11 @@ impl PageSender {
         }
         self.reveal_offset();
         self.flush().await
+    }
+
+    /// Leaves out the events before a time, which may still be to come.
+    pub(super) fn skip_before(&mut self, time_ms: u64) {
+        self.batch.from_ms = time_ms;
     }
 
     /// Declares that the stream continues an earlier one, which has `passed` these freezes or more.
@@ -310,7 +325,7 @@ impl PageSender {
         let public = self.batch.public.as_ref();
         let page = Page {
             head: PageHead {
-                next_offset: public.map_or(self.reader.next_offset(), PublicCursor::offset),
+                next_offset: public.map_or(self.next_offset(), PublicCursor::offset),
                 passed_freezes: public.map(PublicCursor::passed_freezes).unwrap_or_default(),
                 ..self.head.clone()
             },
@@ -323,9 +338,14 @@ impl PageSender {
     }
 
     fn reveal_offset(&mut self) {
+        let offset = self.next_offset();
         if let Some(cursor) = &mut self.batch.public {
-            cursor.advance(&self.reader.view(), self.reader.next_offset());
+            cursor.advance(&self.reader.view(), offset);
         }
+    }
+
+    fn next_offset(&self) -> u64 {
+        self.reader.next_offset().min(self.batch.until_offset)
     }
 
     fn is_progress_due(&self) -> bool {

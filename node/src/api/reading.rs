@@ -6,7 +6,7 @@ use std::time::Duration;
 use huntlog_machine::View;
 use huntlog_machine::committed::Filter;
 use huntlog_proto::encoded::PageHead;
-use huntlog_proto::v1;
+use huntlog_proto::v1::{self, subscribe_request::Start};
 use huntlog_raft::PartitionId;
 use tokio::time::timeout_at;
 use tonic::{Response, Status};
@@ -14,12 +14,13 @@ use tonic::{Response, Status};
 use super::forward_read::{holder, relay_read, relay_subscription};
 use super::open_stream::OpenStream;
 use super::page_sender::PageSender;
+use super::read_range::Search;
 use crate::admission::{PageStream, page_queue};
 use crate::errors::{ApiError, Operation};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
 use crate::routing::{Call, FailoverWait, NodeContext, not_hosted};
 use crate::wire::{
-    InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
+    Bounds, InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
 };
 
@@ -131,11 +132,14 @@ pub(super) async fn start_read(
             return relay_read(slot, hop, call, request).await;
         }
     };
-    let filter = filter_from_proto(request.filter.clone())?;
+    let (filter, bounds) = (
+        filter_from_proto(request.filter.clone())?,
+        Bounds::of_read(&request)?,
+    );
     call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
     let is_lookup = !filter.players.is_empty()
-        && filter.is_of_topics()
+        && filter.excludes_custom()
         && !Visibility::of(&call.caller.identity).is_public();
     let slot = OpenStream::read(context, is_lookup, call).await?;
     let level = consistency_from_proto(request.consistency);
@@ -149,8 +153,15 @@ pub(super) async fn start_read(
     let staleness = staleness(&partition, level);
     let replica = partition.replica().clone();
     let wanted = look_up_ids(filter, &partition)?;
+    let search = Search {
+        context,
+        partition: &partition,
+        call,
+        wanted: &wanted,
+    };
+    let bounds = search.narrow(bounds, end).await?;
     let filter = Visibility::of(&call.caller.identity).filter_to_read(&wanted);
-    let reader = match EventReader::for_client(replica, request.from_offset, filter).await {
+    let reader = match EventReader::for_client(replica, bounds.from_offset, filter).await {
         Ok(reader) => reader,
         Err(error) => {
             let own_copy = level != ReadLevel::Linearizable;
@@ -161,7 +172,8 @@ pub(super) async fn start_read(
             return relay_read(slot, hop, call, request).await;
         }
     };
-    let (page_queue, stream) = page_queue(request.from_offset);
+    let end = reader.end_at(bounds.until_offset, end).await?;
+    let (page_queue, stream) = page_queue(bounds.from_offset);
     let watch = page_queue.watch();
     let head = PageHead {
         partition: request.partition,
@@ -200,14 +212,26 @@ pub(super) async fn start_subscribe(
         return relay_subscription(OpenStream::subscription(context)?, hop, call, request).await;
     }
     context.check_serves(&partition)?;
-    let start = request.start.ok_or_else(missing_start)?;
+    let mut bounds = Bounds::of_subscription(&request)?;
+    let by_time = bounds.from_ms.map(|_| Start::FromOffset(0));
+    let start = request.start.or(by_time).ok_or_else(missing_start)?;
     let filter = filter_from_proto(request.filter.clone())?;
     call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
     let slot = OpenStream::subscription(context)?;
-    let from_offset = first_offset(&partition, start, call).await?;
+    bounds.from_offset = first_offset(&partition, start, call).await?;
     let replica = partition.replica().clone();
     let wanted = look_up_ids(filter, &partition)?;
+    let search = Search {
+        context,
+        partition: &partition,
+        call,
+        wanted: &wanted,
+    };
+    let from_offset = search
+        .narrow(bounds, replica.tail().mark())
+        .await?
+        .from_offset;
     let filter = Visibility::of(&call.caller.identity).filter_to_read(&wanted);
     let reader = match EventReader::for_client(replica, from_offset, filter).await {
         Ok(reader) => reader,
@@ -231,7 +255,8 @@ pub(super) async fn start_subscribe(
         slot.budget(),
         head,
     );
-    if matches!(start, v1::subscribe_request::Start::FromOffset(_)) {
+    follower.skip_before(bounds.from_ms.unwrap_or(0));
+    if matches!(start, Start::FromOffset(_)) {
         follower.resume(&request.passed_freezes);
     }
     let followed = partition.clone();
@@ -287,17 +312,15 @@ pub(super) fn check_not_pooled(view: &View, hunt: &str) -> Result<(), ApiError> 
 }
 
 fn missing_start() -> InvalidRequest {
-    InvalidRequest::of_field("start", "one of `from_offset` and `from_end` is needed")
+    InvalidRequest::of_field(
+        "start",
+        "one of `from_offset`, `from_end` and `from_time` is needed",
+    )
 }
 
 /// Returns the first offset of a subscription. If the offset is ahead of this node, waits until
 /// the node has caught up. Fails if the offset is beyond the end of the cluster's log.
-async fn first_offset(
-    partition: &Partition,
-    start: v1::subscribe_request::Start,
-    call: &Call,
-) -> Result<u64, ApiError> {
-    use v1::subscribe_request::Start;
+async fn first_offset(partition: &Partition, start: Start, call: &Call) -> Result<u64, ApiError> {
     let here = partition.replica().tail().mark().end_offset;
     match start {
         Start::FromOffset(offset) if offset <= here => Ok(offset),

@@ -141,6 +141,7 @@ fn opening(session: &str, nonce: u8) -> v1::OpenSessionRequest {
         session: session.to_owned(),
         nonce: vec![nonce; 8].into(),
         epoch: 0,
+        fingerprint: 0,
     }
 }
 
@@ -163,6 +164,7 @@ fn event(hunt: &str, player: &str, kind: v1::event::Kind) -> v1::Event {
         player: player.to_owned(),
         occurred_at: None,
         kind: Some(kind),
+        metadata: Default::default(),
     }
 }
 
@@ -248,6 +250,7 @@ fn subscription(start: v1::subscribe_request::Start) -> v1::SubscribeRequest {
         start: Some(start),
         filter: None,
         passed_freezes: Vec::new(),
+        from_time: None,
     }
 }
 

@@ -28,6 +28,7 @@ impl Cluster {
                 player: String::new(),
                 occurred_at: None,
                 kind: EventKind::HuntCreated(Box::new(definition)),
+                metadata: Default::default(),
             }],
         });
         let receiver = self.partition.submit(command).expect("it leads");

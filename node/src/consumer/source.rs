@@ -14,7 +14,10 @@ use prost::Message as _;
 
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError, Step};
+use crate::partition::{
+    EventReader, Flow, HistoryElsewhere, Partition, ReadEventsError, Step, TimeLookup,
+    offset_of_time,
+};
 use crate::routing::{GROUPS_READER, NodeContext, RemoteNode};
 use crate::wire::{encode_committed, filter_to_proto};
 
@@ -220,7 +223,7 @@ impl Source {
             max_events: limits::PAGE_ITEMS_MAX as u64,
             filter: Some(narrow),
             consistency: Some(v1::Consistency { level: Some(stale) }),
-            passed_freezes: Vec::new(),
+            ..v1::ReadRequest::default()
         };
         let lost = |status| {
             holder.note_failure(peers, &status);
@@ -280,12 +283,18 @@ pub(crate) async fn unreachable_offsets(partition: &Partition) -> Result<Range<u
     Ok(first..others.map_or(own, |others| others.min(own)))
 }
 
-/// Returns the offset of the first kept event that was committed at log time `time_ms` or later.
+/// Returns the offset of the first event that was committed at log time `time_ms` or later. Fails if
+/// that event may be deleted.
 pub(crate) async fn offset_at_time(
     context: &Arc<NodeContext>,
     partition: &Arc<Partition>,
     time_ms: u64,
 ) -> Result<u64, ApiError> {
+    let (mut high, mut earliest_ms) = match offset_of_time(partition.replica(), time_ms).await? {
+        TimeLookup::Offset(offset) => return Ok(offset),
+        TimeLookup::NotAfterStart { offset, time_ms } => (offset, time_ms),
+    };
+    // Other nodes may have older events.
     let (mut source, all) = (
         Source::new(context.clone(), partition.clone(), false),
         Policy::default(),
@@ -294,23 +303,33 @@ pub(crate) async fn offset_at_time(
         start: asked,
         end: readable,
     } = unreachable_offsets(partition).await?;
-    let mut low = readable;
-    let mut high = partition.replica().tail().mark().end_offset;
+    let (mut low, mut earliest_offset) = (readable, readable);
     while low < high {
         let middle = low + (high - low) / 2;
         match source.fetch(&all, &all.filter, middle..middle + 1).await {
             Ok(chunk) => match chunk.events.first() {
                 Some(event) if event.time_ms < time_ms => low = middle + 1,
-                Some(_) => high = middle,
+                Some(event) => (high, earliest_ms) = (middle, event.time_ms),
                 // The reader has passed entries without events, and goes on in the next round.
                 None => {}
             },
-            Err(SourceError::Deleted { earliest }) => low = earliest.max(middle + 1),
+            Err(SourceError::Deleted { earliest }) => {
+                low = earliest.max(middle + 1);
+                earliest_offset = low;
+            }
             Err(SourceError::Failed(error)) => return Err(error),
         }
     }
     if low == readable && asked < readable {
         return Err(ApiError::OlderElsewhere { asked, readable });
+    }
+    if low == earliest_offset && low > 0 && time_ms < earliest_ms {
+        return Err(ApiError::BeforeEarliestTime {
+            partition: partition.id(),
+            asked_ms: time_ms,
+            earliest_ms,
+            earliest_offset,
+        });
     }
     Ok(low)
 }

@@ -8,6 +8,7 @@ use huntlog_machine::past::PastError;
 use huntlog_machine::{Cut, KeyWindow, Refusal, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
+use super::mapping::precise_time;
 use crate::cluster::{InitError, MemberError};
 use crate::limits;
 use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
@@ -126,6 +127,17 @@ pub(crate) enum ApiError {
         asked: u64,
         /// One past the last event.
         end: u64,
+    },
+    #[error(
+        "{} is before the retained history of partition {partition}, which begins at {}",
+        precise_time(*asked_ms),
+        precise_time(*earliest_ms)
+    )]
+    BeforeEarliestTime {
+        partition: PartitionId,
+        asked_ms: u64,
+        earliest_ms: u64,
+        earliest_offset: u64,
     },
     #[error("the amendment takes too long to compute for a hunt that is being played")]
     AmendmentTooSlow,

@@ -104,6 +104,7 @@ impl ErrorMapping {
                     table::SESSIONS_FULL.with("limit", max_sessions)
                 }
                 SessionRefusal::Forked(forked) => Self::old_epoch(forked),
+                SessionRefusal::OtherFingerprint => table::PAYLOAD_MISMATCH.into(),
                 SessionRefusal::Contended => table::SESSION_CONTENDED.into(),
                 SessionRefusal::Fenced { epoch, current } => {
                     table::FENCED.with("epoch", epoch).with("actual", current)
@@ -196,6 +197,9 @@ impl ErrorMapping {
             ApiError::Thawed { partition, offset } => table::THAWED
                 .with("partition", partition)
                 .with("thawed_from", offset),
+            ApiError::BeforeEarliestTime { earliest_ms, .. } => {
+                table::BEFORE_EARLIEST_TIME.with("earliest_time", precise_time(*earliest_ms))
+            }
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }

@@ -112,6 +112,7 @@ table! {
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
     THAWED: OutOfRange, OutOfRange, NOT, NEVER, "continue from that offset, and skip the events that you already have";
     BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";
+    BEFORE_EARLIEST_TIME: OutOfRange, OutOfRange, NOT, NEVER, "name that time or a later one";
     LOG_NOT_RETAINED: OutOfRange, OutOfRange, NOT, NEVER, "use another node, which may retain more, or start a new backup";
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
     STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and read messages faster";

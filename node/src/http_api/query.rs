@@ -72,6 +72,14 @@ impl Query {
         moment.map_err(|error| Problem::invalid("at", error))
     }
 
+    pub(super) fn time(&self, name: &str) -> Result<Option<prost_types::Timestamp>, Problem> {
+        let time = self
+            .text(name)
+            .map(huntlog_json::time::parse_time)
+            .transpose();
+        time.map_err(|error| Problem::invalid(name, format!("{error}; a + in a URL is %2B")))
+    }
+
     pub(super) fn consistency(&self) -> Result<Option<v1::Consistency>, Problem> {
         let level = Some(v1::consistency::Level::Stale(v1::Stale::default()));
         Ok(self.flag("stale")?.then_some(v1::Consistency { level }))

@@ -71,7 +71,27 @@ const TYPE: Parameter = Parameter(
 const EFFECT: Parameter = Parameter(
     "effect",
     List,
-    "Only events with these effects, or of a `type`.",
+    "Only events with these effects, or of a `type` or `custom_type`.",
+);
+const CUSTOM_TYPE: Parameter = Parameter(
+    "custom_type",
+    List,
+    "Only custom events of these types, or events of a `type` or `effect`.",
+);
+const FROM_TIME: Parameter = Parameter(
+    "from_time",
+    Text,
+    "Only events logged at this RFC 3339 time or later.",
+);
+const UNTIL_TIME: Parameter = Parameter(
+    "until_time",
+    Text,
+    "Only events logged before this RFC 3339 time.",
+);
+const LAST: Parameter = Parameter(
+    "last",
+    Number,
+    "Only the newest so many events, oldest first. Excludes `from` and `page_size`.",
 );
 
 pub(super) static ROUTES: [Route; 9] = [
@@ -90,7 +110,20 @@ pub(super) static ROUTES: [Route; 9] = [
         name: "readEvents",
         summary: "A page of events, by default from the earliest",
         rpc: "huntlog.v1.EventService/Read",
-        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, PUBLIC, SIZE, STALE],
+        parameters: &[
+            FROM,
+            FROM_TIME,
+            UNTIL_TIME,
+            LAST,
+            HUNT,
+            PLAYER,
+            TYPE,
+            EFFECT,
+            CUSTOM_TYPE,
+            PUBLIC,
+            SIZE,
+            STALE,
+        ],
         handler: |exchange, _| events::read_events(exchange).boxed(),
     },
     Route {
@@ -99,7 +132,17 @@ pub(super) static ROUTES: [Route; 9] = [
         name: "streamEvents",
         summary: "Events as they are committed, by default from now on",
         rpc: "huntlog.v1.EventService/Subscribe",
-        parameters: &[FROM, HUNT, PLAYER, TYPE, EFFECT, PUBLIC, POSITIONS],
+        parameters: &[
+            FROM,
+            FROM_TIME,
+            HUNT,
+            PLAYER,
+            TYPE,
+            EFFECT,
+            CUSTOM_TYPE,
+            PUBLIC,
+            POSITIONS,
+        ],
         handler: |exchange, _| stream::stream_events(exchange).boxed(),
     },
     Route {

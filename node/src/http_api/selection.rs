@@ -97,7 +97,10 @@ impl Selection {
 
 fn filter(query: &Query) -> Result<v1::Filter, Problem> {
     let numbers = |name, number_of: fn(&str) -> Option<i32>| {
-        let unknown = |value| Problem::invalid(name, format!("there is no {name} {value:?}"));
+        let unknown = |value| {
+            let advice = "for the type of a custom event, use `custom_type`";
+            Problem::invalid(name, format!("there is no {name} {value:?}; {advice}"))
+        };
         let numbers = query
             .list(name)
             .map(|it| number_of(it).ok_or_else(|| unknown(it)));
@@ -108,6 +111,7 @@ fn filter(query: &Query) -> Result<v1::Filter, Problem> {
         players: query.list("player").map(str::to_owned).collect(),
         types: numbers("type", |it| parse_event_type(it).map(Into::into))?,
         effects: numbers("effect", |it| parse_effect_type(it).map(Into::into))?,
+        custom_types: query.list("custom_type").map(str::to_owned).collect(),
     };
     // Its size is checked before it is copied for each partition.
     filter_from_proto(Some(filter.clone())).map_err(ApiError::from)?;

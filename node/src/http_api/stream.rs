@@ -77,6 +77,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
             exchange.query.text("from").filter(|from| *from != LATEST),
         ),
     };
+    let from_time = exchange.query.time("from_time")?;
     let Selection {
         mut cursor,
         filters,
@@ -88,12 +89,17 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
     for (partition, filter) in &filters {
         let passed_freezes = cursor.passed_freezes(*partition);
         let subscribe = |offset| {
+            let start = match from.is_some() || from_time.is_some() {
+                true => Start::FromOffset(offset),
+                false => Start::FromEnd(()),
+            };
             let request = read_request(
                 &exchange,
                 is_public,
                 v1::SubscribeRequest {
                     partition: *partition,
-                    start: Some(from.map_or(Start::FromEnd(()), |_| Start::FromOffset(offset))),
+                    start: Some(start),
+                    from_time,
                     filter: Some(filter.clone()),
                     passed_freezes: passed_freezes.clone(),
                 },
@@ -101,13 +107,14 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
             subscribe(exchange.api.grpc.clone(), request)
         };
         let offset = &mut cursor.offsets_mut()[*partition as usize];
-        let (mut pages, has_skipped) = open(offset, from == Some(EARLIEST), subscribe).await?;
+        let may_skip = from.map_or(from_time.is_some(), |from| from == EARLIEST);
+        let (mut pages, has_skipped) = open(offset, may_skip, subscribe).await?;
         if has_skipped {
             first_fields = "event: position\ndata: {\"older_elsewhere\":true}\n";
         }
         let mut first = None;
         if from.is_none() {
-            // Only the first page tells where the end was.
+            // Only the first page tells where the end or the time was.
             let encoded = pages.next().await.ok_or(ApiError::Dropped)??;
             let page = decode(&encoded)?;
             *offset = page.events.first().map_or(page.next_offset, |it| it.offset);

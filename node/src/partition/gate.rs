@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use huntlog_machine::EncodedCommand;
+use huntlog_machine::{EncodedCommand, LEVEL_EVENT_LOG};
 
 use super::{Partition, WriteError};
 
@@ -10,6 +10,12 @@ impl Partition {
     /// Returns the feature level in force, as far as this node has applied the log.
     pub(crate) fn level(&self) -> u32 {
         self.replica.level()
+    }
+
+    /// Like [`Self::level`], but a dormant replica has it from the partition's members.
+    fn known_level(&self) -> u32 {
+        let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
+        elsewhere.unwrap_or_else(|| self.level())
     }
 
     pub(crate) fn lowest_served_level(&self) -> u32 {
@@ -32,11 +38,7 @@ impl Partition {
     /// Checks that the partition's level, as far as this node knows it, is one that this release
     /// serves. At a lower one, a new hunt would keep that level's rules for ever (I51).
     pub(crate) fn check_served_level(&self) -> Result<(), WriteError> {
-        let elsewhere = self.replica.elsewhere.borrow().as_ref().map(|it| it.level);
-        let (have, need) = (
-            elsewhere.unwrap_or_else(|| self.level()),
-            self.lowest_served_level,
-        );
+        let (have, need) = (self.known_level(), self.lowest_served_level);
         match have >= need || planted!(ServesBelowLevel) {
             true => Ok(()),
             false => Err(WriteError::LevelNotServed { have, need }),
@@ -62,6 +64,15 @@ impl Partition {
         true
     }
 
+    /// Checks that a request may have fields of the newest level. A node of the release before would
+    /// ignore them, so this comes before the request is passed on.
+    pub(crate) fn check_new_fields(&self, has_any: bool) -> Result<(), WriteError> {
+        match has_any {
+            true => self.check_level(LEVEL_EVENT_LOG),
+            false => Ok(()),
+        }
+    }
+
     /// Checks that the log may hold commands of the feature level `need`.
     ///
     /// # Errors
@@ -73,7 +84,7 @@ impl Partition {
         if !self.is_founded() {
             return Err(WriteError::NoLeader);
         }
-        let have = self.level();
+        let have = self.known_level();
         if need <= have || planted!(AppliedBelowLevel) {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! One partition's state on this node, as readers see it.
 
 use std::io;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
@@ -40,6 +40,8 @@ pub(crate) struct Replica {
     pub(super) budgets: Budgets,
     /// The cached start of the history, as last read from disk: its log index and its offset.
     pub(super) earliest_read: Mutex<Option<(u64, u64)>>,
+    /// Whether expired entries stay, because retention does not trust the clocks yet.
+    pub(crate) retention_waits: AtomicBool,
     /// The log index at which retention has last cut the history since the start; 0 for none.
     pub(super) trimmed_to: AtomicU64,
     /// The next offset of each subscriber.
@@ -88,6 +90,7 @@ impl Replica {
             snapshot_failure: watch::Sender::new(None),
             budgets,
             earliest_read: Mutex::default(),
+            retention_waits: AtomicBool::new(false),
             trimmed_to: AtomicU64::new(0),
             subscribers: Mutex::default(),
             fan_out: FanOut::default(),
@@ -310,7 +313,7 @@ impl Replica {
     /// rare kinds is not woken by `Custom` events.
     pub(crate) async fn wait_for_events(&self, filter: &Filter, offset: u64) {
         // The senders are part of this replica, so the waits cannot fail.
-        if filter.is_of_topics() {
+        if filter.excludes_custom() {
             let _ = self
                 .topics_end
                 .subscribe()

@@ -46,6 +46,7 @@ impl Erasure {
             player: self.player.clone(),
             occurred_at: None,
             kind,
+            metadata: Default::default(),
         })
     }
 

@@ -294,6 +294,7 @@ pub(super) fn batch(session: &str, epoch: u64, sequence: u64) -> EncodedCommand 
             player: String::new(),
             occurred_at: None,
             kind: EventKind::HuntOpened,
+            metadata: Default::default(),
         }],
     })
 }

@@ -1,20 +1,16 @@
 //! The conversion of a client's batch to the command that goes into the log.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use huntlog_machine::{
-    Batch, EncodedCommand, Event, EventKind, ExpectedRevision, HuntDefinition, KeyWindow,
-    encode_batch, normalise,
+    Batch, EncodedCommand, ExpectedRevision, KeyWindow, encode_batch, normalise,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
 
-use super::definition::definition_from_proto;
+use super::event::{check_event_bytes, event_from_proto};
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::ruling_from_proto;
 use super::session::check_session;
-use super::time::{duration_from_proto, timestamp_from_proto};
 use super::work::acks_from_proto;
 use crate::limits;
 
@@ -95,15 +91,11 @@ pub(super) fn check_sizes(batch: &v1::Batch, faults: &mut Faults) {
     for (position, event) in events.enumerate() {
         let event_bytes = event.encoded_len();
         bytes += event_bytes;
-        if event_bytes > limits::EVENT_BYTES_MAX {
-            faults.add(
-                format_args!("batch.events[{position}]"),
-                format!(
-                    "{event_bytes} bytes are too many for one event, at most {} are allowed",
-                    limits::EVENT_BYTES_MAX
-                ),
-            );
-        }
+        check_event_bytes(
+            event_bytes,
+            format_args!("batch.events[{position}]"),
+            faults,
+        );
     }
     if bytes > limits::BATCH_BYTES_MAX {
         faults.add(
@@ -243,142 +235,6 @@ fn expected_from_proto(
         }
     }
     revisions
-}
-
-/// Whether events of a kind name a player.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum PlayerUse {
-    Required,
-    Optional,
-    None,
-}
-
-fn event_from_proto(
-    event: v1::Event,
-    path: fmt::Arguments<'_>,
-    faults: &mut Faults,
-) -> Option<Event> {
-    use v1::event::Kind;
-    faults.id(&event.hunt, format_args!("{path}.hunt"));
-    let occurred_at = event
-        .occurred_at
-        .and_then(|time| timestamp_from_proto(time, format_args!("{path}.occurred_at"), faults));
-    // Convert the fields that only this kind of event has.
-    let mut player_use = PlayerUse::None;
-    let kind = match event.kind {
-        None => {
-            faults.add(
-                format_args!("{path}.kind"),
-                "an event kind is needed, and this node knows none in the request",
-            );
-            return None;
-        }
-        Some(Kind::HuntCreated(created)) => {
-            let path = format_args!("{path}.hunt_created.definition");
-            let definition = match created.definition {
-                Some(definition) => definition_from_proto(&event.hunt, definition, path, faults),
-                None => {
-                    faults.add(path, "a definition is needed");
-                    HuntDefinition::default()
-                }
-            };
-            EventKind::HuntCreated(Box::new(definition))
-        }
-        Some(Kind::HuntOpened(v1::HuntOpened {})) => EventKind::HuntOpened,
-        Some(Kind::HuntStarted(v1::HuntStarted {})) => EventKind::HuntStarted,
-        Some(Kind::HuntPaused(v1::HuntPaused {})) => EventKind::HuntPaused,
-        Some(Kind::HuntResumed(v1::HuntResumed {})) => EventKind::HuntResumed,
-        Some(Kind::HuntFinished(v1::HuntFinished {})) => EventKind::HuntFinished,
-        Some(Kind::HuntCancelled(v1::HuntCancelled { reason })) => {
-            EventKind::HuntCancelled { reason }
-        }
-        Some(Kind::PlayerRegistered(v1::PlayerRegistered {
-            display_name,
-            hidden,
-            early_by,
-        })) => {
-            player_use = PlayerUse::Required;
-            let early_by_ms = duration_from_proto(
-                early_by.unwrap_or_default(),
-                format_args!("{path}.player_registered.early_by"),
-                faults,
-            );
-            EventKind::PlayerRegistered {
-                display_name,
-                hidden,
-                early_by_ms,
-            }
-        }
-        Some(Kind::PlayerWithdrawn(v1::PlayerWithdrawn {})) => {
-            player_use = PlayerUse::Required;
-            EventKind::PlayerWithdrawn
-        }
-        Some(Kind::PlayerDisqualified(v1::PlayerDisqualified { reason })) => {
-            player_use = PlayerUse::Required;
-            EventKind::PlayerDisqualified { reason }
-        }
-        Some(Kind::ClueAttempted(v1::ClueAttempted { clue, answer })) => {
-            player_use = PlayerUse::Required;
-            faults.id(&clue, format_args!("{path}.clue_attempted.clue"));
-            EventKind::ClueAttempted { clue, answer }
-        }
-        Some(Kind::TreasureClaimed(v1::TreasureClaimed { treasure })) => {
-            player_use = PlayerUse::Required;
-            faults.id(&treasure, format_args!("{path}.treasure_claimed.treasure"));
-            EventKind::TreasureClaimed { treasure }
-        }
-        Some(Kind::HintTaken(v1::HintTaken { clue, hint })) => {
-            player_use = PlayerUse::Required;
-            faults.id(&clue, format_args!("{path}.hint_taken.clue"));
-            faults.id(&hint, format_args!("{path}.hint_taken.hint"));
-            EventKind::HintTaken { clue, hint }
-        }
-        Some(Kind::Custom(v1::Custom { r#type, payload })) => {
-            player_use = PlayerUse::Optional;
-            faults.id(&r#type, format_args!("{path}.custom.type"));
-            EventKind::Custom {
-                type_name: r#type,
-                payload,
-            }
-        }
-        Some(Kind::Announced(v1::Announced { clue, text })) => {
-            faults.optional_id(&clue, format_args!("{path}.announced.clue"));
-            if text.is_empty() || text.len() > limits::ANNOUNCEMENT_BYTES_MAX {
-                faults.add(
-                    format_args!("{path}.announced.text"),
-                    format!(
-                        "it has {} bytes, 1 to {} are allowed",
-                        text.len(),
-                        limits::ANNOUNCEMENT_BYTES_MAX
-                    ),
-                );
-            }
-            EventKind::Announced { clue, text }
-        }
-        Some(kind) => {
-            let (ruling, has_player) = ruling_from_proto(&event.hunt, kind, path, faults)?;
-            if has_player {
-                player_use = PlayerUse::Required;
-            }
-            EventKind::Ruling(Box::new(ruling))
-        }
-    };
-    // Check the player, depending on whether this kind of event has one.
-    match player_use {
-        PlayerUse::Required => faults.id(&event.player, format_args!("{path}.player")),
-        PlayerUse::Optional => faults.optional_id(&event.player, format_args!("{path}.player")),
-        PlayerUse::None if event.player.is_empty() => {}
-        PlayerUse::None => faults.add(
-            format_args!("{path}.player"),
-            "this kind of event concerns no player, leave it empty",
-        ),
-    }
-    Some(Event {
-        hunt: event.hunt,
-        player: event.player,
-        occurred_at,
-        kind,
-    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use huntlog_machine::{CommandRef, EventType, Timestamp};
+use huntlog_machine::{CommandRef, Event, EventKind, EventType, Timestamp};
 use v1::event::Kind;
 use v1::expected_revision::Expected;
 
@@ -307,6 +307,7 @@ fn a_logged_batch_equals_the_request() {
                 type_name: "position".to_owned(),
                 payload: Bytes::from(vec![1; 300]),
             },
+            metadata: Default::default(),
         }]
     );
 }

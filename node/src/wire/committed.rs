@@ -5,7 +5,7 @@
 //! `huntlog/v1/event.proto`; the tests read the result with the generated messages.
 
 use huntlog_machine::committed::{CommittedEvent, Origin};
-use huntlog_machine::{DecodeError, EventRef, KindRef};
+use huntlog_machine::{DecodeError, EventRef, KindRef, MetadataRef};
 use huntlog_proto::encoded::{Events, put_message};
 use huntlog_proto::v1::{self, event::Kind};
 use huntlog_raft::PartitionId;
@@ -95,6 +95,12 @@ fn put_event(event: &EventRef<'_>, converted: Option<Kind>, out: &mut Vec<u8>) {
     put_bytes(2, event.player.as_bytes(), out);
     if let Some(occurred_at) = event.occurred_at {
         message::encode(3, &timestamp_to_proto(occurred_at), out);
+    }
+    for (key, value) in event.metadata.into_iter().flat_map(MetadataRef::entries) {
+        put_message(4, out, |out| {
+            put_bytes(1, key.as_bytes(), out);
+            put_bytes(2, value.as_bytes(), out);
+        });
     }
     if let Some(kind) = converted {
         return kind.encode(out);

@@ -1,10 +1,11 @@
-//! The consistency and the filter of a read.
+//! The consistency, the bounds and the filter of a read.
 
 use huntlog_machine::committed::Filter;
-use huntlog_machine::{EffectType, EventType};
+use huntlog_machine::{EffectType, EventType, Timestamp};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
+use super::time::timestamp_from_proto;
 use crate::limits;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,51 @@ pub(crate) fn consistency_from_proto(consistency: Option<v1::Consistency>) -> Re
     match consistency.and_then(|consistency| consistency.level) {
         None | Some(Level::Linearizable(())) => ReadLevel::Linearizable,
         Some(Level::Stale(v1::Stale { min_offset })) => ReadLevel::Stale { min_offset },
+    }
+}
+
+/// The part of the log that a read or a subscription covers.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Bounds {
+    pub(crate) from_offset: u64,
+    pub(crate) until_offset: u64,
+    pub(crate) from_ms: Option<u64>,
+    pub(crate) until_ms: Option<u64>,
+    /// The number of the newest events that are wanted; 0 for all.
+    pub(crate) last: u32,
+}
+
+impl Bounds {
+    pub(crate) fn of_read(request: &v1::ReadRequest) -> Result<Self, InvalidRequest> {
+        let mut faults = Faults::default();
+        let mut ms = |time: Option<_>, field: &str| {
+            timestamp_from_proto(time?, format_args!("{field}"), &mut faults).map(Timestamp::due_ms)
+        };
+        let bounds = Self {
+            from_offset: request.from_offset,
+            until_offset: request.until_offset.unwrap_or(u64::MAX),
+            from_ms: ms(request.from_time, "from_time"),
+            until_ms: ms(request.until_time, "until_time"),
+            last: request.last,
+        };
+        if bounds.until_ms.is_some() && bounds.until_ms < bounds.from_ms {
+            faults.add("until_time", "it is before `from_time`");
+        }
+        let max = limits::READ_LAST_MAX;
+        if request.last > max {
+            faults.add(
+                "last",
+                format!("at most {max} events are allowed; for more, read from a time"),
+            );
+        }
+        faults.finish(bounds)
+    }
+
+    pub(crate) fn of_subscription(request: &v1::SubscribeRequest) -> Result<Self, InvalidRequest> {
+        Self::of_read(&v1::ReadRequest {
+            from_time: request.from_time,
+            ..v1::ReadRequest::default()
+        })
     }
 }
 
@@ -50,8 +96,9 @@ pub(super) fn check_filter(
         players,
         types,
         effects,
+        custom_types,
     } = filter.unwrap_or_default();
-    let count = hunts.len() + players.len() + types.len() + effects.len();
+    let count = hunts.len() + players.len() + types.len() + effects.len() + custom_types.len();
     if count > values_max {
         let message = format!(
             "{count} hunts, players and types are too many, at most {values_max} are allowed"
@@ -59,7 +106,11 @@ pub(super) fn check_filter(
         faults.add(path, message);
         return Filter::default();
     }
-    for (field, ids) in [("hunts", &hunts), ("players", &players)] {
+    for (field, ids) in [
+        ("hunts", &hunts),
+        ("players", &players),
+        ("custom_types", &custom_types),
+    ] {
         for (position, id) in ids.iter().enumerate() {
             faults.id(id, format_args!("{path}.{field}[{position}]"));
         }
@@ -67,6 +118,7 @@ pub(super) fn check_filter(
     Filter {
         hunts,
         players,
+        custom_types,
         types: known(
             types,
             EventType::from_number,
@@ -108,6 +160,7 @@ pub(crate) fn filter_to_proto(filter: &Filter) -> v1::Filter {
     v1::Filter {
         hunts: filter.hunts.clone(),
         players: filter.players.clone(),
+        custom_types: filter.custom_types.clone(),
         types: filter
             .types
             .iter()
@@ -149,6 +202,7 @@ mod tests {
                 v1::EventType::Custom.into(),
             ],
             effects: vec![1],
+            custom_types: vec!["buy".to_owned()],
         }))
         .expect("valid");
         assert_eq!(filter.hunts, ["h"]);
@@ -163,6 +217,7 @@ mod tests {
             players: vec!["p\n".to_owned()],
             types: vec![0, 1, 47, -1, 257],
             effects: Vec::new(),
+            custom_types: vec![String::new()],
         }))
         .expect_err("most of it is wrong");
         let paths: Vec<_> = error.0.iter().map(|fault| fault.path.as_str()).collect();
@@ -171,6 +226,7 @@ mod tests {
             [
                 "filter.hunts[1]",
                 "filter.players[0]",
+                "filter.custom_types[0]",
                 "filter.types[0]",
                 "filter.types[2]",
                 "filter.types[3]",

@@ -220,7 +220,9 @@ prop_compose! {
     ) -> v1::AppendRequest {
         use v1::expected_revision::Expected;
         let events = events.into_iter().map(|(hunt, player, occurred_at, kind)| {
-            v1::Event { hunt, player, occurred_at, kind }
+            v1::Event { hunt, player, occurred_at, kind,
+metadata: Default::default(),
+}
         });
         let expected_revisions = expected.into_iter().map(|(hunt, expected)| v1::ExpectedRevision {
             hunt,

@@ -208,6 +208,7 @@ fn group_filter(filter: Option<v1::Filter>, faults: &mut Faults) -> Filter {
     }
     sort(&mut filter.types);
     sort(&mut filter.effects);
+    sort(&mut filter.custom_types);
     filter
 }
 

@@ -26,6 +26,7 @@ use v1::event::Kind;
 
 use super::answer_hashing::{EarlierDefinitions, definition_in, has_plain_answers};
 use super::batch::{NamedCommand, batch_from_proto, check_sizes, named};
+use super::event::limited_text;
 use super::faults::{Faults, InvalidRequest};
 use super::ruling::{REASSESSED_CLUES_MAX, clue_of_ruling, ruling_field};
 use super::work::acks_from_proto;
@@ -49,28 +50,6 @@ pub(crate) fn is_settled(batch: &v1::Batch) -> bool {
                     _ => true,
                 }
         })
-}
-
-/// Returns an event's size-limited text, if it has one, with the field's name and maximum
-/// length.
-fn limited_text(event: &v1::Event) -> Option<(&'static str, &str, usize)> {
-    let max = limits::TEXT_BYTES_MAX;
-    match event.kind.as_ref()? {
-        Kind::HuntCancelled(cancelled) => Some(("hunt_cancelled.reason", &cancelled.reason, max)),
-        Kind::PlayerRegistered(registered) => Some((
-            "player_registered.display_name",
-            &registered.display_name,
-            max,
-        )),
-        Kind::PlayerDisqualified(disqualified) => {
-            Some(("player_disqualified.reason", &disqualified.reason, max))
-        }
-        Kind::ClueAttempted(attempted) => {
-            let max = limits::TYPED_ANSWER_BYTES_MAX;
-            Some(("clue_attempted.answer", &attempted.answer, max))
-        }
-        _ => None,
-    }
 }
 
 fn is_plain(id: &str) -> bool {

@@ -21,7 +21,6 @@ mod page;
 mod past;
 mod placement;
 mod rights;
-mod ruling;
 mod session;
 #[cfg(test)]
 mod sizes;
@@ -30,7 +29,7 @@ mod testing;
 mod views;
 mod work;
 
-use huntlog_validation::{definition, faults, time};
+use huntlog_validation::{definition, event, faults, ruling, time};
 
 pub(crate) use answer_hashing::{definition_in, has_plain_answers};
 pub(crate) use batch::NamedCommand;
@@ -39,7 +38,9 @@ pub(crate) use batch::{bytes_to_normalise, key_window};
 pub(crate) use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
-pub(crate) use filter::{ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto};
+pub(crate) use filter::{
+    Bounds, ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto,
+};
 pub(crate) use group::{
     GroupOrder, GroupRequest, Position, RequestedPolicy, control_order, create_order, delete_order,
     gap_to_proto, group_name, key_status_to_proto, parked_to_proto, policy_to_proto, update_order,

@@ -387,6 +387,7 @@ pub(crate) fn correction_to_proto(event: &Event) -> v1::Event {
         player: event.player.clone(),
         occurred_at: event.occurred_at.map(timestamp_to_proto),
         kind: Some(ruling_to_proto(*ruling)),
+        metadata: Default::default(),
     }
 }
 

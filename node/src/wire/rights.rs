@@ -376,7 +376,7 @@ impl<'a> Visibility<'a> {
         let is_frequent = |kind: &EventType| {
             matches!(kind, ClueAttempted | Custom | HintTaken | ProgressCorrected)
         };
-        let has_frequent = !wanted.is_of_topics()
+        let has_frequent = !wanted.excludes_custom()
             || wanted.types.iter().any(is_frequent)
             || wanted.effects.contains(&EffectType::AnswerWrong);
         let mut filter = wanted.clone();
@@ -386,6 +386,7 @@ impl<'a> Visibility<'a> {
                 .filter(|kind| !is_frequent(kind))
                 .collect();
             filter.effects = vec![EffectType::ClueSolved];
+            filter.custom_types.clear();
         }
         filter
     }
@@ -466,6 +467,7 @@ impl<'a> Visibility<'a> {
         let Some(v1::Event {
             hunt,
             player,
+            metadata,
             kind: Some(kind),
             ..
         }) = &mut committed.event
@@ -547,6 +549,7 @@ impl<'a> Visibility<'a> {
         }
         if self.public {
             private_reason_of(kind).map(std::mem::take);
+            metadata.clear();
             self.redact_players(present, [player]);
             committed.effects.retain(|it| match &it.effect {
                 Some(

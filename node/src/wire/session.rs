@@ -93,7 +93,7 @@ pub(crate) fn open_session_command(
     }
     faults.finish(())?;
     let v1::OpenSessionRequest { session, nonce, .. } = request;
-    Ok(encode_reopen_session(session, nonce, request.epoch))
+    Ok(encode_reopen_session(session, nonce, request.epoch).with_fingerprint(request.fingerprint))
 }
 
 pub(crate) fn open_session_response(
@@ -122,6 +122,7 @@ mod tests {
             session: session.to_owned(),
             nonce: vec![7; nonce_bytes].into(),
             epoch: 0,
+            fingerprint: 0,
         }
     }
 
@@ -133,7 +134,9 @@ mod tests {
         };
         let command = open_session_command(&request).expect("valid");
         match CommandRef::decode(command.bytes()) {
-            Ok(CommandRef::OpenSession { name, nonce, epoch }) => {
+            Ok(CommandRef::OpenSession {
+                name, nonce, epoch, ..
+            }) => {
                 assert_eq!((name, nonce, epoch), ("game-1", &[7; 16][..], 41));
             }
             other => panic!("{other:?}"),

@@ -77,6 +77,7 @@ pub(super) fn event_in(hunt: &str, player: &str, kind: Kind) -> v1::Event {
         player: player.to_owned(),
         occurred_at: None,
         kind: Some(kind),
+        metadata: Default::default(),
     }
 }
 

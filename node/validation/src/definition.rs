@@ -87,6 +87,7 @@ pub fn definition_from_proto(
         freeze_at,
         time_per_solve_ms,
         allow_negative_points: definition.allow_negative_points,
+        has_no_clues: definition.no_clues,
     };
     for fault in definition.faults() {
         faults.add(format_args!("{path}.{}", fault.path), fault.message);
@@ -264,6 +265,7 @@ fn whole_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
         freeze_at: definition.freeze_at.map(timestamp_to_proto),
         time_per_solve: duration_if_any(definition.time_per_solve_ms),
         allow_negative_points: definition.allow_negative_points,
+        no_clues: definition.has_no_clues,
     }
 }
 

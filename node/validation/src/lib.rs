@@ -2,7 +2,9 @@
 //! `huntctl hunt check` share them, so both come to the same verdict.
 
 pub mod definition;
+pub mod event;
 pub mod faults;
 pub mod limits;
+pub mod ruling;
 pub mod settle;
 pub mod time;

@@ -9,6 +9,12 @@ pub const EVENT_BYTES_MAX: usize = MIB;
 pub const TEXT_BYTES_MAX: usize = KIB;
 /// Maximum size of an answer to a clue as it is typed, by a player or in a definition.
 pub const TYPED_ANSWER_BYTES_MAX: usize = 4 * KIB;
+/// Maximum size of the text of an announcement.
+pub const ANNOUNCEMENT_BYTES_MAX: usize = 4 * KIB;
+/// Maximum number of keys in an event's metadata.
+pub const METADATA_KEYS_MAX: usize = 16;
+/// Maximum size of the keys and values of an event's metadata together.
+pub const METADATA_BYTES_MAX: usize = 4 * KIB;
 /// Maximum size of the salt of a clue's answers, which is hashed with every attempt.
 pub const ANSWER_SALT_BYTES_MAX: usize = 64;
 /// Maximum size of a hunt's definition in a response. It can be larger than the one that

@@ -13,7 +13,11 @@ use crate::time::format_time_if;
 pub struct Definition {
     #[serde(default)]
     title: String,
+    #[serde(default)]
     clues: Vec<Clue>,
+    /// Whether the hunt has no clues on purpose, as a plain stream of custom events.
+    #[serde(default, skip_serializing_if = "is_default")]
+    no_clues: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     treasures: Vec<Treasure>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -151,6 +155,7 @@ impl TryFrom<Definition> for proto::HuntDefinition {
             allow_negative_points: document.allow_negative_points,
             answer_rule: document.answer_rule,
             answers_cut: document.answers_cut,
+            no_clues: document.no_clues,
         })
     }
 }
@@ -197,6 +202,7 @@ impl From<&proto::HuntDefinition> for Definition {
             allow_negative_points: definition.allow_negative_points,
             answer_rule: definition.answer_rule,
             answers_cut: definition.answers_cut,
+            no_clues: definition.no_clues,
         }
     }
 }

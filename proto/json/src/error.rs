@@ -22,6 +22,20 @@ pub enum ParseError {
     DuplicateKey(String),
 }
 
+impl ParseError {
+    /// Returns the error of a part of a text that begins at `start`, as an error of the whole text.
+    pub(crate) fn after(mut self, start: LineColumn) -> Self {
+        match &mut self {
+            Self::Syntax(place, _) | Self::Encoding(TextError::NotUnicode(place)) => {
+                *place = place.after(start)
+            }
+            Self::Field(line, _) => *line += start.line - 1,
+            Self::Encoding(TextError::Utf16) | Self::DuplicateKey(_) => {}
+        }
+        self
+    }
+}
+
 /// A field that cannot be converted to its protobuf form.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path}{}{message}", if path.is_empty() { "" } else { ": " })]

@@ -1,5 +1,7 @@
 //! An event as JSON.
 
+use std::collections::BTreeMap;
+
 use huntlog_proto::v1::{self as proto, event::Kind};
 use schemars::transform::RecursiveTransform;
 use serde::{Deserialize, Serialize};
@@ -23,6 +25,9 @@ macro_rules! kinds {
             player: String,
             #[serde(skip_serializing_if = "Option::is_none")]
             occurred_at: Option<String>,
+            /// The application's own notes, such as a W3C `traceparent`.
+            #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+            metadata: BTreeMap<String, String>,
             $(#[serde(skip_serializing_if = "Option::is_none")]
             $field: Option<payload::$kind>,)*
         }
@@ -48,6 +53,7 @@ macro_rules! kinds {
                     hunt: document.hunt,
                     player: document.player,
                     occurred_at: time("occurred_at", document.occurred_at)?,
+                    metadata: document.metadata,
                 })
             }
         }
@@ -58,6 +64,7 @@ macro_rules! kinds {
                     hunt: event.hunt.clone(),
                     player: event.player.clone(),
                     occurred_at: format_time_if(event.occurred_at.as_ref()),
+                    metadata: event.metadata.clone(),
                     ..Self::default()
                 };
                 match event.kind.clone() {

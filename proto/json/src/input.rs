@@ -23,18 +23,27 @@ pub const DATA_BYTES_MAX: u64 = 2 << 30;
 /// The most faults of one file that are described. Finding the line of each reads the file again.
 pub const FAULTS_MAX: usize = 40;
 
+/// Opens a file, or standard input where `path` is `-`.
+pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    Ok(match path == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(std::fs::File::open(path)?),
+    })
+}
+
 /// Reads a file of at most `bytes_max`, or standard input where `path` is `-`.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let source: Box<dyn Read> = match path == Path::new("-") {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(std::fs::File::open(path)?),
-    };
     let mut bytes = Vec::new();
-    if source.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
-        let why = format!("it is larger than the limit of {} MiB", bytes_max >> 20);
+    open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    check_size("it", bytes.len() as u64, bytes_max).map(|()| bytes)
+}
+
+pub(crate) fn check_size(what: &str, bytes: u64, bytes_max: u64) -> io::Result<()> {
+    if bytes > bytes_max {
+        let why = format!("{what} is larger than the limit of {} MiB", bytes_max >> 20);
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
     }
-    Ok(bytes)
+    Ok(())
 }
 
 /// Reads a text of at most [`DOCUMENT_BYTES_MAX`].
@@ -86,6 +95,14 @@ impl LineColumn {
         Self {
             line: 1 + line_ends(text, 0..offset),
             column: 1 + line.unwrap_or_default().chars().count(),
+        }
+    }
+
+    /// Returns this place in a part of a text that begins at `start`, as a place in the whole text.
+    pub(crate) fn after(self, start: Self) -> Self {
+        Self {
+            line: self.line + start.line - 1,
+            column: self.column + if self.line == 1 { start.column - 1 } else { 0 },
         }
     }
 }

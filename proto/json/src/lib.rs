@@ -13,6 +13,7 @@ pub mod diagnostics;
 pub mod environment;
 mod error;
 mod event;
+mod event_reader;
 mod field;
 mod hunt;
 pub mod input;
@@ -32,6 +33,7 @@ pub mod time;
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};
 pub use event::{Event, event_schemas, kind_name};
+pub use event_reader::{EventReader, parse_events};
 pub use hunt::{
     further_winners, hunt, hunt_summary, lockouts, player, player_points, player_response,
     player_status, players_response,
@@ -44,4 +46,4 @@ pub use outcome::{committed, effect, event_response, events_response, outcome};
 pub use scoreboard::{
     as_of, clue_stats, player_name, points, scoreboard, scoreboard_response, scoreboard_row,
 };
-pub use source::{DefinitionSource, parse_events, parse_events_with_lines};
+pub use source::DefinitionSource;

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use huntlog_proto::v1 as proto;
-use serde::de::{self, DeserializeOwned, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::map::Entry;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 use toml::de::{DeTable, DeValue};
@@ -17,40 +18,18 @@ use crate::error::{FieldError, ParseError};
 use crate::event::Event;
 use crate::input::{self, LineColumn};
 
-/// Parses events: JSON objects one after the other, indented or not, or arrays of them.
-pub fn parse_events(bytes: &[u8]) -> Result<Vec<proto::Event>, ParseError> {
-    parse_events_with_lines(bytes).map(|(events, _)| events)
-}
-
-/// Like [`parse_events`], but also returns the line on which each event begins, counted from 1.
-pub fn parse_events_with_lines(
-    bytes: &[u8],
-) -> Result<(Vec<proto::Event>, Vec<usize>), ParseError> {
-    let text = input::text(bytes)?;
-    let (mut events, mut lines, mut previous_start) = (Vec::new(), Vec::new(), 0);
-    for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
-        let raw = raw.map_err(|error| json_error(text, 0, &error))?;
-        let items = serde_json::from_str(raw.get()).unwrap_or_else(|_| vec![raw]);
-        for (index, raw) in items.iter().enumerate() {
-            let (json, start) = (raw.get(), offset_in(text, raw));
-            let line_breaks = text[previous_start..start].matches('\n').count();
-            lines.push(lines.last().copied().unwrap_or(1) + line_breaks);
-            previous_start = start;
-            let Lenient(value) =
-                serde_json::from_str(json).map_err(|error| json_error(text, start, &error))?;
-            let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
-            events.push(event.map_err(|error| {
-                let offset = start + Syntax::Json.find(json, &error.path);
-                let line = LineColumn::of(text, offset).line;
-                // Programs write a whole array on one line.
-                match items.len() {
-                    1 => ParseError::Field(line, error),
-                    _ => ParseError::Field(line, error.within(&format!("[{index}]"))),
-                }
-            })?);
-        }
-    }
-    Ok((events, lines))
+/// Parses the JSON of one event, which begins at `start` in `text`.
+pub(crate) fn parse_event(
+    text: &str,
+    start: usize,
+    json: &str,
+) -> Result<proto::Event, ParseError> {
+    let Lenient(value) = serde_json::from_str(json).map_err(|it| json_error(text, start, &it))?;
+    let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
+    event.map_err(|error| {
+        let offset = start + Syntax::Json.find(json, &error.path);
+        ParseError::Field(LineColumn::of(text, offset).line, error)
+    })
 }
 
 /// A hunt's definition with the text that it was parsed from, so that errors can name their line.
@@ -166,7 +145,7 @@ impl Syntax {
 }
 
 /// Describes an error in the JSON that begins at `start`.
-fn json_error(text: &str, start: usize, error: &serde_json::Error) -> ParseError {
+pub(crate) fn json_error(text: &str, start: usize, error: &serde_json::Error) -> ParseError {
     let lines = text[start..].split_inclusive('\n');
     let before: usize = lines
         .take(error.line().saturating_sub(1))
@@ -236,16 +215,28 @@ fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
 }
 
 /// A JSON value in which null fields are left out, 5.0 is 5, and the camel case of protobuf's JSON
-/// is snake case. Unlike in a [`Value`], a repeated field is an error.
+/// is snake case, except in metadata. Unlike in a [`Value`], a repeated field is an error.
 struct Lenient(Value);
 
 impl<'de> Deserialize<'de> for Lenient {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(LenientVisitor).map(Self)
+        LenientVisitor { keeps_keys: false }
+            .deserialize(deserializer)
+            .map(Self)
     }
 }
 
-struct LenientVisitor;
+struct LenientVisitor {
+    keeps_keys: bool,
+}
+
+impl<'de> DeserializeSeed<'de> for LenientVisitor {
+    type Value = Value;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
 
 impl<'de> Visitor<'de> for LenientVisitor {
     type Value = Value;
@@ -288,21 +279,38 @@ impl<'de> Visitor<'de> for LenientVisitor {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
-        while let Some((key, Lenient(value))) = entries.next_entry::<String, _>()? {
+        while let Some(key) = entries.next_key::<String>()? {
+            let keeps_keys = key == "metadata";
+            let value = entries.next_value_seed(Self { keeps_keys })?;
             // JavaScript writes NaN as null, and an adjustment by that must not pass for one by 0.
             let is_absent = value.is_null() && key != "delta";
-            if !is_absent && fields.insert(snake_case(&key), value).is_some() {
-                return Err(de::Error::custom(format!("`{key}` is given twice")));
+            let key = if self.keeps_keys {
+                key
+            } else {
+                snake_case(key)
+            };
+            match fields.entry(key) {
+                _ if is_absent => {}
+                Entry::Vacant(field) => _ = field.insert(value),
+                Entry::Occupied(field) => {
+                    return Err(de::Error::custom(format!(
+                        "`{}` is given twice",
+                        field.key()
+                    )));
+                }
             }
         }
         Ok(fields.into())
     }
 }
 
-fn snake_case(key: &str) -> String {
+fn snake_case(key: String) -> String {
+    if !key.starts_with(char::is_lowercase) || !key.contains(|c: char| c.is_ascii_uppercase()) {
+        return key;
+    }
     let mut snake = String::with_capacity(key.len());
     for c in key.chars() {
-        match c.is_ascii_uppercase() && key.starts_with(char::is_lowercase) {
+        match c.is_ascii_uppercase() {
             true => snake.extend(['_', c.to_ascii_lowercase()]),
             false => snake.push(c),
         }
@@ -312,7 +320,7 @@ fn snake_case(key: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::parse_events;
 
     #[test]
     fn camel_case_nulls_and_arrays_parse_like_plain_events() {

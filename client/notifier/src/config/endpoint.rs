@@ -140,7 +140,7 @@ fn read_filter(table: &mut Table<'_>) -> Filter {
         (Some(kind), _) => Ok(kind.into()),
         (_, Some(_)) => Err(format!("{name:?} is an effect; list it in `effects`")),
         _ => Err(format!(
-            "{name:?} is not a kind of event, such as \"hunt_started\""
+            "{name:?} is not a kind of event, such as \"hunt_started\"; list the types of custom events in `custom_types`"
         )),
     };
     let effect = |name: &str| match (parse_effect_type(name), parse_event_type(name)) {
@@ -154,13 +154,16 @@ fn read_filter(table: &mut Table<'_>) -> Filter {
         hunts: sorted(table.list("hunts", parse_hunt)),
         types: sorted(table.list("kinds", kind)),
         effects: sorted(table.list("effects", effect)),
+        custom_types: sorted(table.list("custom_types", parse_hunt)),
         players: Vec::new(),
     };
     let max = limits::FILTER_VALUES_MAX;
-    if filter.hunts.len() + filter.types.len() + filter.effects.len() > max {
+    if filter.hunts.len() + filter.types.len() + filter.effects.len() + filter.custom_types.len()
+        > max
+    {
         table.error(
             "hunts",
-            &format!("at most {max} hunts, kinds and effects are allowed"),
+            &format!("at most {max} hunts, kinds, effects and custom types are allowed"),
         );
     }
     filter

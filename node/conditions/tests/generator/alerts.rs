@@ -15,6 +15,11 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         Starting | Forming | CatchingUp | SnapshotFailed | JobFailed => ("5m", &reported),
         KeysFull => ("1m", &format!("max by (job) ({reported})")),
         KeysFilling | AmendmentUnfinished => ("10m", &format!("max by (job) ({reported})")),
+        // One wait takes an hour. The average outlasts the gaps of restarts.
+        RetentionWaits => (
+            "2h",
+            "avg_over_time(huntlog_health{code='retention_waits'}[1h]) > 0.5",
+        ),
         DnsFailing => ("5m", &reported),
         PartitionQuarantined => ("0m", &reported),
         // The delay lets a rolling restart pass.

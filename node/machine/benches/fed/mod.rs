@@ -90,6 +90,7 @@ pub(crate) fn event(hunt: usize, player: &str, kind: EventKind) -> Event {
         player: player.into(),
         occurred_at: None,
         kind,
+        metadata: Default::default(),
     }
 }
 

@@ -22,8 +22,9 @@ impl<'e> ApplyContext<'_, 'e> {
             hunts.push(&self.hunts[index]);
         }
         let is_erased = |event: EventRef<'_>| {
-            // A blanked ruling has had a text, and must decide as it did then.
+            // A blanked ruling has had a text or metadata, and must decide as it did then.
             let is_bare = !event.is_erased
+                && event.metadata.is_none()
                 && matches!(event.kind, KindRef::Ruling(ruling) if !ruling.has_text());
             if is_bare && self.view.level >= LEVEL_REPEATED_ERASURES {
                 return false;

@@ -76,6 +76,8 @@ pub(crate) struct ApplyContext<'m, 'e> {
     pub(crate) bytes: &'e Bytes,
     pub(crate) entry: &'e EntryRef<'e>,
     pub(crate) has_only_custom_events: bool,
+    /// The types of the entry's custom events, accepted or not.
+    pub(crate) custom_topics: TopicSet,
     pub(crate) hunts: Vec<TouchedHunt>,
     /// The offset, the hunt and the player of each erasure so far. A deletion has no player.
     pub(crate) erased: Vec<(u64, &'e str, &'e str)>,
@@ -142,7 +144,10 @@ impl<'e> ApplyContext<'_, 'e> {
         if self.view.topics.covers(self.log_id.index) {
             self.view
                 .topics
-                .add_entry(self.log_id.index, self.scratch.topics);
+                .add_entry(self.log_id.index, &self.scratch.topics);
+        }
+        if self.has_reached(self.view.recorded_from) {
+            (self.view.topics).add_entry(self.log_id.index, &self.custom_topics);
         }
         results
     }
@@ -276,9 +281,17 @@ impl<'e> ApplyContext<'_, 'e> {
             CommandRef::Group(bytes) => {
                 self.change_group(GroupCommand::decode(bytes).expect(VALIDATED))
             }
-            CommandRef::OpenSession { name, nonce, epoch } => {
-                self.open_session(&Opening { name, nonce, epoch })
-            }
+            CommandRef::OpenSession {
+                name,
+                nonce,
+                epoch,
+                fingerprint,
+            } => self.open_session(&Opening {
+                name,
+                nonce,
+                epoch,
+                fingerprint,
+            }),
         }
     }
 }

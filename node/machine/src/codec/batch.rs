@@ -15,14 +15,17 @@
 //!              | 11 session:str owner:8 hash:8 body         a batch with an idempotency key
 //!              | 12 rejected:u8 batch                       a blanked batch: command 4, 7, 11 or 13
 //!              | 13 session:str owner:8 hash:8 body         as 11, with the short window
+//!              | 14 fingerprint:8 session:str nonce:bytes [epoch]
+//!                                                           as 2, for one content only
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
-//! event        = kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
+//! event        = [metadata] kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
 //! ```
 //! Two batches are the same if their bodies are equal. The hash of the body detects a
 //! sequence number that is reused with other content. If earlier feature levels encode a batch
 //! differently, the batch carries the hash of that earlier encoding (command 4). So a retry is
-//! recognised even if the level was raised after the first attempt.
+//! recognised even if the level was raised after the first attempt. A retry may differ in its metadata,
+//! so a batch with metadata carries the hash that it would have without.
 //!
 //! A blanked batch carries the hash of the original, and is valid wherever that was. `rejected` is the
 //! reason for which the original's events made its group refuse it, or 0.
@@ -33,11 +36,12 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::event::{EventRef, put_event, size_hint};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
+use super::metadata::put_metadata;
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS, LEVEL_POOLS,
-    release_of,
+    FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS,
+    LEVEL_POOLS, release_of,
 };
 use crate::{Batch, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason};
 
@@ -54,6 +58,7 @@ const POOL: u8 = 10;
 const BATCH_WITH_KEY: u8 = 11;
 const BLANKED: u8 = 12;
 const BATCH_WITH_SHORT_KEY: u8 = 13;
+const OPEN_WITH_FINGERPRINT: u8 = 14;
 
 fn keyed_tag(window: KeyWindow) -> u8 {
     match window {
@@ -150,9 +155,24 @@ impl EncodedCommand {
         }
     }
 
+    /// Returns this opening of a session as one for the content with `fingerprint`, unless that is 0.
+    #[must_use]
+    pub fn with_fingerprint(self, fingerprint: u64) -> Self {
+        if fingerprint == 0 {
+            return self;
+        }
+        let mut out = vec![OPEN_WITH_FINGERPRINT];
+        out.put_raw(&fingerprint.to_le_bytes());
+        out.put_raw(&self.bytes[1..]);
+        Self::without_events(out, LEVEL_EVENT_LOG)
+    }
+
     /// Wraps a command that another node has encoded, after checking it.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let (events, level) = match CommandRef::decode(&bytes)? {
+            CommandRef::OpenSession {
+                fingerprint: 1.., ..
+            } => (0, LEVEL_EVENT_LOG),
             CommandRef::OpenSession { .. } | CommandRef::RaiseLevel { .. } => (0, FIRST_LEVEL),
             CommandRef::Partitions { .. } => (0, LEVEL_PARTITIONS),
             CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, LEVEL_FORKS),
@@ -178,7 +198,8 @@ impl EncodedCommand {
 /// When it has 2^32 events or more: the API admits 4,096.
 #[must_use]
 pub fn encode_batch(batch: &Batch) -> EncodedCommand {
-    encode(batch, None)
+    let has_metadata = batch.events.iter().any(|event| !event.metadata.is_empty());
+    encode(batch, has_metadata.then(|| payload_hash(batch)))
 }
 
 /// Encodes a batch after the leader has resolved its ids and answer rules. `requested` is the
@@ -189,15 +210,20 @@ pub fn encode_batch(batch: &Batch) -> EncodedCommand {
 /// As [`encode_batch`].
 #[must_use]
 pub fn encode_settled_batch(batch: &Batch, requested: &Batch) -> EncodedCommand {
-    let plain = encode_batch(requested);
-    match CommandRef::decode(&plain.bytes) {
-        Ok(CommandRef::Batch(known)) if batch != requested => {
-            encode(batch, Some(known.payload_hash()))
-        }
-        _ => plain,
+    match batch == requested {
+        true => encode_batch(batch),
+        false => encode(batch, Some(payload_hash(requested))),
     }
 }
 
+fn payload_hash(batch: &Batch) -> u64 {
+    match CommandRef::decode(&encode(batch, None).bytes) {
+        Ok(CommandRef::Batch(plain)) => plain.payload_hash(),
+        _ => unreachable!("a batch decodes as a batch"),
+    }
+}
+
+/// Without `known_as` the body is what identifies the batch, so it has no metadata.
 fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     let mut hunts = HuntNames::default();
     let expected: Vec<_> = batch
@@ -244,6 +270,10 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
     }
     out.put_len(batch.events.len());
     for (event, hunt) in batch.events.iter().zip(indexes) {
+        if known_as.is_some() && !event.metadata.is_empty() {
+            level = level.max(LEVEL_EVENT_LOG);
+            put_metadata(&mut out, &event.metadata);
+        }
         put_event(&mut out, hunt, event, false);
     }
     EncodedCommand {
@@ -381,6 +411,8 @@ pub enum CommandRef<'a> {
         nonce: &'a [u8],
         /// The epoch to continue from; 0 takes the session over from any owner.
         epoch: u64,
+        /// The hash of the session's content; 0 for none.
+        fingerprint: u64,
     },
     /// Raises the feature level. Every release with feature levels can decode this command,
     /// even for an unknown level, and so can detect that it is too old.
@@ -483,7 +515,11 @@ impl<'a> CommandRef<'a> {
                 body: reader.rest(),
             })),
             GROUP => Ok(Self::Group(reader.rest())),
-            OPEN_SESSION => {
+            OPEN_SESSION | OPEN_WITH_FINGERPRINT => {
+                let fingerprint = match tag {
+                    OPEN_SESSION => 0,
+                    _ => u64::from_le_bytes(reader.array("fingerprint")?),
+                };
                 let name = reader.str("session")?;
                 let nonce = reader.bytes("nonce")?;
                 let epoch = match reader.is_empty() {
@@ -496,7 +532,12 @@ impl<'a> CommandRef<'a> {
                     },
                 };
                 reader.finish("command")?;
-                Ok(Self::OpenSession { name, nonce, epoch })
+                Ok(Self::OpenSession {
+                    name,
+                    nonce,
+                    epoch,
+                    fingerprint,
+                })
             }
             RAISE_LEVEL => {
                 let level = reader.varint_u32("level")?;
@@ -647,6 +688,9 @@ impl<'a> Body<'a> {
         for event in self.events.clone() {
             let event = event?;
             level = level.max(event.kind.validate()?);
+            if event.metadata.is_some() {
+                level = level.max(LEVEL_EVENT_LOG);
+            }
             inspect(&event);
         }
         Ok(level)

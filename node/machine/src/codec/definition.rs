@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::{DecodeError, Put, Reader};
 use crate::{
-    AnswerRule, Clue, Hint, HuntDefinition, LEVEL_RANKS, LEVEL_RULINGS, Lockout, RequiredCount,
-    Treasure,
+    AnswerRule, Clue, Hint, HuntDefinition, LEVEL_EVENT_LOG, LEVEL_RANKS, LEVEL_RULINGS, Lockout,
+    RequiredCount, Treasure,
 };
 
-/// The mark before the fields of feature level 6, and again before those of level 8. It stands
-/// where a rule of answers can, and is the number of none.
+/// The mark before the fields of feature level 6, and again before those of level 8. A third one
+/// stands for `has_no_clues`. It stands where a rule of answers can, and is the number of none.
 const EXTENDED: u8 = 0;
 
 /// A definition, not yet decoded.
@@ -92,6 +92,9 @@ fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
             out.put_flag(clue.is_exact);
         }
     }
+    if definition.has_no_clues {
+        out.put_u8(EXTENDED);
+    }
 }
 
 fn read_extension(
@@ -127,6 +130,10 @@ fn read_extension(
         for clue in &mut definition.clues {
             clue.is_exact = reader.flag(what)?;
         }
+    }
+    if reader.rest().first() == Some(&EXTENDED) {
+        reader.u8(what)?;
+        (level, definition.has_no_clues) = (LEVEL_EVENT_LOG, true);
     }
     // An empty extension is refused, so that each definition has only one encoding.
     match definition.level_of_fields() == level {

@@ -19,7 +19,7 @@ use super::event::EventRef;
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{FIRST_LEVEL, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
+use crate::level::{FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
 use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{Digest, DigestCheck};
 
@@ -286,6 +286,12 @@ impl<'a> EntryRef<'a> {
                 && needs.raises.is_none_or(|(highest, _)| highest < level)
             {
                 needs.raises = Some((level, release));
+            }
+            if let CommandRef::OpenSession {
+                fingerprint: 1.., ..
+            } = command
+            {
+                needs.level = needs.level.max(LEVEL_EVENT_LOG);
             }
             if let CommandRef::Partitions { .. } = command {
                 needs.level = needs.level.max(LEVEL_PARTITIONS);

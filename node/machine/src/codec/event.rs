@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::definition::{EncodedDefinition, put_definition};
 use super::hunts::HuntTable;
+use super::metadata::MetadataRef;
 use super::{DecodeError, Put, Reader};
 use crate::{EncodedRuling, Event, EventKind, EventType, LEVEL_RULINGS, Timestamp, normalise};
 
@@ -20,7 +21,7 @@ const HAS_NORMALISED: u8 = 0x40;
 const HAS_STANDING: u8 = 0x40;
 const IS_ERASED: u8 = 0x80;
 
-/// Appends an event of the hunt with the index `hunt`.
+/// Appends an event of the hunt with the index `hunt`, without its metadata.
 pub(crate) fn put_event(out: &mut Vec<u8>, hunt: usize, event: &Event, is_erased: bool) {
     // The head: kind and flags.
     let normalised = match &event.kind {
@@ -123,6 +124,7 @@ pub struct EventRef<'a> {
     pub player: &'a str,
     /// The time at which the event happened, by the client's clock.
     pub occurred_at: Option<Timestamp>,
+    pub metadata: Option<MetadataRef<'a>>,
     pub kind: KindRef<'a>,
     /// Whether its texts are blanked. Such an attempt is never right.
     pub is_erased: bool,
@@ -243,6 +245,7 @@ impl<'a> EventRef<'a> {
             hunt,
             player: "",
             occurred_at: None,
+            metadata: None,
             kind,
             is_erased: false,
         })
@@ -276,6 +279,8 @@ impl<'a> EventRef<'a> {
         reader: &mut Reader<'a>,
         read_hunt: impl FnOnce(&mut Reader<'a>) -> Result<(usize, &'a str), DecodeError>,
     ) -> Result<Self, DecodeError> {
+        let metadata = MetadataRef::read(reader)?;
+
         // The head: kind and flags. The flags must be valid for the kind.
         let head = reader.u8("event")?;
         let unknown = DecodeError::UnknownTag {
@@ -366,6 +371,7 @@ impl<'a> EventRef<'a> {
             hunt,
             player,
             occurred_at,
+            metadata,
             kind,
             is_erased: head & IS_ERASED != 0,
         })
@@ -446,10 +452,14 @@ impl<'a> EventRef<'a> {
                 text: text.to_owned(),
             },
         };
+        let metadata = self.metadata.into_iter().flat_map(MetadataRef::entries);
         Ok(Event {
             hunt: self.hunt.to_owned(),
             player: self.player.to_owned(),
             occurred_at: self.occurred_at,
+            metadata: metadata
+                .map(|(key, value)| (key.into(), value.into()))
+                .collect(),
             kind,
         })
     }

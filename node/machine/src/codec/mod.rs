@@ -12,6 +12,7 @@ pub(crate) mod definition;
 pub(crate) mod entry;
 pub(crate) mod event;
 pub(crate) mod hunts;
+pub(crate) mod metadata;
 pub(crate) mod runs;
 
 use thiserror::Error;

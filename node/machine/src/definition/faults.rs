@@ -22,8 +22,13 @@ impl HuntDefinition {
     #[must_use]
     pub fn faults(&self) -> Vec<DefinitionFault> {
         let mut faults = Violations(Vec::new());
-        if self.clues.is_empty() {
-            faults.add("clues", "at least one clue is needed");
+        match (self.clues.is_empty(), self.has_no_clues) {
+            (true, false) => faults.add(
+                "clues",
+                "at least one clue is needed, unless `no_clues` is set",
+            ),
+            (false, true) => faults.add("no_clues", "the definition has clues: leave it out"),
+            _ => {}
         }
         faults.limit("clues", self.clues.len(), CLUES_MAX);
         faults.limit("treasures", self.treasures.len(), TREASURES_MAX);

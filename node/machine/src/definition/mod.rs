@@ -10,12 +10,12 @@ pub(crate) use keys::{Key, Part};
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, FIRST_LEVEL, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
+use crate::{AnswerRule, FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HuntDefinition {
     pub title: String,
-    /// The clues, at least one.
+    /// The clues: at least one, unless `has_no_clues` is set.
     pub clues: Vec<Clue>,
     /// Treasures that can be won besides points for clues.
     pub treasures: Vec<Treasure>,
@@ -35,6 +35,8 @@ pub struct HuntDefinition {
     pub time_per_solve_ms: u64,
     /// Whether a player's points can fall below 0.
     pub allow_negative_points: bool,
+    /// Whether the hunt has no clues on purpose.
+    pub has_no_clues: bool,
 }
 
 impl HuntDefinition {
@@ -46,6 +48,9 @@ impl HuntDefinition {
 
     /// Returns the feature level of the newest field that is set, which decides the encoding.
     pub(crate) fn level_of_fields(&self) -> u32 {
+        if self.has_no_clues {
+            return LEVEL_EVENT_LOG;
+        }
         if self.allow_negative_points || self.clues.iter().any(|clue| clue.is_exact) {
             return LEVEL_RANKS;
         }

@@ -1,10 +1,12 @@
-//! Blanking: names, answers, payloads, announcements and reasons become empty, and nothing else changes.
+//! Blanking: names, answers, payloads, announcements, reasons and metadata become empty.
+//! Nothing else changes.
 
 use bytes::Bytes;
 
 use super::ErasedPlayers;
 use crate::codec::batch::{Body, CommandRef, encode_blanked};
 use crate::codec::event::put_event;
+use crate::codec::metadata::{MetadataRef, without_metadata};
 use crate::codec::runs::Run;
 use crate::committed::CommittedEvent;
 use crate::effect::{Effects, EventNames};
@@ -28,11 +30,26 @@ impl<'v> Scope<'v> {
         }
     }
 
-    /// Returns `event` without its texts; `None` if it stays. A replay needs the answer of a solve.
-    fn blank<'a>(self, event: &EventRef<'a>, mut effects: Effects<'_>) -> Option<EventRef<'a>> {
+    /// Returns `event` without its texts and its metadata; `None` if it stays.
+    fn blank<'a>(self, event: &EventRef<'a>, effects: Effects<'_>) -> Option<EventRef<'a>> {
         if event.is_erased || matches!(self, Self::Players(it) if !it.contains(event.player)) {
             return None;
         }
+        self.blank_texts(event, effects).or_else(|| {
+            let has_entries = event.metadata? != MetadataRef::BLANKED;
+            (has_entries && !planted!(MetadataNotBlanked)).then_some(EventRef {
+                metadata: Some(MetadataRef::BLANKED),
+                ..*event
+            })
+        })
+    }
+
+    /// Returns `None` if the event's texts stay. A replay needs the answer of a solve.
+    fn blank_texts<'a>(
+        self,
+        event: &EventRef<'a>,
+        mut effects: Effects<'_>,
+    ) -> Option<EventRef<'a>> {
         let mut kind = event.kind;
         match &mut kind {
             KindRef::ClueAttempted {
@@ -69,6 +86,7 @@ impl<'v> Scope<'v> {
         }
         Some(EventRef {
             kind,
+            metadata: None,
             is_erased: true,
             ..*event
         })
@@ -179,10 +197,15 @@ fn blank_body(
         };
         let effects = Effects::decode(effects, EventNames::of(&event.kind))?;
         let scope = scopes.get(event.hunt_index).copied().flatten();
-        match scope.and_then(|it| it.blank(&event, effects)) {
-            Some(blanked) => {
+        let blanked = scope.and_then(|it| it.blank(&event, effects));
+        has_changed |= blanked.is_some();
+        match blanked {
+            Some(blanked) if blanked.is_erased => {
                 put_event(&mut out, event.hunt_index, &blanked.to_owned()?, true);
-                has_changed = true;
+            }
+            Some(_) => {
+                MetadataRef::BLANKED.put(&mut out);
+                out.extend_from_slice(without_metadata(bytes));
             }
             None => out.extend_from_slice(bytes),
         }

@@ -8,7 +8,7 @@
 
 use super::{Key, OnRejected, Policy};
 use crate::codec::{DecodeError, Put, Reader};
-use crate::level::{LEVEL_GROUP_CONTROLS, LEVEL_GROUPS};
+use crate::level::{LEVEL_EVENT_LOG, LEVEL_GROUP_CONTROLS, LEVEL_GROUPS};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupCommand {
@@ -34,6 +34,7 @@ impl Policy {
     #[must_use]
     pub(crate) fn level(&self) -> u32 {
         let least = match self.on_rejected {
+            _ if !self.filter.custom_types.is_empty() => LEVEL_EVENT_LOG,
             OnRejected::Done => LEVEL_GROUPS,
             OnRejected::Retry | OnRejected::Park => LEVEL_GROUP_CONTROLS,
         };

@@ -110,6 +110,9 @@ impl Default for Policy {
     }
 }
 
+/// The bit in the encoding of a policy that announces the filter's custom types.
+const HAS_CUSTOM_TYPES: u8 = 8;
+
 impl Policy {
     /// Returns the key of an event with these ids.
     #[must_use]
@@ -135,7 +138,13 @@ impl Policy {
         out.put_flag(self.order == KeyOrder::Player);
         // Below feature level 7 this byte is a flag.
         let parks = self.on_exhausted == OnExhausted::ParkEvent;
-        out.put_u8(u8::from(parks) | (self.on_rejected as u8) << 1);
+        let fates = u8::from(parks) | (self.on_rejected as u8) << 1;
+        if filter.custom_types.is_empty() {
+            out.put_u8(fates);
+        } else {
+            out.put_u8(fates | HAS_CUSTOM_TYPES);
+            out.put_list(&filter.custom_types, |out, name| out.put_str(name));
+        }
         for number in [
             self.lease_ms,
             self.max_deliveries,
@@ -153,7 +162,7 @@ impl Policy {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let what = "policy";
         let unknown = DecodeError::OutOfRange { what };
-        let filter = Filter {
+        let mut filter = Filter {
             hunts: reader.list(what, |reader| reader.string(what))?,
             players: reader.list(what, |reader| reader.string(what))?,
             types: reader.list(what, |reader| {
@@ -162,8 +171,12 @@ impl Policy {
             effects: reader.list(what, |reader| {
                 EffectType::from_number(reader.u8(what)?).ok_or(unknown)
             })?,
+            custom_types: Vec::new(),
         };
         let (is_by_player, fates) = (reader.flag(what)?, reader.u8(what)?);
+        if fates & HAS_CUSTOM_TYPES != 0 {
+            filter.custom_types = reader.list(what, |reader| reader.string(what))?;
+        }
         Ok(Self {
             filter,
             order: match is_by_player {
@@ -174,7 +187,7 @@ impl Policy {
                 0 => OnExhausted::HoldKey,
                 _ => OnExhausted::ParkEvent,
             },
-            on_rejected: match fates >> 1 {
+            on_rejected: match (fates & !HAS_CUSTOM_TYPES) >> 1 {
                 0 => OnRejected::Done,
                 1 => OnRejected::Retry,
                 2 => OnRejected::Park,

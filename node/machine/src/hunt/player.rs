@@ -168,7 +168,7 @@ impl Player {
     }
 
     pub(crate) fn has_finished(&self, rules: &Rules) -> bool {
-        self.solved.len() == rules.definition.clues.len()
+        !self.solved.is_empty() && self.solved.len() == rules.definition.clues.len()
     }
 
     /// Adds a solved clue without its position, for snapshots.

@@ -27,7 +27,8 @@ impl Rankings {
     }
 
     pub(super) fn finish_of(&self, player: &Player) -> Option<Finish> {
-        let is_finisher = player.holds_places() && player.solved.len() == self.clue_count;
+        let has_solved_all = self.clue_count > 0 && player.solved.len() == self.clue_count;
+        let is_finisher = player.holds_places() && has_solved_all;
         let last_solve = || player.positions.last().map(Solve::order);
         is_finisher.then(|| (last_solve(), player.registration))
     }

@@ -150,6 +150,7 @@ fn apply(hunt: &mut Hunt, player: &str, act: &Act, level: u32) -> bool {
         occurred_at: None,
         kind,
         is_erased: false,
+        metadata: None,
     };
     let mut names = UnlockedNames::default();
     names.level = level;

@@ -137,6 +137,7 @@ impl Folded {
             occurred_at,
             kind,
             is_erased: false,
+            metadata: None,
         };
         self.apply(&event, at, limits).map(drop)
     }

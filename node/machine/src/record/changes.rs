@@ -13,6 +13,7 @@ use super::{RecordRef, RecordedResult, split_changes};
 use crate::codec::batch::{Body, CommandRef};
 use crate::codec::entry::EntryRef;
 use crate::codec::event::EventRef;
+use crate::codec::metadata::without_metadata;
 use crate::codec::runs::Run;
 use crate::codec::{DecodeError, Put, Reader};
 use crate::erasure::ErasedPlayers;
@@ -40,7 +41,7 @@ pub struct Change<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Judged<'a> {
     Clock(EventType),
-    /// The event as its batch encodes it.
+    /// The event as its batch encodes it. A record leaves out its metadata.
     Client(&'a [u8], Option<RejectReason>),
 }
 
@@ -58,7 +59,7 @@ pub(crate) fn put_change(
         Judged::Clock(kind) => out.put_raw(&[CLOCK, 1, kind.number()]),
         Judged::Client(event, rejected) => {
             out.put_u8(rejected.map_or(ACCEPTED, RejectReason::number));
-            out.put_bytes(event);
+            out.put_bytes(without_metadata(event));
         }
     }
 }

@@ -189,6 +189,7 @@ impl RecordWriter {
             }
             Err(SessionRefusal::TableFull { .. }) => out.put_u8(SESSIONS_FULL),
             Err(SessionRefusal::Forked(_)) => out.put_u8(FORKED),
+            Err(SessionRefusal::OtherFingerprint) => out.put_u8(PAYLOAD_MISMATCH),
             Err(SessionRefusal::Contended) => out.put_u8(SESSION_CONTENDED),
             Err(SessionRefusal::Fenced { current, .. }) => {
                 out.put_u8(FENCED);

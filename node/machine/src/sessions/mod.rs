@@ -103,6 +103,8 @@ pub(crate) struct Opening<'a> {
     pub(crate) nonce: &'a [u8],
     /// The epoch to continue from; 0 takes the session over from any owner.
     pub(crate) epoch: u64,
+    /// The hash of the session's content; 0 for none.
+    pub(crate) fingerprint: u64,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -270,10 +272,18 @@ impl SessionTable<'_> {
         token: u64,
     ) -> Result<Opened, SessionRefusal> {
         let Opening { name, epoch, .. } = *opening;
-        let nonce = xxh3_128(opening.nonce).to_le_bytes();
+        let mut nonce = xxh3_128(opening.nonce).to_le_bytes();
+        // A session keeps its fingerprint in the first half of its nonce, so that others pay nothing.
+        let fingerprint = (opening.fingerprint != 0).then(|| opening.fingerprint.to_le_bytes());
+        if let Some(fingerprint) = &fingerprint {
+            nonce[..fingerprint.len()].copy_from_slice(fingerprint);
+        }
         let slot = match self.find(name) {
             Some(slot) => {
                 let session = self.sessions.session_mut(slot);
+                if fingerprint.is_some_and(|it| !session.nonce.starts_with(&it)) {
+                    return Err(SessionRefusal::OtherFingerprint);
+                }
                 if session.nonce != nonce {
                     // An `epoch` above the session's is accepted: the cluster may have been
                     // restored from a backup older than that epoch. The last sequence in the

@@ -260,7 +260,8 @@ impl Parts {
                 }
             }
             Frame::Topic => {
-                let (topic, entries) = (reader.u8("topic")?, EntryIndex::read(&mut reader)?);
+                let (topic, entries) =
+                    (reader.varint_u32("topic")?, EntryIndex::read(&mut reader)?);
                 self.view.topics.entries.insert(topic, entries);
             }
             Frame::Group => self.groups.push(ConsumerGroup::read_head(&mut reader)?),

@@ -102,7 +102,7 @@ impl View {
         }
         for (topic, entries) in &self.topics.entries {
             frames.frame(Frame::Topic, |frame| {
-                frame.put_u8(*topic);
+                frame.put_varint((*topic).into());
                 entries.put(frame);
             })?;
         }

@@ -71,7 +71,8 @@ prop_compose! {
         HuntDefinition {
             title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at, time_per_solve_ms,
             allow_negative_points,
-        }
+has_no_clues: false,
+}
     }
 }
 
@@ -111,7 +112,9 @@ prop_compose! {
         occurred_at in option::of(any_timestamp()),
         kind in any_kind(),
     ) -> Event {
-        Event { hunt, player, occurred_at, kind }
+        Event { hunt, player, occurred_at, kind,
+metadata: Default::default(),
+}
     }
 }
 
@@ -346,6 +349,7 @@ fn the_version_1_encoding_is_unchanged() {
                     clue: "c".into(),
                     answer: "Ab".into(),
                 },
+                metadata: Default::default(),
             },
             Event {
                 hunt: "h".into(),
@@ -355,6 +359,7 @@ fn the_version_1_encoding_is_unchanged() {
                     type_name: "t".into(),
                     payload: Bytes::from_static(&[9, 8]),
                 },
+                metadata: Default::default(),
             },
         ],
     };

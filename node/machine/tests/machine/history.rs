@@ -18,6 +18,7 @@ static MATCH_ALL: Filter = Filter {
     players: Vec::new(),
     types: Vec::new(),
     effects: Vec::new(),
+    custom_types: Vec::new(),
 };
 
 fn read<'a>(log: &'a [Logged], from: u64, filter: &'a Filter) -> Vec<CommittedEvent<'a>> {
@@ -55,6 +56,7 @@ fn any_filter() -> impl Strategy<Value = Filter> {
             players,
             types,
             effects,
+            custom_types: Vec::new(),
         })
 }
 

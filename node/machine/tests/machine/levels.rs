@@ -163,7 +163,12 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
         CommandRef::Group(bytes) => {
             encode_group_command(&GroupCommand::decode(bytes).expect("sound"))
         }
-        CommandRef::OpenSession { name, nonce, epoch } => encode_reopen_session(name, nonce, epoch),
+        CommandRef::OpenSession {
+            name,
+            nonce,
+            epoch,
+            fingerprint,
+        } => encode_reopen_session(name, nonce, epoch).with_fingerprint(fingerprint),
         CommandRef::Pool(ref command) => encode_pool_command(command),
         CommandRef::Fork(ref fork) => encode_fork(fork),
         CommandRef::BackupTime { is_forgotten } => encode_backup_time(is_forgotten),

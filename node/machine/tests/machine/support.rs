@@ -149,6 +149,7 @@ pub(crate) fn event(hunt: &str, player: &str, kind: EventKind) -> Event {
         player: player.into(),
         occurred_at: None,
         kind,
+        metadata: Default::default(),
     }
 }
 

@@ -155,6 +155,7 @@ async fn an_unfinished_amendment_is_reported_and_hidden_from_the_public() {
             of_amendment: true,
             ..Ruling::new("", kind)
         })),
+        metadata: Default::default(),
     });
     let batch = huntlog_machine::Batch {
         session: huntlog_machine::key_session("leader", "half"),

@@ -121,6 +121,7 @@ impl World {
             player: String::new(),
             occurred_at: None,
             kind,
+            metadata: Default::default(),
         });
         for (sequence, events) in (1..).zip(Vec::from_iter(events).chunks(4_000)) {
             let batch = Batch {

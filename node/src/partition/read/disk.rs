@@ -1,4 +1,4 @@
-//! Reading applied entries and their records from the disk, and finding offsets there.
+//! Reading applied entries and their records from the disk.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -190,7 +190,10 @@ pub(super) fn known_earliest(replica: &Replica, mark: AppliedMark) -> Option<(u6
 /// Returns the log index and the offset at which the contiguous applied entries on disk begin.
 /// If a peer's snapshot was installed, this is the first entry after the snapshot. That entry
 /// may not exist yet.
-fn earliest_on_disk(replica: &Replica, mark: AppliedMark) -> Result<(u64, u64), ReadEventsError> {
+pub(super) fn earliest_on_disk(
+    replica: &Replica,
+    mark: AppliedMark,
+) -> Result<(u64, u64), ReadEventsError> {
     let first = earliest_index(replica, mark);
     if first >= mark.next_index {
         return Ok((mark.next_index, mark.end_offset));
@@ -206,38 +209,14 @@ pub(super) fn earliest_index(replica: &Replica, mark: AppliedMark) -> u64 {
     gaps.last().map_or(start, |gap| gap.end)
 }
 
-fn record_header(replica: &Replica, index: u64) -> Result<RecordHeader, ReadEventsError> {
+pub(super) fn record_header(
+    replica: &Replica,
+    index: u64,
+) -> Result<RecordHeader, ReadEventsError> {
     let record = replica
         .log()
         .record(index)?
         .ok_or_else(|| missing_record(replica, index))?;
     let record = cut_record(replica, index, record)?;
     RecordHeader::decode(&record).map_err(|source| ReadEventsError::Decode { index, source })
-}
-
-/// Finds the entry that holds `offset`, by binary search over the records.
-pub(super) fn index_on_disk(
-    replica: &Replica,
-    offset: u64,
-    mark: AppliedMark,
-) -> Result<u64, ReadEventsError> {
-    let (start, earliest) = earliest_on_disk(replica, mark)?;
-    *replica.earliest_read.lock() = Some((start, earliest));
-    if offset < earliest {
-        return Err(ReadEventsError::BeforeHistory {
-            asked: offset,
-            earliest,
-        });
-    }
-    let (mut low, mut high) = (start, mark.next_index);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        let header = record_header(replica, middle)?;
-        if header.first_offset + header.accepted <= offset {
-            low = middle + 1;
-        } else {
-            high = middle;
-        }
-    }
-    Ok(low)
 }

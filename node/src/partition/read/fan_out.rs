@@ -224,7 +224,7 @@ impl Subscription {
                     places: VecDeque::new(),
                 }),
             });
-            table.custom_feeds += usize::from(!filter.is_of_topics());
+            table.custom_feeds += usize::from(!filter.excludes_custom());
             table.by_filter.insert(filter.clone(), feed.clone());
             let (feeds, ids) = table.listing(filter);
             for id in ids {
@@ -295,7 +295,7 @@ impl Drop for Subscription {
         if self.feed.subscribers.fetch_sub(1, Ordering::Relaxed) > 1 {
             return;
         }
-        table.custom_feeds -= usize::from(!self.feed.filter.is_of_topics());
+        table.custom_feeds -= usize::from(!self.feed.filter.excludes_custom());
         table.by_filter.remove(&self.feed.filter);
         let (feeds, ids) = table.listing(&self.feed.filter);
         for id in ids {

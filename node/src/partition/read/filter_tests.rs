@@ -35,6 +35,7 @@ fn event(hunt: &str, player: &str, kind: EventKind) -> Event {
         player: player.to_owned(),
         occurred_at: None,
         kind,
+        metadata: Default::default(),
     }
 }
 
@@ -49,6 +50,13 @@ fn position(bytes: usize) -> EventKind {
     EventKind::Custom {
         type_name: "position".to_owned(),
         payload: vec![0; bytes].into(),
+    }
+}
+
+fn purchase() -> EventKind {
+    EventKind::Custom {
+        type_name: "purchase".to_owned(),
+        payload: vec![1].into(),
     }
 }
 
@@ -173,7 +181,10 @@ impl Game {
     async fn read(&self, filter: &Filter, from_offset: u64) -> (usize, usize) {
         let mut reader = self.reader(filter, from_offset).await;
         let found = read_to(&mut reader, self.end()).await;
-        assert_eq!(found, self.plain_filter(filter, from_offset));
+        assert!(
+            found == self.plain_filter(filter, from_offset),
+            "I46: a read of {filter:?}"
+        );
         (found.len(), reader.read_bytes())
     }
 
@@ -270,11 +281,14 @@ fn any_filter() -> impl Strategy<Value = Filter> {
         ),
     ];
     let effects = select(vec![vec![], vec![], vec![EffectType::ClueSolved]]);
-    (ids(HUNTS), ids(PLAYERS), types, effects).prop_map(|(hunts, players, types, effects)| Filter {
+    let custom_types = select(vec![vec![], vec![], vec!["purchase".to_owned()]]);
+    let lists = (ids(HUNTS), ids(PLAYERS), types, effects, custom_types);
+    lists.prop_map(|(hunts, players, types, effects, custom_types)| Filter {
         hunts,
         players,
         types,
         effects,
+        custom_types,
     })
 }
 
@@ -284,6 +298,7 @@ fn any_action() -> impl Strategy<Value = Action> {
         1 => select(CLUES).prop_map(|clue| guess(clue, "right")),
         1 => Just(guess("rejected", "")),
         2 => Just(position(1)),
+        1 => Just(purchase()),
     ];
     let events = (select(HUNTS), select(PLAYERS), kind)
         .prop_map(|(hunt, player, kind)| event(hunt, player, kind));
@@ -438,6 +453,53 @@ async fn a_full_index_keeps_the_newest_guesses_until_retention_outdates_them() {
         assert!((6_000..=8_000).contains(&game.index_bytes(0)));
     }
     assert_eq!(game.index_bytes(game.end().next_index), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_eviction_of_a_chunk_between_others_loses_no_event() {
+    crate::server::tests::plant_named_bug();
+    let mut game = played(40_000);
+    let early = game.end();
+    for _ in 0..1_000 {
+        let from_offset = game.end().end_offset;
+        game.append(vec![vec![event("north", "bo", guess("1", "no"))]]);
+        game.read(&guesses_of("bo"), from_offset).await;
+        tokio::time::advance(Duration::from_millis(10)).await;
+        // The oldest chunks stay in use, so later ones are evicted.
+        read_to(&mut game.reader(&guesses_of("bo"), 0).await, early).await;
+    }
+    let (count, scanned_bytes) = game.read_guesses("bo").await;
+    assert!(count == 1_100 && scanned_bytes > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_of_a_custom_type_passes_only_the_entries_that_have_it() {
+    let mut game = Game::new(0);
+    for number in 0..100 {
+        let kind = if number % 25 == 0 {
+            purchase()
+        } else {
+            position(10_000)
+        };
+        game.append(vec![vec![event("north", "ada", kind)]]);
+    }
+    for hunts in [vec![], vec!["north".to_owned()]] {
+        let custom_types = vec!["purchase".to_owned()];
+        let (count, read_bytes) = game
+            .read(
+                &Filter {
+                    hunts,
+                    custom_types,
+                    ..Filter::default()
+                },
+                0,
+            )
+            .await;
+        assert!(
+            count == 4 && read_bytes < 10_000,
+            "{count} in {read_bytes} bytes"
+        );
+    }
 }
 
 fn positions_of(player: &str) -> Filter {

@@ -106,6 +106,7 @@ impl LogCopy {
         let entries = spawn_blocking(read).await??;
         self.next_index = entries.last().ok_or_else(|| self.not_kept())?.id.index + 1;
         let digest = self.digest_at(self.next_index - 1).await;
+        self.next_index += u64::from(planted!(BackupEndOffByOne) && end == last_index);
         Ok(Some(LogPart::Entries(entries, digest)))
     }
 

@@ -303,6 +303,11 @@ impl Index {
     fn pop_least_used(&mut self) -> Option<Chunk> {
         let chunks = self.chunks.iter();
         let (&first, _) = chunks.min_by_key(|(_, chunk)| *chunk.last_used.lock())?;
+        if planted!(IndexChunkOffByOne)
+            && let Some((_, before)) = self.chunks.range_mut(..first).next_back()
+        {
+            before.end_index += u64::from(before.end_index == first);
+        }
         self.chunks.remove(&first)
     }
 

@@ -9,13 +9,11 @@ use huntlog_machine::committed::{self, CommittedEvent, Filter};
 use huntlog_machine::{Blanker, RecordHeader, View};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::disk::{
-    ReadEntry, ReadEventsError, earliest_index, index_on_disk, known_earliest, read_disk,
-    read_wanted,
-};
+use super::disk::{ReadEntry, ReadEventsError, known_earliest, read_disk, read_wanted};
 use super::fan_out::Subscription;
 use super::matches::Matches;
 use super::player_index::PlayerIndex;
+use super::positions::{has_whole_history, index_of_offset};
 use super::tail::{AppliedMark, TailLookup};
 use crate::limits;
 use crate::partition::replica::Replica;
@@ -71,17 +69,9 @@ impl EventReader {
     ) -> Result<Self, ReadEventsError> {
         let opened = Self::new(replica.clone(), offset, filter.clone()).await;
         if let Err(ReadEventsError::BeforeHistory { asked: 0, earliest }) = opened
-            && !filter.hunts.is_empty()
+            && has_whole_history(&replica, &filter)
         {
-            let hunts = Filter {
-                hunts: filter.hunts.clone(),
-                ..Filter::default()
-            };
-            let view = replica.machine().view().clone();
-            let first_kept = earliest_index(&replica, replica.tail().mark());
-            if view.next_concerned(&hunts, 0) >= Some(first_kept) {
-                return Self::new(replica, earliest, filter).await;
-            }
+            return Self::new(replica, earliest, filter).await;
         }
         opened
     }
@@ -96,7 +86,11 @@ impl EventReader {
         mut filter: Filter,
     ) -> Result<Self, ReadEventsError> {
         // A repeated id would find its events twice.
-        for ids in [&mut filter.hunts, &mut filter.players] {
+        for ids in [
+            &mut filter.hunts,
+            &mut filter.players,
+            &mut filter.custom_types,
+        ] {
             ids.sort_unstable();
             ids.dedup();
         }
@@ -104,26 +98,10 @@ impl EventReader {
         filter.types.sort_unstable();
         filter.effects.sort_unstable();
         let mark = replica.tail().mark();
-        // Entries that retention has deleted may still be in memory. They count as deleted.
-        let kept = |index: &u64| *index >= replica.log().history_start();
-        let next_index = if offset >= mark.end_offset {
-            mark.next_index
-        } else if let Some(index) = replica.tail().index_of_offset(offset).filter(kept) {
-            index
-        } else if !filter.players.is_empty()
-            && let Some((index, earliest)) = known_earliest(&replica, mark)
-            && offset == earliest
-        {
+        let next_index = match known_earliest(&replica, mark) {
             // The search on disk would cost more than the rest of an indexed read.
-            index
-        } else {
-            let place = replica.place_to_read().await;
-            let replica = replica.clone();
-            huntlog_raft::blocking::spawn_blocking(move || {
-                let _place = place;
-                index_on_disk(&replica, offset, mark)
-            })
-            .await??
+            Some((index, earliest)) if offset == earliest && !filter.players.is_empty() => index,
+            _ => index_of_offset(&replica, offset, mark).await?,
         };
         Ok(Self {
             replica,
@@ -163,7 +141,7 @@ impl EventReader {
         }
         let subscription = Subscription::new(self.replica.clone(), &filter);
         // With custom events, a scan finds little else than it delivers.
-        if self.players.is_empty() && filter.is_of_topics() && subscription.is_shared() {
+        if self.players.is_empty() && filter.excludes_custom() && subscription.is_shared() {
             self.use_index();
         }
         if let Some(index) = &mut self.player_index {
@@ -174,10 +152,29 @@ impl EventReader {
 
     /// Goes back to `offset`. Fails as [`Self::new`] does.
     pub(crate) async fn rewind(&mut self, offset: u64) -> Result<(), ReadEventsError> {
-        let start = Self::new(self.replica.clone(), offset, Filter::default()).await?;
-        (self.next_index, self.next_offset) = (start.next_index, offset);
+        let index = index_of_offset(&self.replica, offset, self.replica.tail().mark()).await?;
+        (self.next_index, self.next_offset) = (index, offset);
         (self.kept, self.known) = (None, Matches::default());
         Ok(())
+    }
+
+    /// Returns the end of a read of the offsets below `offset`, which are applied up to `mark`. The read
+    /// passes whole entries, so it can deliver later events too.
+    pub(crate) async fn end_at(
+        &self,
+        offset: u64,
+        mark: AppliedMark,
+    ) -> Result<AppliedMark, ReadEventsError> {
+        let next_index = match offset {
+            _ if offset >= mark.end_offset => return Ok(mark),
+            _ if offset <= self.next_offset => 0,
+            _ => index_of_offset(&self.replica, offset - 1, mark).await? + 1,
+        };
+        Ok(AppliedMark {
+            next_index,
+            end_offset: offset,
+            ..mark
+        })
     }
 
     /// Returns the end up to which a subscriber reads next.
@@ -331,7 +328,7 @@ impl EventReader {
 
     /// Whether the indexes of hunts and of topics can rule entries out.
     fn can_skip(&self) -> bool {
-        !self.filter.hunts.is_empty() || self.filter.is_of_topics()
+        !self.filter.hunts.is_empty() || self.filter.is_indexed()
     }
 
     /// Returns the work of passing `entry`, as the bytes of log that take as long to scan.
@@ -476,7 +473,7 @@ impl EventReader {
         let is_scan = !self.known.covers(index);
         measured!(
             ENTRIES_SCANNED,
-            (is_scan && !self.players.is_empty() && self.filter.is_of_topics()).into()
+            (is_scan && !self.players.is_empty() && self.filter.excludes_custom()).into()
         );
         if is_scan && let Some(players) = &self.player_index {
             players.add_entry(entry);

@@ -18,6 +18,7 @@ fn event(player: usize, kind: EventKind) -> Event {
         player,
         occurred_at: None,
         kind,
+        metadata: Default::default(),
     }
 }
 

@@ -176,6 +176,7 @@ pub(super) mod tests {
             player: String::new(),
             occurred_at: None,
             kind,
+            metadata: Default::default(),
         };
         encode_batch(&Batch {
             session: "s".to_owned(),

@@ -76,6 +76,9 @@ impl RetentionTask {
                 Duration::from_millis(clock_ms - steady_ms) > limits::LOG_TIME_LEAD_WARNING;
             has_warned =
                 is_waiting && (has_warned || self.warn_of_waiting(clock_ms, steady_ms).await);
+            self.replica
+                .retention_waits
+                .store(has_warned, Ordering::Relaxed);
             match self.round(&mut delay, steady_ms).await {
                 Ok(()) => attempts.note_success(),
                 Err(RoundError::Unreadable(error)) => {

@@ -81,7 +81,7 @@ impl Placed {
     async fn announce(&mut self, count: usize) {
         let announced = v1::Announced {
             clue: String::new(),
-            text: "x".repeat(limits::ANNOUNCEMENT_BYTES_MAX),
+            text: "x".repeat(huntlog_validation::limits::ANNOUNCEMENT_BYTES_MAX),
         };
         let event = v1::Event {
             hunt: self.hunt.clone(),

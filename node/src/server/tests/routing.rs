@@ -45,6 +45,7 @@ pub(super) async fn open_session(
         session: "s".to_owned(),
         nonce: vec![1; 8].into(),
         epoch: 0,
+        fingerprint: 0,
     };
     let mut events = EventServiceClient::new(channel);
     let opened = eventually(async || events.open_session(request.clone()).await).await;
@@ -86,6 +87,7 @@ pub(super) fn subscription(partition: u32, hunts: Vec<String>) -> v1::SubscribeR
             ..Default::default()
         }),
         passed_freezes: Vec::new(),
+        from_time: None,
     }
 }
 

@@ -58,6 +58,7 @@ impl Producer {
             player: String::new(),
             occurred_at: None,
             kind,
+            metadata: Default::default(),
         });
         let command = encode_batch(&huntlog_machine::Batch {
             session: "s".to_owned(),

@@ -77,6 +77,7 @@ pub(super) async fn play_hunt(nodes: &Nodes, hunt: &str) {
         player: player.into(),
         occurred_at: None,
         kind: Some(kind),
+        metadata: Default::default(),
     });
     let Ok(CommandResult::SessionOpened { epoch, .. }) = nodes.write(opening(hunt)).await else {
         panic!("the session is not opened");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use huntlog_proto::resolver;
@@ -61,7 +62,7 @@ pub(in crate::server) async fn watch_names(
     }
 }
 
-/// Warns while the last attempt of a background job has failed.
+/// Warns while the last attempt of a background job has failed, or retention waits.
 pub(in crate::server) async fn watch_jobs(
     partitions: Arc<Partitions>,
     health: Health,
@@ -86,6 +87,13 @@ pub(in crate::server) async fn watch_jobs(
             ),
             None => health.calm(Condition::SnapshotFailed),
         }
+        let mut waiting = all
+            .values()
+            .filter(|it| it.replica().retention_waits.load(Relaxed));
+        let message = waiting
+            .next()
+            .map(|it| format!("retention by age waits in partition {}", it.id()));
+        health.set_warning(Condition::RetentionWaits, message);
         let mut others = Job::ALL.iter().filter(|job| **job != Job::Snapshot);
         match others.find(|job| metrics.is_failing(**job)) {
             Some(job) => health.warn(

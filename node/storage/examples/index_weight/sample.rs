@@ -32,6 +32,7 @@ fn event(player: Option<usize>, kind: EventKind) -> Event {
         player: player.map_or(String::new(), |number| format!("player-{number:05}")),
         occurred_at: None,
         kind,
+        metadata: Default::default(),
     }
 }
 

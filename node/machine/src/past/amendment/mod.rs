@@ -420,6 +420,7 @@ impl<'a> Trial<'a> {
                 player: player.to_owned(),
                 occurred_at,
                 kind,
+                metadata: Default::default(),
             });
         }
     }

@@ -17,10 +17,10 @@ use super::time::{
 use crate::limits;
 
 /// An amendment can remove all clues, and add as many.
-pub(super) const REASSESSED_CLUES_MAX: usize = 2 * CLUES_MAX;
+pub const REASSESSED_CLUES_MAX: usize = 2 * CLUES_MAX;
 
 /// Returns the field of `Event` that holds `kind`, if that is a ruling.
-pub(super) fn ruling_field(kind: &Kind) -> Option<&'static str> {
+pub fn ruling_field(kind: &Kind) -> Option<&'static str> {
     field_of(kind).map(|(field, _)| field)
 }
 
@@ -54,7 +54,7 @@ fn field_of(kind: &Kind) -> Option<(&'static str, bool)> {
     })
 }
 
-pub(super) fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
+pub fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
     match kind {
         Kind::AnswersChanged(v1::AnswersChanged { clue, .. })
         | Kind::ClueChanged(v1::ClueChanged { clue, .. })
@@ -69,7 +69,7 @@ pub(super) fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
 
 /// Checks the plain answers at `path`, and hashes them. While their clue's `rule` is not known, the
 /// first rule hashes them.
-pub(super) fn hashes_of(
+pub fn hashes_of(
     answers: &[String],
     rule: Option<AnswerRule>,
     salt: &[u8],
@@ -95,7 +95,7 @@ pub(super) fn hashes_of(
 }
 
 /// Converts the kind of the event at `path`. Also returns whether the ruling concerns a player.
-pub(super) fn ruling_from_proto(
+pub fn ruling_from_proto(
     hunt: &str,
     mut kind: Kind,
     path: fmt::Arguments<'_>,
@@ -287,7 +287,7 @@ fn end_from_proto(
     timestamp_from_proto(ends_at?, path, faults)
 }
 
-pub(super) fn ruling_to_proto(
+pub fn ruling_to_proto(
     Ruling {
         clue,
         reason,

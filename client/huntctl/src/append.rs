@@ -29,7 +29,7 @@ pub(crate) async fn append_one(
     let is_about_hunt = total == 1 && events[0].player.is_empty();
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
-    let rejected = print_outcomes(format, &appended, count, &mut BTreeSet::new())?;
+    let rejected = print_outcomes(format, &appended, count)?;
     let result = check_none_rejected(rejected, total);
     if is_about_hunt
         && let Some(Reason::IllegalTransition | Reason::HuntNotRunning | Reason::HuntOver) =
@@ -61,7 +61,7 @@ pub(crate) async fn append_keyed(
     if appended.duplicate && format == Format::Table {
         output::print_message("duplicate: the events were appended under this key before");
     }
-    let rejected = print_outcomes(format, &appended, count, &mut BTreeSet::new())?;
+    let rejected = print_outcomes(format, &appended, count)?;
     check_none_rejected(rejected, total)
 }
 
@@ -77,8 +77,13 @@ pub(crate) async fn open(
         producer.at(client.locate(first_hunt).await?).await?;
         Ok::<_, CallError>(producer)
     };
+    opening.await.map_err(not_opened)
+}
+
+/// Converts the error of opening a session.
+pub(crate) fn not_opened(error: CallError) -> Failure {
     let context = "not applied (NOT_APPLIED): the session was not opened";
-    let failure = |error| match error {
+    let failure = match error {
         CallError::Refused(refusal)
             if refusal
                 .metadata
@@ -92,55 +97,73 @@ pub(crate) async fn open(
         other => other.into(),
     };
     // The session may have been opened after all, but the words are about the events.
-    let about_events = |why: &str| format!("{context}: {}", why.replace(UNKNOWN_WORDS, ""));
-    opening
-        .await
-        .map_err(|error| failure(error).reworded(about_events))
+    failure.reworded(|why| format!("{context}: {}", why.replace(UNKNOWN_WORDS, "")))
 }
 
 /// Prints the outcome of each event, and returns the number of rejected ones.
-///
-/// Scripts match the lines, so only a terminal gets a rejection's explanation in its line.
-/// Otherwise it goes to standard error, unless its reason is in `explained` already.
-pub(crate) fn print_outcomes(
+fn print_outcomes(
     format: Format,
     appended: &Appended,
     partition_count: u32,
-    explained: &mut BTreeSet<Reason>,
 ) -> Result<usize, Failure> {
-    if appended.outcomes.is_none() {
+    let (outcomes, mut explained) = (outcomes_of(appended), BTreeSet::new());
+    let printed = match format {
+        Format::Json => output::json(&outcomes_document(appended, outcomes)),
+        Format::Table => outcomes.iter().try_for_each(|outcome| {
+            output::line(&describe_outcome(
+                appended,
+                outcome,
+                partition_count,
+                &mut explained,
+            ))
+        }),
+    };
+    printed.map_err(|failure| failure.after("the events are applied"))?;
+    Ok(count_rejected(appended))
+}
+
+/// Returns the outcomes of a batch, or says that they are gone.
+pub(crate) fn outcomes_of(appended: &Appended) -> &[proto::EventOutcome] {
+    appended.outcomes.as_deref().unwrap_or_else(|| {
         output::print_message(
             "the batch is applied, but its outcomes are no longer kept; events may have been rejected",
         );
-    }
-    let outcomes = appended.outcomes.as_deref().unwrap_or_default();
-    match format {
-        Format::Json => output::json(&json!({
-            "partition": appended.partition,
-            "log_index": appended.log_index,
-            "sequence": appended.sequence,
-            "duplicate": appended.duplicate,
-            "outcomes": outcomes.iter().map(|o| huntlog_json::outcome(Some(o))).collect::<Vec<_>>(),
-        }))?,
-        Format::Table => {
-            let label = output::partition_label(appended.partition, partition_count);
-            for outcome in outcomes {
-                let line = format!("{label}{}", describe(outcome));
-                match reason_of(outcome) {
-                    Some(reason) if std::io::stdout().is_terminal() => {
-                        output::line(&format!("{line} ({})", explain(reason)))?;
-                    }
-                    Some(reason) if explained.insert(reason) => {
-                        output::line(&line)?;
-                        let code = huntlog_json::reject_reason(reason);
-                        output::print_message(&format!("{code}: {}", explain(reason)));
-                    }
-                    _ => output::line(&line)?,
-                }
-            }
+        &[]
+    })
+}
+
+pub(crate) fn outcomes_document(appended: &Appended, outcomes: &[proto::EventOutcome]) -> Value {
+    json!({
+        "partition": appended.partition,
+        "log_index": appended.log_index,
+        "sequence": appended.sequence,
+        "duplicate": appended.duplicate,
+        "outcomes": outcomes.iter().map(|o| huntlog_json::outcome(Some(o))).collect::<Vec<_>>(),
+    })
+}
+
+/// Returns the line of an outcome.
+///
+/// Scripts match the lines, so only a terminal gets a rejection's explanation in its line.
+/// Otherwise it goes to standard error, unless its reason is in `explained` already.
+pub(crate) fn describe_outcome(
+    appended: &Appended,
+    outcome: &proto::EventOutcome,
+    partition_count: u32,
+    explained: &mut BTreeSet<Reason>,
+) -> String {
+    let line = output::partition_label(appended.partition, partition_count) + &describe(outcome);
+    match reason_of(outcome) {
+        Some(reason) if std::io::stdout().is_terminal() => {
+            return format!("{line} ({})", explain(reason));
         }
+        Some(reason) if explained.insert(reason) => {
+            let code = huntlog_json::reject_reason(reason);
+            output::print_message(&format!("{code}: {}", explain(reason)));
+        }
+        _ => {}
     }
-    Ok(count_rejected(appended))
+    line
 }
 
 pub(crate) fn count_rejected(appended: &Appended) -> usize {

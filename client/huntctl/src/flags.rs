@@ -38,13 +38,18 @@ pub(crate) struct FilterArguments {
     /// Only events with these effects, such as clue_solved. With --type: either.
     #[arg(long)]
     pub effect: Vec<String>,
+    /// Only custom events of these types, such as purchase. With --type or --effect: either.
+    #[arg(long, value_name = "TYPE")]
+    pub custom_type: Vec<String>,
 }
 
 pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, Failure> {
     let numbers = |names: Vec<String>, what: &str, number_of: fn(&str) -> Option<i32>| {
         let number = |name: String| {
-            number_of(&name)
-                .ok_or_else(|| Failure::Usage(format!("{name:?} is not a kind of {what}")))
+            let advice = "for the type of a custom event, use --custom-type";
+            number_of(&name).ok_or_else(|| {
+                Failure::Usage(format!("{name:?} is not a kind of {what}; {advice}"))
+            })
         };
         names.into_iter().map(number).collect::<Result<Vec<_>, _>>()
     };
@@ -57,5 +62,6 @@ pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, 
         })?,
         hunts: arguments.hunt,
         players: arguments.player,
+        custom_types: arguments.custom_type,
     })
 }

@@ -1,4 +1,4 @@
-//! Stopping a command at Ctrl-C or SIGTERM.
+//! Stopping a command at Ctrl-C, SIGTERM or SIGHUP.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -15,6 +15,7 @@ const TIME_FOR_OUTPUT: Duration = Duration::from_secs(5);
 struct Signals {
     interrupt: Signal,
     terminate: Signal,
+    hangup: Option<Signal>,
 }
 
 impl Signals {
@@ -23,6 +24,9 @@ impl Signals {
         Ok(Self {
             interrupt: listen(SignalKind::interrupt())?,
             terminate: listen(SignalKind::terminate())?,
+            hangup: (!is_hangup_ignored())
+                .then(|| listen(SignalKind::hangup()))
+                .transpose()?,
         })
     }
 
@@ -30,16 +34,28 @@ impl Signals {
         tokio::select! {
             _ = self.interrupt.recv() => Failure::Other("interrupted".to_owned()),
             _ = self.terminate.recv() => Failure::Other("terminated".to_owned()),
+            Some(()) = async { self.hangup.as_mut()?.recv().await } => Failure::Other("hung up".to_owned()),
         }
     }
 }
 
-/// Runs `work` until it ends, or until Ctrl-C or SIGTERM. A signal drops `work`, which runs its
+/// Whether the process runs under `nohup`, which a handler would defeat.
+#[expect(unsafe_code, reason = "no safe interface reads a signal's action")]
+fn is_hangup_ignored() -> bool {
+    // SAFETY: the structure is plain data, and without a new action the call only fills it in.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
+}
+
+/// Runs `work` until it ends, or until a signal. A signal drops `work`, which runs its
 /// cleanup, and gives an error. An interrupted replay continues when the same command runs
 /// again.
-pub(crate) async fn interruptible(
-    work: impl Future<Output = Result<(), Failure>>,
-) -> Result<(), Failure> {
+pub(crate) async fn interruptible<T>(
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     let mut signals = Signals::listen()?;
     tokio::select! {
         result = work => result,
@@ -47,7 +63,18 @@ pub(crate) async fn interruptible(
     }
 }
 
-/// Returns a flag that the first Ctrl-C or SIGTERM sets, so that a command can wait for its writes
+/// Waits for the append of one batch. A signal leaves its outcome unknown.
+pub(crate) async fn unless_interrupted(
+    append: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let unknown =
+        |signal| Failure::Unavailable(format!("{signal}: the events may or may not be applied"));
+    interruptible(async { Ok(append.await) })
+        .await
+        .map_err(unknown)?
+}
+
+/// Returns a flag that the first signal sets, so that a command can wait for its writes
 /// in flight, which end within `timeout`. The command may be blocked on its output, so the process
 /// ends soon after that time, or at a further Ctrl-C.
 pub(crate) fn flag_of_first_signal(timeout: Duration) -> Result<Arc<AtomicBool>, Failure> {

@@ -4,9 +4,11 @@ import re
 import shutil
 import signal
 import socket
+import sqlite3
 import subprocess
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from http.cookiejar import CookieJar
 from urllib.error import HTTPError
 from urllib.parse import urlencode
@@ -38,6 +40,31 @@ def test_the_handler_awards_a_badge(python, nodes, client, hunt, payloads):
     handling.terminate()
     assert handling.wait(30) == 0
     assert payloads(hunt) == ["first to solve bollard"]
+
+
+def test_the_projection_counts_each_event_once_through_kills(python, nodes, client, tmp_path):
+    page = (REPOSITORY / "docs/developing/event-log.md").read_text()
+    deposit, projection = re.findall(r"```py\n(.*?)```", page, re.DOTALL)
+    client.producer().append(events.hunt_created("account-ada", {"no_clues": True}))
+    assert python(deposit).wait(30) == 0
+
+    def balance():
+        with suppress(sqlite3.Error), closing(sqlite3.connect(tmp_path / "balances.db")) as db:
+            return db.execute("SELECT total(cents) FROM balances").fetchone()[0]
+        return 0
+
+    for kill in range(1, 5):
+        client.producer().append(*[events.custom("account-ada", "deposit", '{"cents": 1}')] * 200)
+        before, projecting = balance(), python(projection, cwd=tmp_path)
+        until(lambda before=before: balance() > before)
+        projecting.kill()
+        projecting.wait()
+        if kill == 2:
+            nodes.kill(nodes.leaders()[0])
+    python(projection, cwd=tmp_path)
+    client.producer().append(events.custom("account-ada", "deposit", '{"cents": 10000}'))
+    until(lambda: balance() > 10_000)
+    assert balance() == 11_300
 
 
 @pytest.fixture

@@ -1,9 +1,11 @@
 import asyncio
 import signal
 import threading
+import time
 import tomllib
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from itertools import islice
 
 import pytest
@@ -188,3 +190,37 @@ def test_a_read_without_a_start_gets_what_the_live_nodes_have(tmp_path):
         assert next(subscription).event.player == "ada"
         with pytest.warns(match="a new group skips"):
             client.create_group("g", start="beginning")
+
+
+def test_custom_types_times_and_the_newest_events(client, new_hunt):
+    hunts, trace = [new_hunt(0), new_hunt(1)], {"traceParent": "00-1"}
+
+    def buy(number):
+        hunt = hunts[number % 2]
+        purchase = events.custom(hunt, "purchase", str(number), metadata=trace)
+        outcome, _ = client.producer().append(purchase, events.custom(hunt, "position"))
+        time.sleep(0.002)  # The log's time counts milliseconds.
+        return outcome.response.committed_at.ToDatetime(UTC)
+
+    def numbers(reader):
+        return [int(it.event.custom.payload) for it in reader]
+
+    times = [buy(number) for number in range(6)]
+    purchases = partial(client.read, hunts, custom_types="purchase")
+    assert all(it.event.metadata == trace for it in purchases())
+    assert sorted(numbers(purchases(from_time=times[1], until_time=times[4]))) == [1, 2, 3]
+    assert numbers(purchases(last=2, until_time=times[4])) == [2, 3]
+    with client.subscribe(hunts, custom_types="purchase", from_time=times[4]) as following:
+        before_any = following.cursor
+        assert sorted(numbers(islice(following, 2))) == [4, 5]
+    assert sorted(numbers(purchases(start=before_any))) == [4, 5]
+
+    newest = purchases(last=3)
+    assert numbers(islice(newest, 1)) == [3]
+    assert sorted(numbers(purchases(start=newest.cursor))) == [4, 5]
+    buy(6)
+    assert numbers(newest) == [4, 5]
+    assert numbers(purchases(start=newest.cursor)) == [6]
+    for wrong in ({"last": 0}, {"last": 1, "start": "earliest"}, {"from_time": datetime(2027, 1, 1)}):
+        with pytest.raises(ValueError):
+            purchases(**wrong)

@@ -19,13 +19,20 @@ pub(crate) enum EventCommand {
     Append {
         /// The event. Without it, events are read from --file, one per line.
         event: Option<String>,
-        /// The file to read events from; - is standard input. After Ctrl-C, SIGTERM or a timeout,
-        /// the command waits for the events in flight, and names the line at which to resume.
+        /// The file to read events from; - is standard input. It is read and checked to its end before
+        /// any event is sent. A command that ends early says which lines are applied.
         #[arg(long, conflicts_with = "event", default_value = "-")]
         file: PathBuf,
         /// The session to append under; by default a new one.
         #[arg(long)]
         session: Option<String>,
+        /// Make the command safe to repeat: under this name, it continues where it has ended, even
+        /// after a crash. Other events are refused under the name. It is forgotten after 7 days.
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["session", "atomic", "key"])]
+        resume: Option<String>,
+        /// Leave out this many events at the start.
+        #[arg(long, value_name = "EVENTS", default_value_t = 0)]
+        skip: usize,
         /// Append all events as one batch. Their hunts must be in one partition.
         #[arg(long)]
         atomic: bool,
@@ -48,8 +55,10 @@ pub(crate) enum EventCommand {
         #[arg(long)]
         with_cluster_id: bool,
         /// The maximum number of events to read; 0 means all.
-        #[arg(long, default_value_t = 100)]
+        #[arg(long, default_value_t = 100, conflicts_with = "last")]
         limit: u64,
+        #[command(flatten)]
+        range: RangeArguments,
         #[command(flatten)]
         filter: FilterArguments,
     },
@@ -63,6 +72,8 @@ pub(crate) enum EventCommand {
         /// the earliest that the cluster still has.
         #[arg(long, value_parser = parse_position)]
         from: Option<Position>,
+        #[command(flatten)]
+        range: RangeArguments,
         #[command(flatten)]
         filter: FilterArguments,
     },
@@ -80,8 +91,29 @@ pub(crate) enum EventCommand {
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]
+        start: StartArguments,
+        #[command(flatten)]
         filter: FilterArguments,
     },
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct StartArguments {
+    /// Only events that were logged at this time or later, such as 2027-05-01T14:05+02:00.
+    #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+    pub from_time: Option<prost_types::Timestamp>,
+    /// Start with the newest N events of all partitions, oldest first; at most 10,000.
+    #[arg(long, value_name = "N", conflicts_with = "from", value_parser = clap::value_parser!(u32).range(1..))]
+    pub last: Option<u32>,
+}
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(crate) struct RangeArguments {
+    #[command(flatten)]
+    pub start: StartArguments,
+    /// Only events that were logged before this time.
+    #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+    pub until_time: Option<prost_types::Timestamp>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

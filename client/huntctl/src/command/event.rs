@@ -2,16 +2,17 @@
 
 use huntlog_client::{Client, Start, StartAll, proto};
 use huntlog_json::time::format_time;
-use huntlog_json::{input, parse_events_with_lines};
 use serde_json::json;
 
-use super::args::{EventCommand, Position};
-use super::selection::{Selection, note_skipped, read_partition};
+use super::args::{EventCommand, Position, RangeArguments};
+use super::event_file::Session;
+use super::event_spool::Spool;
+use super::selection::{Selection, note_skipped, read_last, read_partition};
 use super::{event_file, export, partitions};
 use crate::append::{append_keyed, append_one, describe_effect};
 use crate::destination::Destination;
-use crate::failure::Failure;
-use crate::interrupt::interruptible;
+use crate::failure::{Failure, usage};
+use crate::interrupt::{interruptible, unless_interrupted};
 use crate::lookup;
 use crate::output::{self, Format};
 
@@ -26,59 +27,96 @@ pub(crate) async fn run(
             event,
             file,
             session,
+            resume,
+            skip,
             atomic,
             key,
             short_window,
         } => {
-            let (events, lines) = parse_events_with_lines(&match event {
-                Some(text) => text.into_bytes(),
-                None => input::read(&file, input::DATA_BYTES_MAX).map_err(Failure::input(&file))?,
-            })?;
-            if events.is_empty() {
-                return Err(Failure::Usage("no event given".to_owned()));
-            }
+            let spool = Spool::read(event, file, skip).await?;
             if let Some(key) = key {
                 let client = if short_window {
                     &client.with_short_keys()
                 } else {
                     client
                 };
-                return append_keyed(client, format, &key, events).await;
+                return unless_interrupted(append_keyed(client, format, &key, spool.into_batch()?))
+                    .await;
             }
-            let session = session.unwrap_or_else(|| destination.throwaway_session());
-            if atomic || events.len() == 1 {
-                return append_one(client, format, &session, events, Vec::new()).await;
+            let session = Session {
+                is_resumable: resume.is_some(),
+                name: resume
+                    .or(session)
+                    .unwrap_or_else(|| destination.throwaway_session()),
+            };
+            if atomic || spool.count == 1 && !session.is_resumable {
+                let events = spool.into_batch()?;
+                return unless_interrupted(append_one(
+                    client,
+                    format,
+                    &session.name,
+                    events,
+                    Vec::new(),
+                ))
+                .await;
             }
-            event_file::append(client, format, &session, events, &lines).await
+            event_file::append(client, format, &session, spool).await
         }
         EventCommand::Read {
             from,
             with_cluster_id: _,
             limit,
+            range,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from).await?;
-            read(client, format, limit, &selection).await
+            let selection = Selection::resolve(client, filter, from, range).await?;
+            let Some(count) = range.start.last else {
+                return read(client, format, limit, &selection).await;
+            };
+            let (events, after) = read_last(client, &selection, count).await?;
+            events
+                .iter()
+                .try_for_each(|event| print(format, event, selection.count))?;
+            output::print_message(&format!("continue with --from {after}"));
+            Ok(())
         }
         EventCommand::Export {
             format,
             from,
+            range,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from).await?;
+            let selection = Selection::resolve(client, filter, from, range).await?;
             export::events(client, format, &selection).await
         }
         EventCommand::Tail {
             from,
             with_cluster_id: _,
             limit,
+            start,
             filter,
         } => {
             let from = match from {
-                None if client.is_stale() => Some(own_end(client).await?),
+                Some(_) if start.from_time.is_some() => {
+                    return usage("give --from or --from-time, not both");
+                }
+                None if client.is_stale() && start.from_time.is_none() && start.last.is_none() => {
+                    Some(own_end(client).await?)
+                }
                 from => from,
             };
-            let selection = Selection::resolve(client, filter, from).await?;
+            let range = RangeArguments {
+                start,
+                until_time: None,
+            };
+            let mut selection = Selection::resolve(client, filter, from, range).await?;
+            if let Some(count) = start.last {
+                let (events, after) = read_last(client, &selection, count).await?;
+                events
+                    .iter()
+                    .try_for_each(|event| print(format, event, selection.count))?;
+                selection.from = Some(Position::Cursor(after));
+            }
             tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
         }
     }
@@ -98,13 +136,13 @@ async fn tail(
     selection: Selection,
     limit: u64,
 ) -> Result<(), Failure> {
-    let count = selection.count;
+    let (count, from_time) = (selection.count, selection.range.start.from_time);
     if let [partition] = selection.partitions[..]
         && !selection.can_grow
     {
         let start = selection
             .first_offset(partition)
-            .map_or(Start::End, Start::Offset);
+            .map_or(from_time.map_or(Start::End, Start::Time), Start::Offset);
         let mut subscription = client
             .at(partition)
             .subscribe(start, Some(selection.filter_of(partition)));
@@ -122,7 +160,7 @@ async fn tail(
     }
     let is_single = selection.partitions.len() == 1;
     let start = match &selection.from {
-        None => StartAll::End,
+        None => from_time.map_or(StartAll::End, StartAll::Time),
         Some(_) if is_single => StartAll::Cursor(selection.first_offsets().into()),
         Some(Position::Offset(_)) => StartAll::Beginning,
         Some(Position::Cursor(cursor)) => {
@@ -218,6 +256,9 @@ fn print(
     let detail = document
         .get(kind)
         .map_or_else(String::new, ToString::to_string);
+    let metadata = document
+        .get("metadata")
+        .map_or_else(String::new, |it| format!(" metadata {it}"));
     let mark = match (committed.erased, committed.redacted) {
         (true, _) => " (erased)",
         (_, true) => " (redacted)",
@@ -233,7 +274,7 @@ fn print(
         _ => format!("{}:{}", committed.partition, committed.offset),
     };
     output::line(&format!(
-        "{place:>8}  {at}  {}  {}  {kind} {detail}{mark}  {}",
+        "{place:>8}  {at}  {}  {}  {kind} {detail}{metadata}{mark}  {}",
         event.hunt,
         event.player,
         effects.join(", ")

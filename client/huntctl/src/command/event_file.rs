@@ -1,107 +1,305 @@
-//! Appending any number of events, each as a batch of its own.
+//! Appending any number of events, round by round.
 //!
-//! An event's deadline runs from its submission. So only a window of events is submitted at a time,
-//! and the next window waits for all their outcomes. So a timeout stops all later windows.
+//! A round is sent once the one before is applied. So when one fails, all lines before it are applied,
+//! and none after it. Under --resume the batches are numbered from 1, so each partition's last sequence
+//! tells a repeated command where to continue.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 
-use huntlog_client::limits::{EVENT_BYTES, IN_FLIGHT_BATCHES_PER_SESSION};
-use huntlog_client::{Client, Disposition, proto};
-use prost::Message as _;
+use huntlog_client::proto::{ErrorReason, RejectReason};
+use huntlog_client::{
+    AppendError, Appended, Client, Disposition, Producer, Reason, SessionOptions, Ticket,
+};
+use huntlog_json::text::printable;
 
-use crate::append::{check_none_rejected, open, print_outcomes};
+use super::event_rounds::{Round, Rounds};
+use super::event_spool::{Place, Spool};
+use crate::append::{
+    check_none_rejected, count_rejected, describe_outcome, not_opened, outcomes_document,
+    outcomes_of,
+};
 use crate::failure::Failure;
 use crate::interrupt::flag_of_first_signal;
 use crate::output::{self, Format};
 
-/// Prints the outcome of each event, and names every event that has none by its entry in `lines`.
+pub(super) struct Session {
+    pub(super) name: String,
+    /// Whether the session belongs to these events alone, so that its batches need not be sent again.
+    pub(super) is_resumable: bool,
+}
+
+/// Appends the events, and prints the outcome of each. A failure says which lines are applied.
 pub(super) async fn append(
     client: &Client,
     format: Format,
-    session: &str,
-    events: Vec<proto::Event>,
-    lines: &[usize],
+    session: &Session,
+    spool: Spool,
 ) -> Result<(), Failure> {
-    let producer = open(client, session, &events[0].hunt).await?;
-    let count = client.layout().await?.total();
-    let is_interrupted = flag_of_first_signal(client.timeout())?;
-    let (total, mut events) = (events.len(), events.into_iter());
-    // No event from `resume` on is applied, or ever will be.
-    let (mut sent, mut resume, mut first_failed) = (0, 0, total);
-    let (mut stop, mut refusal, mut rejected) = (None, None, Ok::<_, Failure>(0));
-    let mut explained = BTreeSet::new();
-    while stop.is_none() && sent < total {
-        let (mut window, mut window_bytes) = (Vec::new(), 0);
-        while stop.is_none()
-            && window.len() < IN_FLIGHT_BATCHES_PER_SESSION
-            && window_bytes < EVENT_BYTES
-            && let Some(event) = events.next()
-        {
-            if is_interrupted.load(Relaxed) {
-                stop = Some(Failure::Other("interrupted".to_owned()));
-                break;
-            }
-            window_bytes += event.encoded_len();
-            match producer.append_batch(vec![event]).await {
-                Ok(ticket) => {
-                    window.push((sent, ticket));
-                    sent += 1;
-                }
-                Err(error) if sent == 0 => return Err(error.into()),
-                Err(error) => stop = Some(Failure::Refused(error.to_string())),
-            }
-        }
-
-        // Neither a refusal nor a closed output stops the other events.
-        for (index, ticket) in window {
-            let error = match ticket.await {
-                Ok(appended) => {
-                    resume = index + 1;
-                    rejected = rejected.and_then(|sum| {
-                        Ok(sum + print_outcomes(format, &appended, count, &mut explained)?)
-                    });
-                    continue;
-                }
-                Err(error) => error,
-            };
-            first_failed = first_failed.min(index);
-            if error.disposition() == Disposition::Unknown {
-                resume = index + 1;
-            }
-            output::print_message(&format!("{}: {error}", locate(lines, index)));
-            let summary = "the events named above have no outcome".to_owned();
-            match Failure::from(error) {
-                Failure::Unavailable(_) => stop = Some(Failure::Unavailable(summary)),
-                _ => refusal = Some(Failure::Refused(summary)),
-            }
-        }
-    }
-    let Some(mut failure) = stop else {
-        return refusal.map_or_else(|| check_none_rejected(rejected?, total), Err);
-    };
-    if sent < total {
-        let first = locate(lines, sent);
-        failure = failure.during(&format!("{first} and all after it were not sent"));
-    }
-    if resume < total {
-        let first = if first_failed < resume {
-            "first see to the earlier lines named above, then "
+    let total = spool.count;
+    let mut sender = Sender {
+        client,
+        session,
+        fingerprint: if session.is_resumable {
+            spool.fingerprint
         } else {
-            ""
-        };
-        let line = locate(lines, resume);
-        failure = failure.reworded(|why| format!("{why}\nto resume, {first}append from {line} on"));
+            0
+        },
+        producers: BTreeMap::new(),
+        old: 0,
+        unapplied: None,
+        is_exact: true,
+    };
+    let mut printer = Printer {
+        format,
+        partition_count: client.layout().await.map_err(not_opened)?.total(),
+        rejected: 0,
+        explained: BTreeSet::new(),
+        failure: None,
+    };
+    let sent = sender.send_all(Rounds::new(spool), &mut printer).await;
+    if sender.old > 0 {
+        output::print_message(&format!(
+            "skipped {} that an earlier run has applied",
+            output::counted(sender.old, "event")
+        ));
     }
-    Err(failure)
+    match (sent, printer.failure) {
+        (Err(failure), _) => {
+            Err(failure.reworded(|why| format!("{why}\n{}", sender.describe_rest())))
+        }
+        (Ok(()), Some(failure)) if !failure.is_silent() => {
+            Err(failure.after("all lines are applied"))
+        }
+        (Ok(()), _) => check_none_rejected(printer.rejected, total - sender.old),
+    }
 }
 
-/// Names an event by its line, and by its number in that line if it shares the line.
-fn locate(lines: &[usize], index: usize) -> String {
-    let line = lines[index];
-    let first = lines.partition_point(|other| *other < line);
-    match lines.get(first + 1) == Some(&line) {
-        true => format!("event {} of line {line}", index - first + 1),
-        false => format!("line {line}"),
+/// A batch that has been submitted.
+struct Submitted {
+    partition: u32,
+    sequence: u64,
+    ticket: Result<Ticket<Appended>, AppendError>,
+}
+
+struct Sender<'a> {
+    client: &'a Client,
+    session: &'a Session,
+    fingerprint: u64,
+    /// Each partition's producer, and the sequence of its last batch so far.
+    producers: BTreeMap<u32, (Producer, u64)>,
+    /// The number of events that an earlier run has applied.
+    old: usize,
+    /// The event from which on this run has applied none; `None` if there is no such event.
+    unapplied: Option<Place>,
+    /// Whether all events before that one are applied.
+    is_exact: bool,
+}
+
+impl Sender<'_> {
+    async fn send_all(&mut self, mut rounds: Rounds, printer: &mut Printer) -> Result<(), Failure> {
+        let is_interrupted = flag_of_first_signal(self.client.timeout())?;
+        self.unapplied = rounds.peek()?;
+        if self.session.is_resumable {
+            // Another file need not share a partition with this one, so the name is always taken here.
+            self.open(0).await?;
+        }
+        let (mut round, mut applied) = (
+            rounds.next(self.client).await,
+            (Round::default(), BTreeMap::new()),
+        );
+        while let Some(first) = self.unapplied {
+            let submitted = match round {
+                _ if is_interrupted.load(Relaxed) => Err(Failure::Other("interrupted".to_owned())),
+                Ok(round) => self.submit(round).await,
+                Err(failure) => Err(failure),
+            };
+            // The cluster works on this round while the last one is printed and the next one is read.
+            printer.print(&applied.0, &applied.1);
+            let (sent, submitted) = submitted?;
+            self.unapplied = sent.after;
+            round = rounds.next(self.client).await;
+            let (appended, result) = self.wait(first, &sent, submitted).await;
+            if result.is_err() {
+                printer.print(&sent, &appended);
+                return result;
+            }
+            applied = (sent, appended);
+        }
+        printer.print(&applied.0, &applied.1);
+        Ok(())
+    }
+
+    async fn open(&mut self, partition: u32) -> Result<(), Failure> {
+        if self.producers.contains_key(&partition) {
+            return Ok(());
+        }
+        let (name, options) = (
+            &self.session.name,
+            SessionOptions {
+                fingerprint: self.fingerprint,
+                ..SessionOptions::default()
+            },
+        );
+        let opened = self.client.at(partition).session_with(name, options).await;
+        let producer = opened.map_err(|error| match not_opened(error) {
+            Failure::NodeRefused(Reason::Known(ErrorReason::PayloadMismatch), _) => Failure::Refused(format!(
+                "--resume {name} was used for other events (PAYLOAD_MISMATCH): give the same file, or another name"
+            )),
+            failure => failure,
+        })?;
+        let sequence = if self.session.is_resumable {
+            0
+        } else {
+            producer.last_sequence()
+        };
+        self.producers.insert(partition, (producer, sequence));
+        Ok(())
+    }
+
+    /// Submits all batches of a round, or none.
+    async fn submit(&mut self, mut round: Round) -> Result<(Round, Vec<Submitted>), Failure> {
+        for &partition in round.batches.keys() {
+            self.open(partition).await?;
+        }
+        let mut submitted = Vec::new();
+        for (&partition, batch) in &mut round.batches {
+            let (producer, last) = self.producers.get_mut(&partition).expect("opened above");
+            *last += 1;
+            let (sequence, events) = (*last, std::mem::take(&mut batch.events));
+            if sequence <= producer.last_sequence() {
+                self.old += events.len();
+            }
+            // The last applied batch is sent again: the cluster refuses it if the batches were cut otherwise.
+            if sequence >= producer.last_sequence() {
+                let ticket = producer.append_at(sequence, events, Vec::new()).await;
+                submitted.push(Submitted {
+                    partition,
+                    sequence,
+                    ticket,
+                });
+            }
+        }
+        Ok((round, submitted))
+    }
+
+    /// Returns the new outcomes of a round that begins at `first`. Its failure names each failed batch.
+    async fn wait(
+        &mut self,
+        first: Place,
+        round: &Round,
+        submitted: Vec<Submitted>,
+    ) -> (BTreeMap<u32, Appended>, Result<(), Failure>) {
+        let (mut appended, mut failures, mut not_applied) = (BTreeMap::new(), Vec::new(), 0);
+        for Submitted {
+            partition,
+            sequence,
+            ticket,
+        } in submitted
+        {
+            match async { ticket?.await }.await {
+                Ok(_) if sequence == self.producers[&partition].0.last_sequence() => {}
+                Ok(batch) => _ = appended.insert(partition, batch),
+                Err(error) => {
+                    not_applied += usize::from(error.disposition() != Disposition::Unknown);
+                    failures.push(self.name_lines(round, partition, sequence, error));
+                }
+            }
+        }
+        match not_applied == round.batches.len() {
+            true => self.unapplied = Some(first),
+            false => self.is_exact = failures.is_empty(),
+        }
+        // An unknown outcome decides the exit status.
+        failures.sort_by_key(|failure| matches!(failure, Failure::Unavailable(_)));
+        let last = failures.pop();
+        failures
+            .iter()
+            .for_each(|failure| output::print_message(&failure.to_string()));
+        (appended, last.map_or(Ok(()), Err))
+    }
+
+    fn name_lines(
+        &self,
+        round: &Round,
+        partition: u32,
+        sequence: u64,
+        error: AppendError,
+    ) -> Failure {
+        let (name, places) = (&self.session.name, &round.batches[&partition].places);
+        let mut lines = format!("{} to {}", places[0], places[places.len() - 1]);
+        if round.batches.len() > 1 {
+            lines += &format!(", those of partition {partition}");
+        }
+        let mut advice = String::new();
+        if error.disposition() == Disposition::Unknown && !self.session.is_resumable {
+            advice = format!(
+                "\nthey are applied if `huntctl session list --partition {partition}` shows {name} at sequence {sequence}"
+            );
+        } else if let Some(place) = refused_event(&error).and_then(|index| places.get(index)) {
+            advice = format!("\nthat event is at {place}");
+        }
+        Failure::from(error).reworded(|why| format!("{lines}: {why}{advice}"))
+    }
+
+    fn describe_rest(&self) -> String {
+        let others = if self.is_exact { "" } else { " other" };
+        match self.unapplied {
+            _ if self.session.is_resumable => {
+                "no line is applied twice if you repeat the command".to_owned()
+            }
+            None => format!("all{others} lines are applied"),
+            Some(place @ Place { index: 0, .. }) => {
+                format!("{place} and all after it are not applied")
+            }
+            Some(place) => format!(
+                "all{others} lines before {place} are applied, and none from there on; to continue there, give --skip {}",
+                place.index
+            ),
+        }
+    }
+}
+
+/// Returns the position in its batch of the first event that a refusal names.
+fn refused_event(error: &AppendError) -> Option<usize> {
+    let words = error.to_string();
+    let (_, rest) = words.split_once("batch.events[")?;
+    rest.split_once(']')?.0.parse().ok()
+}
+
+struct Printer {
+    format: Format,
+    partition_count: u32,
+    rejected: usize,
+    explained: BTreeSet<RejectReason>,
+    /// The first failure of the output, which does not stop the events.
+    failure: Option<Failure>,
+}
+
+impl Printer {
+    /// Prints the outcomes of a round's batches, in the order of the input.
+    fn print(&mut self, round: &Round, appended: &BTreeMap<u32, Appended>) {
+        self.rejected += appended.values().map(count_rejected).sum::<usize>();
+        let mut left = BTreeMap::from_iter(
+            appended
+                .iter()
+                .map(|(partition, it)| (partition, outcomes_of(it).iter())),
+        );
+        let mut lines = Vec::new();
+        for partition in &round.partitions {
+            let Some(outcome) = left.get_mut(partition).and_then(Iterator::next) else {
+                continue;
+            };
+            let batch = &appended[partition];
+            lines.push(printable(&match self.format {
+                Format::Json => outcomes_document(batch, std::slice::from_ref(outcome)).to_string(),
+                Format::Table => {
+                    describe_outcome(batch, outcome, self.partition_count, &mut self.explained)
+                }
+            }));
+        }
+        if self.failure.is_none() && !lines.is_empty() {
+            self.failure = output::write(&lines.join("\n")).err();
+        }
     }
 }

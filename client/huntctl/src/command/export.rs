@@ -10,7 +10,7 @@ use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 
 use super::args::ExportFormat;
-use super::selection::{Selection, read_partition};
+use super::selection::{Selection, read_last, read_partition};
 use crate::failure::Failure;
 use crate::{lookup, output, progress};
 
@@ -93,27 +93,38 @@ pub(super) async fn events(
     if format == ExportFormat::Csv {
         file.line(
             "partition,offset,committed_at,occurred_at,hunt,revision,player,kind,clue,answer,\
-             details,effects,origin,session,sequence,log_index",
+             details,effects,origin,session,sequence,log_index,metadata",
         )?;
     }
     let (mut total, mut redacted, mut erased, mut cut) = (0, 0, 0, 0);
-    for &partition in &selection.partitions {
-        let bar = file.bar().with_message(format!("partition {partition}"));
-        let each = |event: proto::CommittedEvent, end_offset| {
-            bar.set_length(end_offset);
-            bar.set_position(event.offset);
-            total += 1;
-            redacted += u64::from(event.redacted);
-            erased += u64::from(event.erased);
-            cut += u64::from(event.texts_cut);
-            match format {
-                ExportFormat::Jsonl => file.line(&huntlog_json::committed(&event).to_string()),
-                ExportFormat::Csv => write_row(&mut file, &event),
-            }
-        };
-        let read = read_partition(&client.at(partition), selection, 0, each).await;
-        read.map_err(|failure| failure.during("the export is incomplete"))?;
-    }
+    let bar = file.bar();
+    let mut each = |event: proto::CommittedEvent, end_offset| {
+        bar.set_length(end_offset);
+        bar.set_position(event.offset);
+        total += 1;
+        redacted += u64::from(event.redacted);
+        erased += u64::from(event.erased);
+        cut += u64::from(event.texts_cut);
+        match format {
+            ExportFormat::Jsonl => file.line(&huntlog_json::committed(&event).to_string()),
+            ExportFormat::Csv => write_row(&mut file, &event),
+        }
+    };
+    let export = async {
+        if let Some(count) = selection.range.start.last {
+            let (events, _) = read_last(client, selection, count).await?;
+            return events.into_iter().try_for_each(|event| each(event, 0));
+        }
+        for &partition in &selection.partitions {
+            bar.set_message(format!("partition {partition}"));
+            read_partition(&client.at(partition), selection, 0, &mut each).await?;
+        }
+        Ok(())
+    };
+    export
+        .await
+        .map_err(|failure| failure.during("the export is incomplete"))?;
+    drop(bar);
     file.finish()?;
     let mut summary = format!("exported {}", output::counted(total, "event"));
     if redacted > 0 {
@@ -162,5 +173,11 @@ fn write_row(file: &mut ExportFile, committed: &proto::CommittedEvent) -> Result
         &Text(&committed.session),
         &committed.sequence,
         &committed.log_index,
+        &Text(
+            &event
+                .get("metadata")
+                .map(Value::to_string)
+                .unwrap_or_default(),
+        ),
     ])
 }

@@ -6,6 +6,8 @@ pub(crate) mod cluster;
 mod erasure;
 pub(crate) mod event;
 mod event_file;
+mod event_rounds;
+mod event_spool;
 mod export;
 mod guesses;
 pub(crate) mod hunt;

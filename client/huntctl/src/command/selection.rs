@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use huntlog_backup::name_partitions;
 use huntlog_client::{Client, Reader, VectorCursor, proto};
 use huntlog_ids::pool_named_by;
+use huntlog_json::time::ns_of;
 
-use super::args::Position;
+use super::args::{Position, RangeArguments};
 use super::partitions;
 use crate::failure::Failure;
 use crate::flags::{FilterArguments, parse_filter};
@@ -17,6 +18,7 @@ use crate::output;
 pub(super) struct Selection {
     pub(super) filter: proto::Filter,
     pub(super) from: Option<Position>,
+    pub(super) range: RangeArguments,
     /// The partitions that can have such events, ascending.
     pub(super) partitions: Vec<u32>,
     pub(super) count: u32,
@@ -33,6 +35,7 @@ impl Selection {
         client: &Client,
         arguments: FilterArguments,
         mut from: Option<Position>,
+        range: RangeArguments,
     ) -> Result<Self, Failure> {
         let chosen = arguments.partition;
         let filter = parse_filter(arguments)?;
@@ -78,6 +81,7 @@ impl Selection {
             filter,
             located,
             from,
+            range,
             partitions,
             count,
             can_grow,
@@ -127,6 +131,9 @@ pub(super) async fn read_partition(
         from_offset: selection.first_offset(client.partition()).unwrap_or(0),
         filter: Some(selection.filter_of(client.partition())),
         max_events,
+        from_time: selection.range.start.from_time,
+        until_time: selection.range.until_time,
+        last: selection.range.start.last.unwrap_or(0),
         ..Default::default()
     };
     // A cursor has offset 0 for each partition that the earlier read did not reach.
@@ -150,6 +157,26 @@ pub(super) async fn read_partition(
         next,
         reader.end_offset().is_some_and(|end| end <= next),
     ))
+}
+
+/// Returns the events of --last, oldest first, and the position after them.
+pub(super) async fn read_last(
+    client: &Client,
+    selection: &Selection,
+    count: u32,
+) -> Result<(Vec<proto::CommittedEvent>, VectorCursor), Failure> {
+    let (mut events, mut offsets) = (Vec::new(), selection.first_offsets());
+    for &partition in &selection.partitions {
+        let keep = |event, _| {
+            events.push(event);
+            Ok(())
+        };
+        (_, offsets[partition as usize], _) =
+            read_partition(&client.at(partition), selection, 0, keep).await?;
+        events.sort_by_key(|event| event.committed_at.map(ns_of));
+        events.drain(..events.len().saturating_sub(count as usize));
+    }
+    Ok((events, selection.position(offsets)))
 }
 
 /// If `reader` has left out old events, prints a notice and returns its first offset.

@@ -42,9 +42,8 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         Failed | Forming | CatchingUp | TimeJump | DiskNearlyFull | SegmentDamaged
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
         | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing
-        | TimeUnknown | ClockStep | LogTimeAhead | KeysFull | KeysFilling | AmendmentUnfinished => {
-            nodes(&|it| it.report_of(condition))
-        }
+        | TimeUnknown | ClockStep | LogTimeAhead | KeysFull | KeysFilling | AmendmentUnfinished
+        | RetentionWaits => nodes(&|it| it.report_of(condition)),
         // A node that waits for a cluster has done all that it can.
         Starting => nodes(&|node| {
             node.report_of(Starting)

@@ -147,6 +147,7 @@ fn policy_json(policy: &proto::GroupPolicy) -> Value {
         "players": filter.players,
         "types": filter.types().map(|it| short_name(it.as_str_name(), "EVENT_TYPE_")).collect::<Value>(),
         "effects": filter.effects().map(|it| short_name(it.as_str_name(), "EFFECT_TYPE_")).collect::<Value>(),
+        "custom_types": filter.custom_types,
         "ordering": short_name(policy.ordering().as_str_name(), "KEY_ORDERING_"),
         "lease_seconds": seconds(policy.lease),
         "max_deliveries": policy.max_deliveries,

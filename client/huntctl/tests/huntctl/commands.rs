@@ -8,18 +8,16 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::ptr::null_mut;
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt};
-use tokio::process::{Child, Command};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
 
 use crate::peer::Peers;
-use crate::peer::state::{Fault, failure, refuse};
 
 use crate::assert_says;
 
-fn command(peers: &Peers, arguments: &[&str]) -> Command {
+pub(crate) fn command(peers: &Peers, arguments: &[&str]) -> Command {
     let mut command = crate::isolated_huntctl();
     command
         .arg("--endpoints")
@@ -44,7 +42,7 @@ pub(crate) fn stderr(output: &Output) -> String {
 }
 
 /// Runs huntctl with `input` on standard input.
-async fn huntctl_given(peers: &Peers, arguments: &[&str], input: &[u8]) -> Output {
+pub(crate) async fn huntctl_given(peers: &Peers, arguments: &[&str], input: &[u8]) -> Output {
     let mut command = command(peers, arguments);
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn().expect("it starts");
@@ -68,10 +66,10 @@ pub(crate) fn code(output: &Output) -> i32 {
     output.status.code().expect("it was not killed")
 }
 
-struct Workspace(TempDir);
+pub(crate) struct Workspace(TempDir);
 
 impl Workspace {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(tempfile::tempdir().expect("a temporary directory"))
     }
 
@@ -79,7 +77,7 @@ impl Workspace {
         self.0.path().join(name)
     }
 
-    fn write(&self, name: &str, text: &str) -> String {
+    pub(crate) fn write(&self, name: &str, text: &str) -> String {
         let path = self.path(name);
         std::fs::write(&path, text).expect("writable");
         path.to_str().expect("UTF-8").to_owned()
@@ -556,192 +554,12 @@ async fn exit_codes_distinguish_usage_refused_and_unavailable() {
     );
 }
 
-/// I10: an event that cannot be sent does not hide the outcomes of those before it.
-#[tokio::test]
-async fn an_oversized_event_does_not_hide_earlier_outcomes() {
-    let space = Workspace::new();
-    let peers = Peers::start(1);
-    let event = |text: &str| format!(r#"{{"hunt":"h","custom":{{"type":"t","text":"{text}"}}}}"#);
-    let lines = [event("a"), event(&"x".repeat(2 << 20)), event("b")].join("\n");
-    let file = space.write("events.jsonl", &lines);
-    let output = huntctl(&peers, &["event", "append", "--file", &file]).await;
-    let (told, error) = (stdout(&output), stderr(&output));
-    assert_eq!(told.lines().count(), 1, "{told}\n{error}");
-    assert_eq!(code(&output), 3, "{error}");
-    assert!(error.contains("line 2 and all after it"), "{error}");
-    assert_eq!(peers.state().received.values().sum::<u64>(), 1);
-}
-
-/// Creates the hunt `h`, and returns a file with 100 events of about `bytes` each.
-async fn event_file(peers: &Peers, space: &Workspace, bytes: usize) -> String {
-    let file = space.write("hunt.toml", "[[clues]]\nid = \"c\"\nanswers = [\"a\"]\n");
-    json(peers, &["hunt", "create", "h", "--file", &file]).await;
-    let event =
-        serde_json::json!({"hunt": "h", "custom": {"type": "t", "text": "x".repeat(bytes)}});
-    space.write("events.jsonl", &format!("{event}\n").repeat(100))
-}
-
-#[tokio::test]
-async fn only_a_window_of_a_file_is_submitted_and_uncertain_events_are_named() {
-    for (bytes, window) in [(1, 32), (1 << 16, 16)] {
-        let (peers, space) = (Peers::start(1), Workspace::new());
-        let file = event_file(&peers, &space, bytes).await;
-        peers.state().hold = true;
-        let output = huntctl(
-            &peers,
-            &["event", "append", "--file", &file, "--timeout", "2s"],
-        )
-        .await;
-        assert_eq!(code(&output), 4);
-        for number in 1..peers.state().log.len() {
-            assert_says(&output, &format!("line {number}: unknown whether applied"));
-        }
-        let next = window + 1;
-        assert_says(
-            &output,
-            &format!("line {next} and all after it were not sent"),
-        );
-        assert_says(&output, "first see to the earlier lines named above");
-    }
-}
-
-/// Starts to append a file while the node holds its responses, and sends `signal` once.
-async fn interrupted_file(peers: &Peers, space: &Workspace, signal: Signal) -> (Child, Pid) {
-    let file = event_file(peers, space, 1).await;
-    peers.state().hold = true;
-    let mut command = command(peers, &["event", "append", "--file", &file]);
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
-    peers.until(|state| state.log.len() > 1).await;
-    let pid = Pid::from_raw(child.id().expect("it runs").cast_signed()).expect("not 0");
-    kill_process(pid, signal).expect("it runs");
-    let mut said = Vec::new();
-    while !said.ends_with(b"\n") {
-        let stderr = child.stderr.as_mut().expect("piped");
-        said.push(stderr.read_u8().await.expect("a message"));
-    }
-    assert!(String::from_utf8_lossy(&said).contains("waiting for the events in flight"));
-    (child, pid)
-}
-
-#[tokio::test]
-async fn an_interrupted_file_names_the_line_at_which_to_resume() {
-    for signal in [Signal::INT, Signal::TERM] {
-        let (peers, space) = (Peers::start(1), Workspace::new());
-        let (child, _) = interrupted_file(&peers, &space, signal).await;
-        peers.state().hold = false;
-        let output = child.wait_with_output().await.expect("it ends");
-        let applied = peers.state().log.len() - 1;
-        assert!(applied <= 32);
-        assert_eq!(stdout(&output).lines().count(), applied);
-        assert_says(&output, &format!("append from line {} on", applied + 1));
-        assert_eq!(code(&output), 1);
-    }
-}
-
-#[tokio::test]
-async fn a_second_signal_ends_a_file_at_once() {
-    let (peers, space) = (Peers::start(1), Workspace::new());
-    let (child, pid) = interrupted_file(&peers, &space, Signal::INT).await;
-    kill_process(pid, Signal::INT).expect("it runs");
-    let output = child.wait_with_output().await.expect("it ends");
-    assert_says(
-        &output,
-        "without a printed outcome may or may not be applied",
-    );
-    assert_eq!(code(&output), 4);
-}
-
-#[tokio::test]
-async fn one_sigterm_ends_a_file_whose_output_is_blocked() {
-    let (peers, space) = (Peers::start(1), Workspace::new());
-    let file = event_file(&peers, &space, 1).await;
-    let (_reader, mut writer) = std::io::pipe().expect("a pipe");
-    rustix::io::ioctl_fionbio(&writer, true).expect("a pipe");
-    while writer.write(b"x").is_ok() {}
-    rustix::io::ioctl_fionbio(&writer, false).expect("a pipe");
-    let arguments = ["event", "append", "--file", &file, "--timeout", "3s"];
-    let mut command = command(&peers, &arguments);
-    command.stdout(writer).stderr(Stdio::piped());
-    let child = command.spawn().expect("it starts");
-    peers.until(|state| state.log.len() > 1).await;
-    let pid = Pid::from_raw(child.id().expect("it runs").cast_signed()).expect("not 0");
-    kill_process(pid, Signal::TERM).expect("it runs");
-    let ending = tokio::time::timeout(std::time::Duration::from_mins(1), child.wait_with_output());
-    let output = ending.await.expect("it does not hang").expect("it ends");
-    assert_says(&output, "without a printed outcome");
-    assert_eq!(code(&output), 4);
-}
-
 #[tokio::test]
 async fn a_write_that_the_node_does_not_know_is_refused() {
     let peers = Peers::start(1);
     let output = huntctl(&peers, &["group", "create", "prizes"]).await;
     assert_says(&output, "create_group");
     assert_eq!(code(&output), 3);
-}
-
-#[tokio::test]
-async fn no_line_overtakes_one_that_times_out() {
-    let (peers, space) = (Peers::start(1), Workspace::new());
-    let file = event_file(&peers, &space, 1).await;
-    // The quota lets a few lines through. The others wait for it beyond their timeout.
-    let mut quota = failure(tonic::Code::ResourceExhausted, "QUOTA", true);
-    quota.retry_after = Some(std::time::Duration::from_millis(300));
-    let refusal = Some(Fault::Refuse {
-        failure: quota,
-        applied: false,
-    });
-    let faults = [None, None, None].into_iter();
-    peers.state().faults = faults.chain(std::iter::repeat_n(refusal, 9_999)).collect();
-    let arguments = ["event", "append", "--file", &file, "--timeout", "2s"];
-    let output = huntctl(&peers, &arguments).await;
-    assert_eq!((code(&output), peers.state().log.len()), (4, 1 + 3));
-    assert_says(&output, "line 33 and all after it were not sent");
-    assert_says(&output, "to resume, append from line 4 on");
-}
-
-#[tokio::test]
-async fn neither_a_refused_event_nor_a_closed_output_stops_a_file() {
-    let (peers, space) = (Peers::start(1), Workspace::new());
-    let file = event_file(&peers, &space, 1).await;
-    peers.state().faults = [None, Some(refuse("INVALID", true))].into();
-    let (reader, writer) = std::io::pipe().expect("a pipe");
-    drop(reader);
-    let mut command = command(&peers, &["event", "append", "--file", &file]);
-    let child = command
-        .stdout(writer)
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("it starts");
-    let output = child.wait_with_output().await.expect("it ends");
-    assert_says(&output, "line 2: not applied");
-    assert_eq!(code(&output), 3);
-    assert_eq!(peers.state().log.len(), 1 + 99);
-}
-
-#[tokio::test]
-async fn unsent_events_are_named_by_their_place_in_the_file() {
-    let event =
-        |text: &str| serde_json::json!({"hunt": "h", "custom": {"type": "t", "text": text}});
-    let (small, large) = (event("x"), event(&"x".repeat(2 << 20)));
-    for (input, place) in [
-        (format!("\n{small}\r\n\n{large}\n"), "line 4"),
-        (format!("{small:#}\n{large:#}"), "line 8"),
-        (format!("{small}\n[{small},{large}]"), "event 2 of line 2"),
-    ] {
-        let peers = Peers::start(1);
-        let output = huntctl_given(
-            &peers,
-            &["event", "append", "--file", "-"],
-            input.as_bytes(),
-        )
-        .await;
-        assert_says(
-            &output,
-            &format!(": {place} and all after it were not sent"),
-        );
-    }
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 
 mod bench;
 mod commands;
+mod event_files;
 mod local;
 #[path = "../../../tests/client/peer/mod.rs"]
 mod peer;

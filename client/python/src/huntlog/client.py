@@ -28,6 +28,7 @@ from .v1.event_service_pb2 import (
     Consistency,
     ExpectedRevision,
     ReadRequest,
+    SubscribeRequest,
     Stale,
 )
 from .worker import AsyncWorker
@@ -103,15 +104,29 @@ class AsyncClient:
         players: Names | None = None,
         kinds: Names | None = None,
         effects: Names | None = None,
-        start: str = "beginning",
+        custom_types: Names | None = None,
+        start: str | None = None,
+        from_time: datetime | None = None,
+        until_time: datetime | None = None,
+        last: int | None = None,
         max_events: int | None = None,
         stale: bool | Stale = False,
     ) -> AsyncReader:
-        """Returns the matching events from "earliest", "beginning" or a cursor to the log's end."""
-        filter = build_filter(hunts, players, kinds, effects)
+        """Returns the matching events from "beginning", "earliest" or a cursor to the log's end.
+
+        `last` keeps only the newest so many of all partitions, and excludes `start`.
+        """
+        if last is not None and start is not None:
+            raise ValueError("`last` excludes `start`; to follow a cursor, leave it out")
+        filter = build_filter(hunts, players, kinds, effects, custom_types)
         read = ReadRequest(
-            max_events=_positive("max_events", max_events), consistency=_consistency(stale)
+            max_events=_positive("max_events", max_events),
+            consistency=_consistency(stale),
+            last=_positive("last", last),
+            **convert(ReadRequest.DESCRIPTOR, {"from_time": from_time, "until_time": until_time}),
         )
+        if start is None:
+            start = "earliest" if last else "beginning"
         return await AsyncReader._open(self._cluster, filter, start, read)
 
     @_loop.threadsafe
@@ -122,11 +137,16 @@ class AsyncClient:
         players: Names | None = None,
         kinds: Names | None = None,
         effects: Names | None = None,
-        start: str = "end",
+        custom_types: Names | None = None,
+        start: str | None = None,
+        from_time: datetime | None = None,
     ) -> AsyncReader:
-        """Follows the matching events from "end", or any start of `read`, until it is closed."""
-        filter = build_filter(hunts, players, kinds, effects)
-        return await AsyncReader._open(self._cluster, filter, start, None)
+        """Follows the matching events from "end", a time, or any start of `read`."""
+        filter = build_filter(hunts, players, kinds, effects, custom_types)
+        request = SubscribeRequest(**convert(SubscribeRequest.DESCRIPTOR, {"from_time": from_time}))
+        if start is None:
+            start = "beginning" if from_time else "end"
+        return await AsyncReader._open(self._cluster, filter, start, request)
 
     @_loop.threadsafe
     async def locate(self, hunt: str) -> int:
@@ -324,6 +344,7 @@ class AsyncClient:
         players: Names | None = None,
         kinds: Names | None = None,
         effects: Names | None = None,
+        custom_types: Names | None = None,
         start: Literal["beginning", "end"] | int | datetime = "end",
         partitions: Iterable[int] | None = None,
         timeout: float | None = None,
@@ -336,7 +357,7 @@ class AsyncClient:
         position: dict[str, Any] = {"time" if isinstance(start, datetime) else "offset": start}
         if isinstance(start, str):
             position = {start: {}}
-        filter = build_filter(hunts, players, kinds, effects)
+        filter = build_filter(hunts, players, kinds, effects, custom_types)
         fields = {"policy": dict(filter=filter, **policy), "start": position}
         request = groups.CreateGroupRequest(
             group=group,

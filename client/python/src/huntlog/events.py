@@ -13,17 +13,24 @@ from .v1.definition_pb2 import HuntDefinition
 from .v1.event_pb2 import Effect, Event, EventOutcome, RejectReason
 from .v1.event_service_pb2 import AppendResponse
 
+Metadata = Mapping[str, str] | None
 _KINDS = frozenset(field.name for field in Event.DESCRIPTOR.oneofs_by_name["kind"].fields)
 
 
 def event(
-    hunt: str, kind: str, player: str = "", *, occurred_at: datetime | None = None, **fields: Any
+    hunt: str,
+    kind: str,
+    player: str = "",
+    *,
+    occurred_at: datetime | None = None,
+    metadata: Metadata = None,
+    **fields: Any,
 ) -> Event:
     """Builds an event of any kind, such as `event("pier", "points_adjusted", "ada", delta=-2)`."""
     if kind not in _KINDS:
         raise ValueError(f"{kind!r} is no kind of event; the kinds are {', '.join(sorted(_KINDS))}")
     content = convert(Event.DESCRIPTOR, {kind: fields, "occurred_at": occurred_at})
-    return Event(hunt=hunt, player=player, **content)
+    return Event(hunt=hunt, player=player, metadata=metadata, **content)
 
 
 def hunt_created(hunt: str, definition: HuntDefinition | Mapping[str, Any]) -> Event:
@@ -43,32 +50,32 @@ def hunt_finished(hunt: str) -> Event:
     return event(hunt, "hunt_finished")
 
 
-def player_registered(hunt: str, player: str, display_name: str = "") -> Event:
-    return event(hunt, "player_registered", player, display_name=display_name)
+def player_registered(hunt: str, player: str, display_name: str = "", *, metadata: Metadata = None) -> Event:
+    return event(hunt, "player_registered", player, metadata=metadata, display_name=display_name)
 
 
-def clue_attempted(hunt: str, player: str, clue: str, answer: str) -> Event:
+def clue_attempted(hunt: str, player: str, clue: str, answer: str, *, metadata: Metadata = None) -> Event:
     if answer is None:  # It would be sent as "", and use up an attempt.
         raise TypeError("the answer must be text, not None")
-    return event(hunt, "clue_attempted", player, clue=clue, answer=answer)
+    return event(hunt, "clue_attempted", player, metadata=metadata, clue=clue, answer=answer)
 
 
-def hint_taken(hunt: str, player: str, clue: str, hint: str) -> Event:
-    return event(hunt, "hint_taken", player, clue=clue, hint=hint)
+def hint_taken(hunt: str, player: str, clue: str, hint: str, *, metadata: Metadata = None) -> Event:
+    return event(hunt, "hint_taken", player, metadata=metadata, clue=clue, hint=hint)
 
 
-def treasure_claimed(hunt: str, player: str, treasure: str) -> Event:
-    return event(hunt, "treasure_claimed", player, treasure=treasure)
+def treasure_claimed(hunt: str, player: str, treasure: str, *, metadata: Metadata = None) -> Event:
+    return event(hunt, "treasure_claimed", player, metadata=metadata, treasure=treasure)
 
 
 def announced(hunt: str, text: str, clue: str = "") -> Event:
     return event(hunt, "announced", text=text, clue=clue)
 
 
-def custom(hunt: str, type: str, payload: bytes | str = b"", *, player: str = "") -> Event:
+def custom(hunt: str, type: str, payload: bytes | str = b"", *, player: str = "", metadata: Metadata = None) -> Event:
     """Carries the application's own data. Text is encoded as UTF-8."""
     data = payload.encode() if isinstance(payload, str) else payload
-    return Event(hunt=hunt, player=player, custom={"type": type, "payload": data})
+    return Event(hunt=hunt, player=player, metadata=metadata, custom={"type": type, "payload": data})
 
 
 class Outcome:

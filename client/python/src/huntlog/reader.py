@@ -1,6 +1,7 @@
 """Reads and subscriptions, which continue on another node without a gap or a repetition."""
 
 import asyncio
+import copy
 import math
 import re
 import warnings
@@ -21,6 +22,7 @@ from .v1.event_pb2 import CommittedEvent
 T = TypeVar("T")
 Names = str | Iterable[str]
 _Page = pb.ReadResponse | pb.SubscribeResponse
+_Request = pb.ReadRequest | pb.SubscribeRequest
 _SKIPS = {"beginning": ("readable",), "earliest": ("readable", "earliest")}
 _PASSED_FREEZE = re.compile(r"~([0-9]+)\.([0-9]+)")
 
@@ -34,7 +36,11 @@ def selection(argument: str, values: Iterable[T] | None) -> list[T]:
 
 
 def build_filter(
-    hunts: Names | None, players: Names | None, kinds: Names | None, effects: Names | None
+    hunts: Names | None,
+    players: Names | None,
+    kinds: Names | None,
+    effects: Names | None,
+    custom_types: Names | None,
 ) -> pb.Filter:
     def listed(argument: str, names: Names | None) -> list[str]:
         return selection(argument, [names] if names and isinstance(names, str) else names)
@@ -44,6 +50,7 @@ def build_filter(
         players=listed("players", players),
         types=[f"EVENT_TYPE_{kind.upper()}" for kind in listed("kinds", kinds)],
         effects=[f"EFFECT_TYPE_{effect.upper()}" for effect in listed("effects", effects)],
+        custom_types=listed("custom_types", custom_types),
     )
 
 
@@ -56,10 +63,11 @@ class _Source:
         partition: int,
         filter: pb.Filter,
         offset: int | None,
-        read: pb.ReadRequest | None,
+        request: _Request,
     ) -> None:
         self._cluster, self._partition = cluster, partition
-        self._filter, self._offset, self._read = filter, offset, read
+        self._filter, self._offset, self._request = filter, offset, copy.copy(request)
+        self._read = self._request if isinstance(self._request, pb.ReadRequest) else None
         self._stream: Stream[pb.ReadResponse] | Stream[pb.SubscribeResponse] | None = None
         # From the last page. With them, the next node can tell whether a thaw was missed.
         self.passed_freezes: list[int] = []
@@ -108,6 +116,9 @@ class _Source:
         if page is not None:
             self._offset = max(self._offset or 0, page.next_offset)
             self.passed_freezes[:] = page.passed_freezes
+        if self._read and self._read.last and isinstance(page, pb.ReadResponse) and page.events:
+            # Another node has to continue with these events, not with the newest by then.
+            self._read.last, self._read.until_offset = 0, page.end_offset
         return page
 
     async def _drop_moved_hunts(self) -> bool:
@@ -128,6 +139,7 @@ class _Source:
             read.passed_freezes.extend(self.passed_freezes)
             return Stream(*at, "EventService/Read", pb.ReadResponse, read)
         request = pb.SubscribeRequest(partition=partition, from_offset=offset, filter=filter)
+        request.MergeFromString(self._request.SerializeToString())
         request.passed_freezes.extend(self.passed_freezes)
         if offset is None:
             request.from_end.SetInParent()
@@ -140,9 +152,10 @@ class AsyncReader:
     After an `Error` or a cancellation, iterating again continues where it stopped.
     """
 
-    def __init__(self, cluster: Cluster, filter: pb.Filter, read: pb.ReadRequest | None) -> None:
-        """`read` has the settings of a read. Without it, this is a subscription."""
-        self._cluster, self._filter, self._read = cluster, filter, read
+    def __init__(self, cluster: Cluster, filter: pb.Filter, request: _Request) -> None:
+        """`request` has the settings that all partitions share."""
+        self._cluster, self._filter, self._request = cluster, filter, request
+        self._read = read = request if isinstance(request, pb.ReadRequest) else None
         self._events_left = read.max_events if read and read.max_events else math.inf
         # For each partition of a read: the end of its log, and the possible age of a stale read.
         self.end_offsets: dict[int, int] = {}
@@ -159,9 +172,8 @@ class AsyncReader:
         self._close = weakref.finalize(self, _close_sources, self._sources)
 
     @classmethod
-    async def _open(
-        cls, cluster: Cluster, filter: pb.Filter, start: str, read: pb.ReadRequest | None
-    ) -> Self:
+    async def _open(cls, cluster: Cluster, filter: pb.Filter, start: str, request: _Request) -> Self:
+        read = request if isinstance(request, pb.ReadRequest) else None
         follow = read is None
         # A public reader's cursor ends in the freezes that it has passed.
         freezes = [(int(it[0]), int(it[1])) for it in _PASSED_FREEZE.findall(start)]
@@ -173,7 +185,7 @@ class AsyncReader:
         given = {int(it[0]): int(it[1]) for it in re.findall(r"([0-9]+):([0-9]+)", start)}
         if len(given) != start.count(":"):
             raise ValueError(f"the cursor {start} names a partition twice")
-        reader = cls(cluster, filter, read)
+        reader = cls(cluster, filter, request)
         if cluster.total and (reader._needs_pools or max(given, default=0) >= cluster.total):
             await cluster.refresh()
         partitions = await cluster.partitions()
@@ -201,14 +213,31 @@ class AsyncReader:
                 if source.skipped:
                     why = f"skipping the start of partition {partition}: {source.skipped}"
                     warnings.warn(f"huntlog: {why}", stacklevel=1)
+            is_found = start == "end" or request.HasField("from_time")
+            for page in pages:
+                if page is not None and (is_found or reader._sources[page.partition].skipped):
+                    first = page.events[0].offset if page.events else page.next_offset
+                    reader._offsets[page.partition] = first
+            if read and read.last:
+                await reader._keep_last(read.last)
         except BaseException:
             reader.close()
             raise
-        for page in pages:
-            if page is not None and (start == "end" or reader._sources[page.partition].skipped):
-                first = page.events[0].offset if page.events else page.next_offset
-                reader._offsets[page.partition] = first
         return reader
+
+    async def _keep_last(self, count: int) -> None:
+        """Reads the newest events of each partition, and buffers the newest of those."""
+        events: list[CommittedEvent] = []
+        while await self._fill():
+            events += (event for _, _, event in self._buffer if event is not None)
+            self._offsets.update((partition, offset) for partition, offset, _ in self._buffer)
+            self._buffer.clear()
+            events.sort(key=lambda it: (it.committed_at.ToNanoseconds(), it.partition, it.offset))
+            del events[:-count]
+        ends = [(partition, offset, None) for partition, offset in self._offsets.items()]
+        self._buffer += [*((it.partition, it.offset + 1, it) for it in events), *ends]
+        self._offsets.update((it.partition, it.offset) for it in reversed(events))
+        self._needs_pools = False
 
     async def _split_filter(self) -> dict[int, pb.Filter]:
         """Returns each partition's filter, since it refuses one that names another's hunts."""
@@ -220,13 +249,13 @@ class AsyncReader:
                 break
         self._total, filters = total, {}
         for partition in sorted(set(homes.values())) or range(total):
-            own = pb.Filter(players=filter.players, types=filter.types, effects=filter.effects)
-            own.hunts.extend(hunt for hunt, home in homes.items() if home == partition)
+            own = copy.copy(filter)
+            own.hunts[:] = [hunt for hunt, home in homes.items() if home == partition]
             filters[partition] = own
         return filters
 
     def _add(self, partition: int, filter: pb.Filter, offset: int | None) -> None:
-        self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._read)
+        self._sources[partition] = _Source(self._cluster, partition, filter, offset, self._request)
         self._offsets[partition] = offset or 0
         self._passed_freezes[partition] = self._sources[partition].passed_freezes
 

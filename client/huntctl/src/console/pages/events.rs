@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 
 use futures::future::try_join_all;
-use huntlog_client::VectorCursor;
-use huntlog_client::proto::{CommittedEvent, EventType};
+use huntlog_client::proto::{CommittedEvent, EventType, ReadRequest};
+use huntlog_client::{CallError, Client, VectorCursor};
 use huntlog_ids::Layout;
 use huntlog_json::text::printable;
-use huntlog_json::time::ns_of;
+use huntlog_json::time::{ns_of, parse_time};
 use huntlog_json::{event_type, kind_name};
 use maud::{Markup, html};
+use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::event_search::search_before;
@@ -37,10 +38,12 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
                 option selected[query.get("kind") == Some(&kind)] { (kind) }
             }
         } }
+        (field(query, "custom_type", "Custom type", "any"))
+        (field(query, "until_time", "Logged before", "2027-05-01T14:05Z"))
     };
     let controls = form(query, Page::Events, &[], fields, "Filter");
     View {
-        is_live: query.get("before").is_none(),
+        is_live: query.get("before").or(query.get("until_time")).is_none(),
         ..View::titled(query, controls, list(sources, query).await)
     }
 }
@@ -79,6 +82,7 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
         player: values("player"),
         kind: values("kind"),
         effect: Vec::new(),
+        custom_type: values("custom_type"),
     })?;
     let layout = sources.client.layout().await?;
     let count = layout.total();
@@ -87,6 +91,12 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
         let home = sources.client.locate(hunt).await?;
         for (_, end) in (0..).zip(&mut ends).filter(|(it, _)| *it != home) {
             *end = 0;
+        }
+    }
+    if let Some(time) = query.get("until_time") {
+        let time = parse_time(time).map_err(|error| Problem::usage(error.to_string()))?;
+        for (partition, end) in (0..).zip(&mut ends).filter(|(_, end)| **end > 0) {
+            *end = end_at(&sources.client.at(partition), *end, time).await?;
         }
     }
     let searches = (0..count).zip(&ends).map(|(partition, end)| {
@@ -123,9 +133,9 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
     Ok(html! {
         section.panel.events {
             p.links {
-                @if query.get("before").is_some() {
+                @if query.get("before").or(query.get("until_time")).is_some() {
                     (badge(Tone::Plain, "paused"))
-                    (link(&query.without("before"), "Follow the newest"))
+                    (link(&query.without("before").without("until_time"), "Follow the newest"))
                 } @else {
                     (badge(Tone::Good, "following"))
                     (link(&before(ends), "Pause"))
@@ -154,6 +164,20 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
     })
 }
 
+/// Returns the offset of the first event that was logged at `time` or later, or else `end`.
+async fn end_at(client: &Client, end: u64, time: Timestamp) -> Result<u64, CallError> {
+    let mut reader = client
+        .read(ReadRequest {
+            until_offset: Some(end),
+            until_time: Some(time),
+            last: 1,
+            ..ReadRequest::default()
+        })
+        .or_earliest();
+    reader.next_page().await?;
+    Ok(reader.end_offset().unwrap_or(end))
+}
+
 /// Whether these events, the newest first, were logged so fast that updates may skip some.
 fn are_within_an_update(events: &[&CommittedEvent]) -> bool {
     let times = events.first().zip(events.last());
@@ -162,7 +186,14 @@ fn are_within_an_update(events: &[&CommittedEvent]) -> bool {
 }
 
 fn read_command(sources: &Sources<'_>, query: &Query) -> String {
-    let options = [("hunt", "hunt"), ("player", "player"), ("type", "kind")].into_iter();
+    let options = [
+        ("hunt", "hunt"),
+        ("player", "player"),
+        ("type", "kind"),
+        ("custom-type", "custom_type"),
+        ("until-time", "until_time"),
+    ]
+    .into_iter();
     let options = options.filter_map(|(option, name)| Some((option, query.get(name)?)));
     sources
         .commands
@@ -182,6 +213,11 @@ fn row(committed: &CommittedEvent, partition_count: u32) -> Vec<Markup> {
     let kind = kind_name(&event);
     let document = json!(huntlog_json::Event::from(&event));
     let fields = document[kind].as_object().into_iter().flatten();
+    let fields = fields.chain(
+        document
+            .as_object()
+            .and_then(|it| it.get_key_value("metadata")),
+    );
     let fields = fields.map(|(name, value)| match value {
         Value::String(content) => (name, cut(content)),
         other => (name, cut(&other.to_string())),

@@ -153,6 +153,7 @@ long() {
             find_with_test I26 dropped-replica-votes a_dropped_replica_neither_votes
             find_with_test I45 reads-on-main-runtime appends_go_on_while_every_kind_of_read
             find_with_test I46 wake-up-missed readers_and_subscribers_get_the_events
+            find_with_test I46 index-chunk-off-by-one the_eviction_of_a_chunk_between_others
             find_with_test I48 former-peers-ignored only_a_former_peer_stops
             find_with_test I48 removed-first-node-forgotten a_removed_first_node_is_stopped
             find_with_test I10 refusal-hides-unknown a_refused_repeat_leaves

@@ -220,6 +220,7 @@ async fn follow_sse(addresses: Vec<String>, query: String, start: Start, inbox: 
     let mut cursor = match start {
         Start::Offset(offset) => format!("0:{offset}"),
         Start::End => "latest".to_owned(),
+        Start::Time(_) => unreachable!("no player starts at a time"),
     };
     for address in addresses.iter().cycle() {
         if let Err(error) = read_sse(address, &query, &mut cursor, &inbox).await {

@@ -36,7 +36,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads, lost disks or unary appends for these.
+        // No simulated world has enough moves, threads, lost disks, unary appends or evictions for these.
         // The part `bugs` proves them with tests.
         let is_simulated = |bug: &KnownBug| {
             !matches!(
@@ -46,6 +46,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                     | KnownBug::FormerPeersIgnored
                     | KnownBug::RemovedFirstNodeForgotten
                     | KnownBug::RefusalHidesUnknown
+                    | KnownBug::IndexChunkOffByOne
             )
         };
         bugs.extend(KnownBug::all().filter(is_simulated));
@@ -159,6 +160,7 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::MemberDropsReplica => of_kind(WorldKind::Moving, Some(Fault::Compact)),
         KnownBug::SolveBlanked
         | KnownBug::PayloadNotBlanked
+        | KnownBug::MetadataNotBlanked
         | KnownBug::LookAheadKeepsErased
         | KnownBug::SnapshotNotBlanked
         | KnownBug::CompactionForgetsVote => of_kind(WorldKind::Plain, Some(Fault::Compact)),

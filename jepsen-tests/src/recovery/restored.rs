@@ -263,6 +263,7 @@ impl Recovery {
                 session: SESSION.to_owned(),
                 nonce: "12345678".into(),
                 epoch,
+                fingerprint: 0,
             };
             for is_append in [true, false] {
                 let deadline = tokio::time::Instant::now() + TIMEOUT;

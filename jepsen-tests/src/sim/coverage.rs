@@ -72,6 +72,8 @@ pub(super) struct Coverage {
     pub(super) twins_compared: u64,
     /// Events of filtered readers that were compared with a plain filter.
     pub(super) filtered_events: u64,
+    /// Reads by time or of the newest events that were judged.
+    pub(super) bounded_reads: u64,
     /// Lists in pages that were compared with the events.
     pub(super) paged_lists: u64,
     /// Rounds of the game that an error ended before those checks.
@@ -252,6 +254,7 @@ impl Coverage {
             ("amendments", self.amendments),
             ("twins_compared", self.twins_compared),
             ("filtered_events", self.filtered_events),
+            ("bounded_reads", self.bounded_reads),
             ("paged_lists", self.paged_lists),
             ("games_abandoned", self.games_abandoned),
             ("scans_judged", self.scans_judged),

@@ -75,6 +75,18 @@ async fn check_commands(live: &[String]) {
         ("event read --effect clue_solved --stale", "ann", true),
         ("event export --effect clue_solved", "ann", true),
         ("event read --hunt new", "ann", false),
+        (
+            "event read --hunt new --from-time 2020-01-01T00:00Z",
+            "ann",
+            false,
+        ),
+        (
+            "event read --effect clue_solved --from-time 2020-01-01T00:00Z",
+            "ann",
+            true,
+        ),
+        ("event read --effect clue_solved --last 1", "ann", false),
+        ("event read --effect clue_solved --last 2", "ann", true),
         ("event tail --hunt new --from 0 --limit 3", "ann", false),
         (&format!("hunt history {HUNT}"), "start is left out", false),
         ("hunt export new", "exported 1 attempt", false),

@@ -16,6 +16,7 @@ mod disk_faults;
 mod documents;
 mod erasure;
 mod erasure_cli;
+mod event_log;
 mod expansive;
 mod export;
 mod external_runs;

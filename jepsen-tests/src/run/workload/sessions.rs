@@ -123,6 +123,7 @@ impl Program {
             session: self.session.clone(),
             nonce: Bytes::from(self.random.random::<[u8; 16]>().to_vec()),
             epoch: 0,
+            fingerprint: 0,
         };
         let mut open = Open {
             producer: producer_name(&self.session, self.partition),

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use huntlog_backup::copy::CopyError;
+use huntlog_client::CallError;
 use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared};
@@ -43,11 +45,11 @@ impl Program for Archiver {
                     producers.insert(partition, producer);
                 }
                 if random.one_in(2) {
-                    // A lasting fault shows in the last run, after the faults.
-                    let _ = self
-                        .recovery
-                        .back_up(&client, &options, random.one_in(2))
-                        .await;
+                    // A lasting fault shows in the last run, after the faults. None explains a wrong stream.
+                    let copied = self.recovery.back_up(&client, &options, random.one_in(2));
+                    if let Err(CopyError::Call(error @ CallError::Protocol { .. })) = copied.await {
+                        shared.violation(format!("I22: a backup fails: {error}"));
+                    }
                 }
                 shared.pause(Duration::from_millis(random.below(400))).await;
             }

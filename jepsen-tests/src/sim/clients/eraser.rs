@@ -111,7 +111,14 @@ impl Eraser {
         *self.playing.lock() = Some(hunt.clone());
         let client = shared.connect(ip, None, random);
         let producer = client.session(NAME).await.ok()?;
-        let played = append(shared, &producer, play(&hunt, &texts)).await?;
+        let mut events = play(&hunt, &texts);
+        if shared.has_newest_level(&client).await {
+            for event in &mut events {
+                let text = &texts[usize::from(event.player != PLAYERS[0])];
+                event.metadata.insert("device".to_owned(), text.clone());
+            }
+        }
+        let played = append(shared, &producer, events).await?;
         let Outcome::Accepted(created) = played.outcomes?.into_iter().next()?.outcome? else {
             return None;
         };

@@ -313,6 +313,15 @@ async fn paging_finds_every_event_once(site: &Site, console: &Console) {
         notes,
         Vec::from_iter((0..300).rev().map(|it| it.to_string()))
     );
+    let page = console
+        .get("/events?custom_type=note-12.&until_time=2999-01-01T00:00Z")
+        .await;
+    assert_eq!(between(&page, "<bdi>note-", "."), ["12"]);
+    expect(
+        &console.get("/events?until_time=2020-01-01T00:00Z").await,
+        200,
+        &["No event matches."],
+    );
     expect(&console.get("/events?player=bob").await, 200, &["Sampled"]);
 }
 

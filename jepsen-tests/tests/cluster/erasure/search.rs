@@ -132,6 +132,7 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
             start: Some(v1::subscribe_request::Start::FromOffset(0)),
             filter: None,
             passed_freezes: Vec::new(),
+            from_time: None,
         }),
         "ReadLog" => of_partitions(|partition| v1::ReadLogRequest {
             partition,

@@ -189,6 +189,17 @@ async fn damage_in_the_data_directory_is_detected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all conditions"]
+async fn retention_that_waits_after_a_start_is_detected() {
+    let mut monitored = MonitoredCluster::start(1, "[retention]\nmax_age_seconds = 20\n").await;
+    create_hunt(&mut events_at(&monitored.cluster, 1).await).await;
+    monitored.cluster.node(1).stop().await.expect("stopped");
+    tokio::time::sleep(std::time::Duration::from_secs(21)).await;
+    monitored.cluster.start_all().expect("started");
+    monitored.finds(RetentionWaits, "partition 0").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all conditions"]
 async fn a_failure_to_persist_the_members_is_detected() {
     let mut monitored = MonitoredCluster::start(1, "").await;
     let obstacle = monitored

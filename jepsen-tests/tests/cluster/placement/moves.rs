@@ -357,6 +357,7 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
         start: Some(Start::FromOffset(2)),
         filter: None,
         passed_freezes: Vec::new(),
+        from_time: None,
     };
     let mut subscription = events
         .subscribe(subscribe)

@@ -43,6 +43,7 @@ pub(crate) async fn open(
         session: session.to_owned(),
         nonce,
         epoch: 0,
+        fingerprint: 0,
     };
     client
         .open_session(request)

@@ -3,9 +3,10 @@
 use huntlog_client::proto::effect::Effect;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::{CommittedEvent, EffectType, EventType, Filter};
+use prost_types::Timestamp;
 
-use super::PLAYERS;
 use super::twins::Twins;
+use super::{CUSTOM_TYPES, PLAYERS};
 use crate::sim::random::Random;
 
 #[derive(Debug, Clone)]
@@ -13,6 +14,7 @@ pub(super) struct Selection {
     pub(super) filter: Filter,
     /// Whether the reader asks for the public view.
     pub(super) is_public: bool,
+    pub(super) from_time: Option<Timestamp>,
 }
 
 /// Draws `count` selections. Many differ from the one before only in their players, or not at all.
@@ -35,6 +37,9 @@ pub(super) fn draw(count: usize, twins: &Twins, random: &mut Random) -> Vec<Sele
                 .then_some(EffectType::ClueSolved as i32)
                 .into_iter()
                 .collect();
+            let has_custom_type = twins.created_at.is_some() && random.one_in(3);
+            filter.custom_types =
+                Vec::from_iter(has_custom_type.then(|| CUSTOM_TYPES[1].to_owned()));
         }
         // Without hunts or players, a follower would spend its time on the events of other clients.
         let players = random.below(3).max(filter.hunts.is_empty().into());
@@ -44,9 +49,23 @@ pub(super) fn draw(count: usize, twins: &Twins, random: &mut Random) -> Vec<Sele
         Selection {
             is_public: players == 0 && random.one_in(3),
             filter: filter.clone(),
+            // For a subscriber that starts at once, this is in the future.
+            from_time: (twins.created_at.filter(|_| random.one_in(4)))
+                .map(|time| later(time, random.below(1_000))),
         }
     };
     (0..count).map(next).collect()
+}
+
+pub(super) fn later(time: Timestamp, millis: u64) -> Timestamp {
+    let nanos = time.nanos + i32::try_from(millis * 1_000_000).expect("at most a second");
+    Timestamp { nanos, ..time }.normalized()
+}
+
+/// Whether `committed` was logged before `time`.
+pub(super) fn is_before(committed: &CommittedEvent, time: Timestamp) -> bool {
+    let own = committed.committed_at.expect("a time");
+    (own.seconds, own.nanos) < (time.seconds, time.nanos)
 }
 
 /// Returns the type of an event of play. The filters name no other types.
@@ -71,6 +90,7 @@ impl Selection {
             players,
             types,
             effects,
+            custom_types,
         } = &self.filter;
         let (event, kind) = (
             committed.event.as_ref().expect("an event"),
@@ -80,13 +100,17 @@ impl Selection {
             .effects
             .iter()
             .any(|effect| matches!(effect.effect, Some(Effect::ClueSolved(_))));
-        let has_topic = types.is_empty() && effects.is_empty()
+        let has_topic = types.is_empty() && effects.is_empty() && custom_types.is_empty()
+            || matches!(&event.kind, Some(Kind::Custom(it)) if custom_types.contains(&it.r#type))
             || kind.is_some_and(|kind| types.contains(&kind.into()))
             || is_solve && effects.contains(&EffectType::ClueSolved.into());
         let is_visible = !self.is_public || is_solve || kind == Some(EventType::TreasureClaimed);
         (hunts.is_empty() || hunts.contains(&event.hunt))
             && (players.is_empty() || players.contains(&event.player))
             && has_topic
+            && !self
+                .from_time
+                .is_some_and(|time| is_before(committed, time))
             && is_visible
     }
 }

@@ -144,6 +144,8 @@ impl Follower {
                 filter,
                 consistency: None,
                 passed_freezes: Vec::new(),
+                from_time: self.selection.from_time,
+                ..Default::default()
             };
             let pages = service.read(self.request(read)).await?.into_inner();
             return Ok(pages.map_ok(|page| (page.events, page.next_offset)).boxed());
@@ -153,6 +155,7 @@ impl Follower {
             start: Some(Start::FromOffset(self.next_offset)),
             filter,
             passed_freezes: Vec::new(),
+            from_time: self.selection.from_time,
         };
         let pages = service
             .subscribe(self.request(subscribe))

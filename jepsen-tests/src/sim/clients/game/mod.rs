@@ -7,6 +7,7 @@
 mod filters;
 mod followers;
 mod lists;
+mod ranges;
 mod twins;
 mod work;
 
@@ -32,6 +33,7 @@ pub(in crate::sim) use work::WorkProbe;
 /// A timeout that outlasts most faults, so that most rounds come to their checks.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const FOLLOWERS: usize = 6;
+const CUSTOM_TYPES: [&str; 2] = ["position", "purchase"];
 const PLAYERS: [&str; 8] = ["ada", "bo", "cy", "di", "ed", "flo", "gus", "hal"];
 
 pub(in crate::sim) struct Game {
@@ -101,7 +103,15 @@ impl Game {
             shared.coverage.lock().paged_lists += 1;
         }
         self.disk.lock().last_played = Some((twins.twin.clone(), twins.start_offset));
-        twins.check_entries(&client, &log).await
+        twins.check_entries(&client, &log).await?;
+        if twins.created_at.is_some() {
+            let client = shared.connect_for(TIMEOUT, ip, Some(node), &mut random);
+            for selection in filters::draw(FOLLOWERS, &twins, &mut random) {
+                ranges::check(&client, selection, &log, &mut random).await?;
+                shared.coverage.lock().bounded_reads += 1;
+            }
+        }
+        Ok(())
     }
 }
 

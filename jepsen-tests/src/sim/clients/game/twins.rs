@@ -13,7 +13,7 @@ use huntlog_client::proto::what_if_request::Change;
 use huntlog_client::{Client, Producer, event, proto};
 use tokio::time::sleep;
 
-use super::{PLAYERS, Shared, lists};
+use super::{CUSTOM_TYPES, PLAYERS, Shared, lists};
 use crate::past::{Stop, amend_by_leader, needs_pause};
 use crate::sim::random::Random;
 
@@ -29,6 +29,8 @@ pub(super) struct Twins {
     pub(super) twin: String,
     /// The offset of the first event of either.
     pub(super) start_offset: u64,
+    /// The log's time of that event, if the partition can be read by time and by custom type.
+    pub(super) created_at: Option<prost_types::Timestamp>,
     amended: proto::HuntDefinition,
     producer: Producer,
 }
@@ -82,7 +84,7 @@ fn draw_play(random: &mut Random) -> Vec<proto::Event> {
         match random.below(8) {
             0..3 => event::clue_attempted("", player, "x", answer),
             3 => event::clue_attempted("", player, "y", answer),
-            4 => event::custom("", player, "position", vec![0; 30]),
+            4 => event::custom("", player, random.pick::<&str>(&CUSTOM_TYPES), vec![0; 30]),
             _ => event::treasure_claimed("", player, "cup"),
         }
     };
@@ -116,6 +118,7 @@ impl Twins {
             events.extend(PLAYERS.map(|player| event::player_registered(id, player, "")));
         }
         let producer = client.session("game").await?;
+        let has_newest_level = shared.has_newest_level(client).await;
         let appended = producer.append_batch(events).await?.await?;
         let outcomes = appended.outcomes.ok_or(Stop::OutcomesDropped)?;
         let Some(Outcome::Accepted(first)) = &outcomes[0].outcome else {
@@ -127,6 +130,7 @@ impl Twins {
             hunt,
             twin,
             start_offset: first.offset,
+            created_at: appended.committed_at.filter(|_| has_newest_level),
             amended,
             producer,
         })

@@ -232,6 +232,16 @@ groups:
           description: "Until the job succeeds, the disk fills, damage goes undetected, or the next start contacts the wrong peers. Remove the cause that the log names. The node retries automatically."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#job_failed
+      - alert: HuntlogRetentionWaits
+        expr: 'avg_over_time(huntlog_health{code="retention_waits"}[1h]) > 0.5'
+        for: 2h
+        labels:
+          severity: info
+        annotations:
+          summary: "A node keeps expired events, because it has just started or the clocks have jumped"
+          description: "The wait ends within an hour. A node that restarts more often deletes nothing by age. Check the clocks, and find the cause of frequent restarts."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#retention_waits
       - alert: HuntlogPartitionQuarantined
         expr: 'huntlog_health{code="partition_quarantined"} == 1'
         for: 0m

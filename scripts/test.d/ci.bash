@@ -34,7 +34,7 @@ find_proto_faults() {
 lint() {
     cargo fmt --all --check
     shellcheck --external-sources scripts/{image,package,python} scripts/test.d/{fuzz-http,grpc-clients,http-clients,one-machine} \
-        scripts/measure/{ageing,capacity,compact,console,failover,game-day,kafka,measure.bash,notifier,recovery,scaling,sizing} \
+        scripts/measure/{ageing,capacity,compact,console,event-log,failover,game-day,kafka,measure.bash,notifier,recovery,scaling,sizing} \
         cluster-configs/one-machine/copy-to-bucket client/examples/go/generate.sh
     shellcheck --external-sources --check-sourced scripts/test scripts/test.d/{build-release,cap-lints,check-packages,lint-protos} .ci/{install,publish,run}
     # The skipped rule compares selectors that never match the same element.

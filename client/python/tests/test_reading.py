@@ -221,6 +221,10 @@ def test_custom_types_times_and_the_newest_events(client, new_hunt):
     buy(6)
     assert numbers(newest) == [4, 5]
     assert numbers(purchases(start=newest.cursor)) == [6]
-    for wrong in ({"last": 0}, {"last": 1, "start": "earliest"}, {"from_time": datetime(2027, 1, 1)}):
+    for wrong in (
+        {"last": 0},
+        {"last": 1, "start": "earliest"},
+        {"from_time": datetime(2027, 1, 1)},
+    ):
         with pytest.raises(ValueError):
             purchases(**wrong)

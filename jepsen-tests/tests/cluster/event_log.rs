@@ -293,6 +293,43 @@ async fn only_a_definition_that_says_so_can_lack_clues() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_amendment_adds_the_first_clue_and_removes_the_last() {
+    let (cluster, hunts) = streams(1).await;
+    let clue = "[[clues]]\nid = 'c'\nanswers = ['a']\npoints = 5";
+    fs::write(cluster.dir().join("clue.toml"), clue).expect("written");
+    let solve =
+        r#"event append {"hunt":"H","player":"ann","clue_attempted":{"clue":"c","answer":"a"}}"#;
+    let points_after = async |lines: &[&str]| {
+        for line in lines {
+            run(&cluster, &line.replace('H', &hunts[0])).await.done();
+        }
+        run(&cluster, &format!("player get {} ann", hunts[0]))
+            .await
+            .done()["points"]
+            .clone()
+    };
+    let added = [
+        "hunt start H",
+        "player register H ann",
+        "hunt amend H --file clue.toml --yes",
+        solve,
+    ];
+    assert_eq!(points_after(&added).await, 5);
+    assert_eq!(
+        points_after(&["hunt amend H --file stream.toml --yes"]).await,
+        0
+    );
+    assert_eq!(
+        points_after(&["hunt amend H --file clue.toml --yes"]).await,
+        5
+    );
+    let wins = run(&cluster, "event read --effect hunt_won")
+        .await
+        .documents();
+    assert_eq!(wins.len(), 2, "nobody wins a hunt without clues: {wins:?}");
+}
+
 /// Returns the numbers in the custom events of each partition.
 async fn numbers(client: &Client) -> [Vec<usize>; 2] {
     let mut numbers = [Vec::new(), Vec::new()];

@@ -6,7 +6,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::consumer::offset_at_time;
+use crate::consumer::may_have_events;
 use crate::server::tests::plant_named_bug;
 
 /// An HTTP/1 connection.
@@ -87,6 +87,7 @@ async fn appends_go_on_while_every_kind_of_read_waits_for_the_pool() {
     let from_start = subscription(v1::subscribe_request::Start::FromOffset(0));
 
     let blocked = cluster.block_read_pool().await;
+    let all = huntlog_machine::committed::Filter::default();
     let mut reads: [(&str, LocalBoxFuture<'_, bool>); 7] = [
         (
             "query",
@@ -116,9 +117,7 @@ async fn appends_go_on_while_every_kind_of_read_waits_for_the_pool() {
         ),
         (
             "group's read",
-            offset_at_time(&cluster.context, &cluster.partition, 0)
-                .map(|read| read.is_ok())
-                .boxed_local(),
+            may_have_events(&cluster.context, &cluster.partition, &all, 1).boxed_local(),
         ),
         (
             "page",

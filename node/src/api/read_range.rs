@@ -69,8 +69,8 @@ impl Search<'_> {
         }
     }
 
-    /// Returns the offset of the oldest of the newest events that the caller sees; `None` if this node
-    /// has too few. The log is read only forwards, so this reads windows that double as they move back.
+    /// Returns the offset of the oldest of the newest events that the caller sees; `None` if the read
+    /// has to start where it was asked to. The log is read only forwards, so this reads windows that double as they move back.
     async fn first_of_last(
         &self,
         bounds: &Bounds,
@@ -86,6 +86,7 @@ impl Search<'_> {
             .await?
             .max(bounds.from_offset);
         let (mut high, mut missing) = (bounds.until_offset, bounds.last as usize);
+        let mut oldest = None;
         let mut width: u64 = threshold!(LAST_WINDOW_OFFSETS_MIN);
         while high > floor {
             let low = high.saturating_sub(width).max(floor);
@@ -114,12 +115,16 @@ impl Search<'_> {
                 step = Step::Long;
             }
             missing -= newest.len();
+            oldest = newest.back().copied().or(oldest);
             if missing == 0 {
-                return Ok(newest.back().copied());
+                return Ok(oldest);
             }
             crossed!(LAST_WINDOW_OFFSETS_MIN if low > floor);
             (high, width) = (low, width.saturating_mul(2));
         }
-        Ok(None)
+        // The rest may be in history that this node lacks. The public's cursor has to wait at a freeze.
+        let is_whole = floor == bounds.from_offset || has_whole_history(replica, self.wanted);
+        let end = (!visibility.is_public()).then_some(bounds.until_offset.max(floor));
+        Ok(oldest.or(end).filter(|_| is_whole))
     }
 }

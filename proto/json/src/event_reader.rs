@@ -55,14 +55,12 @@ impl<R: Read> EventReader<R> {
         self.read_bytes += read;
         check_size("it", self.read_bytes, DATA_BYTES_MAX)?;
         self.has_ended = read < wanted;
-        // A part ends before a whole character.
-        let is_first_byte = |byte: &u8| byte & 0xc0 != 0x80;
-        let last = self
-            .unparsed
-            .iter()
-            .rposition(is_first_byte)
-            .filter(|_| !self.has_ended);
-        let part = &self.unparsed[..last.unwrap_or(self.unparsed.len())];
+        // No character, number or line ending is cut after one of these.
+        let end = match self.unparsed.iter().rposition(|byte| b"}\n".contains(byte)) {
+            _ if self.has_ended => self.unparsed.len(),
+            last => last.map_or(0, |at| at + 1),
+        };
+        let part = &self.unparsed[..end];
         Ok(Some(self.parser.parse(part, self.has_ended).map(
             |(events, used)| {
                 self.unparsed.drain(..used);

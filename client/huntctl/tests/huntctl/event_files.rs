@@ -161,6 +161,8 @@ async fn interrupted_file(peers: &Peers, space: &Workspace, signal: Signal) -> (
 
 #[tokio::test]
 async fn an_interrupted_file_names_the_line_at_which_to_continue() {
+    // If the tests run under nohup, a handler here keeps the children from ignoring the signal too.
+    let _handler = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let (peers, space) = (Peers::start(1), Workspace::new());
         let (child, _) = interrupted_file(&peers, &space, signal).await;

@@ -28,8 +28,8 @@ from .v1.event_service_pb2 import (
     Consistency,
     ExpectedRevision,
     ReadRequest,
-    SubscribeRequest,
     Stale,
+    SubscribeRequest,
 )
 from .worker import AsyncWorker
 

@@ -50,11 +50,15 @@ def hunt_finished(hunt: str) -> Event:
     return event(hunt, "hunt_finished")
 
 
-def player_registered(hunt: str, player: str, display_name: str = "", *, metadata: Metadata = None) -> Event:
+def player_registered(
+    hunt: str, player: str, display_name: str = "", *, metadata: Metadata = None
+) -> Event:
     return event(hunt, "player_registered", player, metadata=metadata, display_name=display_name)
 
 
-def clue_attempted(hunt: str, player: str, clue: str, answer: str, *, metadata: Metadata = None) -> Event:
+def clue_attempted(
+    hunt: str, player: str, clue: str, answer: str, *, metadata: Metadata = None
+) -> Event:
     if answer is None:  # It would be sent as "", and use up an attempt.
         raise TypeError("the answer must be text, not None")
     return event(hunt, "clue_attempted", player, metadata=metadata, clue=clue, answer=answer)
@@ -72,10 +76,14 @@ def announced(hunt: str, text: str, clue: str = "") -> Event:
     return event(hunt, "announced", text=text, clue=clue)
 
 
-def custom(hunt: str, type: str, payload: bytes | str = b"", *, player: str = "", metadata: Metadata = None) -> Event:
+def custom(
+    hunt: str, type: str, payload: bytes | str = b"", *, player: str = "", metadata: Metadata = None
+) -> Event:
     """Carries the application's own data. Text is encoded as UTF-8."""
     data = payload.encode() if isinstance(payload, str) else payload
-    return Event(hunt=hunt, player=player, metadata=metadata, custom={"type": type, "payload": data})
+    return Event(
+        hunt=hunt, player=player, metadata=metadata, custom={"type": type, "payload": data}
+    )
 
 
 class Outcome:

@@ -172,7 +172,9 @@ class AsyncReader:
         self._close = weakref.finalize(self, _close_sources, self._sources)
 
     @classmethod
-    async def _open(cls, cluster: Cluster, filter: pb.Filter, start: str, request: _Request) -> Self:
+    async def _open(
+        cls, cluster: Cluster, filter: pb.Filter, start: str, request: _Request
+    ) -> Self:
         read = request if isinstance(request, pb.ReadRequest) else None
         follow = read is None
         # A public reader's cursor ends in the freezes that it has passed.

@@ -26,6 +26,8 @@ pub(super) const KEYS: &[(&str, Changer)] = &[
     ("HuntDefinition.freeze_at", |it, _, n| it.freeze_at = seconds([10, 30, 60, 90][n as usize])),
     ("HuntDefinition.time_per_solve", |it, _, n| it.time_per_solve_ms = 3_000 * u64::from(n)),
     ("HuntDefinition.allow_negative_points", |it, _, n| it.allow_negative_points = n < 2),
+    // The plays need clues, so the cluster tests amend a hunt without any.
+    ("HuntDefinition.no_clues", |it, _, n| it.has_no_clues = n == 0),
     ("Clue.id", |it, _, n| {
         // No other clue requires this one.
         let last = it.clues.iter_mut().filter(|clue| clue.id == "e");

@@ -1,7 +1,7 @@
 //! Stopping a command at Ctrl-C, SIGTERM or SIGHUP.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -74,25 +74,45 @@ pub(crate) async fn unless_interrupted(
         .map_err(unknown)?
 }
 
-/// Returns a flag that the first signal sets, so that a command can wait for its writes
-/// in flight, which end within `timeout`. The command may be blocked on its output, so the process
-/// ends soon after that time, or at a further Ctrl-C.
-pub(crate) fn flag_of_first_signal(timeout: Duration) -> Result<Arc<AtomicBool>, Failure> {
+/// Lets a command wait for its writes in flight after a signal.
+pub(crate) struct Interruption {
+    is_requested: AtomicBool,
+    /// What is said if the process has to end before the command does.
+    progress: Mutex<String>,
+}
+
+impl Interruption {
+    pub(crate) fn is_requested(&self) -> bool {
+        self.is_requested.load(Relaxed)
+    }
+
+    pub(crate) fn set_progress(&self, progress: String) {
+        *self.progress.lock().expect("no holder panics") = progress;
+    }
+}
+
+/// Listens for the first signal, after which the writes in flight end within `timeout`. The command
+/// may be blocked on its output, so the process ends soon after that time, or at a further Ctrl-C.
+pub(crate) fn listen(timeout: Duration) -> Result<Arc<Interruption>, Failure> {
     let mut signals = Signals::listen()?;
-    let is_interrupted = Arc::new(AtomicBool::new(false));
-    let flag = is_interrupted.clone();
+    let interruption = Arc::new(Interruption {
+        is_requested: AtomicBool::new(false),
+        progress: Mutex::new("nothing was sent".to_owned()),
+    });
+    let shared = interruption.clone();
     tokio::spawn(async move {
         signals.next().await;
-        is_interrupted.store(true, Relaxed);
+        shared.is_requested.store(true, Relaxed);
         // A full pipe blocks a write, and must not keep this task from the next signal.
-        let say = |message| tokio::task::spawn_blocking(move || print_message(message));
-        say("waiting for the events in flight; press Ctrl-C again to stop at once");
+        let say = |message: String| tokio::task::spawn_blocking(move || print_message(&message));
+        say("waiting for the events in flight; press Ctrl-C again to stop at once".to_owned());
         let patience = timeout.saturating_add(TIME_FOR_OUTPUT);
         // Programs such as `timeout` send SIGTERM twice, so only Ctrl-C counts.
         let _ = tokio::time::timeout(patience, signals.interrupt.recv()).await;
-        let said = say("interrupted: events without a printed outcome may or may not be applied");
+        let progress = shared.progress.lock().expect("no holder panics").clone();
+        let said = say(format!("interrupted: {progress}"));
         let _ = tokio::time::timeout(Duration::from_secs(1), said).await;
         std::process::exit(EXIT_UNKNOWN.into());
     });
-    Ok(flag)
+    Ok(interruption)
 }

@@ -224,6 +224,7 @@ def test_custom_types_times_and_the_newest_events(client, new_hunt):
     for wrong in (
         {"last": 0},
         {"last": 1, "start": "earliest"},
+        {"last": 2, "max_events": 1},
         {"from_time": datetime(2027, 1, 1)},
     ):
         with pytest.raises(ValueError):

@@ -95,17 +95,12 @@ async fn every_interface_selects_by_custom_type_by_time_and_from_the_end() {
         }
     }
     for (start, expected) in [
-        (format!("--from-time {}", times[4]), ["4", "5"]),
+        (format!("--from-time {} --limit 2", times[4]), ["4", "5"]),
         ("--last 2 --limit 0".to_owned(), ["4", "5"]),
     ] {
-        let limit = if start.contains("limit") {
-            ""
-        } else {
-            "--limit 2"
-        };
         let events = run(
             &cluster,
-            &format!("event tail --custom-type purchase {start} {limit}"),
+            &format!("event tail --custom-type purchase {start}"),
         )
         .await
         .documents();
@@ -123,6 +118,9 @@ async fn every_interface_selects_by_custom_type_by_time_and_from_the_end() {
         run(&cluster, "group get payments").await.done()["lag_events"],
         6
     );
+
+    let newest = Curl::of(&cluster, 1).get("/v1/events?last=2").await.ok();
+    assert_eq!(newest["at_end"], true);
 
     // A cursor is past the time in the partitions that its page has not reached, and follows the newest.
     let first = format!("custom_type=purchase&from_time={}&page_size=1", times[2]);

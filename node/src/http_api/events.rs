@@ -83,7 +83,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             break;
         }
         let partition = request.partition;
-        request.max_events = (size - page.events.len()).max(1) as u64;
+        request.max_events = size.saturating_sub(page.events.len()).max(1) as u64;
         let offset = &mut cursor.offsets_mut()[partition as usize];
         // Finding the end must not depend on the node that has the oldest events.
         if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
@@ -111,7 +111,9 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             let is_late = Instant::now() > deadline
                 && part.next_offset < part.end_offset
                 && (!is_public || *offset > first);
-            is_full = page.events.len() >= size || bytes >= limits::PAGE_BYTES_MAX || is_late;
+            // `find_last` has narrowed the reads to a page's count, so they reach their ends.
+            let has_count = last.is_none() && page.events.len() >= size;
+            is_full = has_count || bytes >= limits::PAGE_BYTES_MAX || is_late;
         }
     }
     if last.is_some() {
@@ -190,7 +192,9 @@ impl Reads<'_> {
             while let Some(part) = parts.message().await? {
                 places.extend(part.events.iter().map(order));
                 (*offset, request.until_offset) = (part.next_offset, Some(part.end_offset));
+                request.passed_freezes = part.passed_freezes;
             }
+            cursor.set_passed_freezes(request.partition, &request.passed_freezes);
         }
         places.sort_unstable();
         for (_, partition, offset) in places.into_iter().rev().take(last as usize) {

@@ -87,7 +87,7 @@ pub(crate) enum EventCommand {
         /// Has no effect: the position to continue from always has the cluster's id.
         #[arg(long)]
         with_cluster_id: bool,
-        /// Stop after this many events.
+        /// Stop after this many events, besides those of --last.
         #[arg(long)]
         limit: Option<u64>,
         #[command(flatten)]

@@ -97,8 +97,8 @@ pub(crate) async fn run(
             filter,
         } => {
             let from = match from {
-                Some(_) if start.from_time.is_some() => {
-                    return usage("give --from or --from-time, not both");
+                _ if start.from_time.is_some() && (from.is_some() || start.last.is_some()) => {
+                    return usage("give only one of --from, --from-time and --last");
                 }
                 None if client.is_stale() && start.from_time.is_none() && start.last.is_none() => {
                     Some(own_end(client).await?)

@@ -5,11 +5,11 @@
 //! tells a repeated command where to continue.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 
 use huntlog_client::proto::{ErrorReason, RejectReason};
 use huntlog_client::{
-    AppendError, Appended, Client, Disposition, Producer, Reason, SessionOptions, Ticket,
+    AppendError, Appended, Cause, Client, Disposition, Producer, Reason, SessionOptions, Ticket,
 };
 use huntlog_json::text::printable;
 
@@ -20,7 +20,7 @@ use crate::append::{
     outcomes_of,
 };
 use crate::failure::Failure;
-use crate::interrupt::flag_of_first_signal;
+use crate::interrupt::{self, Interruption};
 use crate::output::{self, Format};
 
 pub(super) struct Session {
@@ -40,6 +40,7 @@ pub(super) async fn append(
     let mut sender = Sender {
         client,
         session,
+        interruption: interrupt::listen(client.timeout())?,
         fingerprint: if session.is_resumable {
             spool.fingerprint
         } else {
@@ -60,13 +61,22 @@ pub(super) async fn append(
     let sent = sender.send_all(Rounds::new(spool), &mut printer).await;
     if sender.old > 0 {
         output::print_message(&format!(
-            "skipped {} that an earlier run has applied",
+            "skipped {} that an earlier run has applied; their outcomes are not shown or counted again",
             output::counted(sender.old, "event")
         ));
     }
     match (sent, printer.failure) {
         (Err(failure), _) => {
-            Err(failure.reworded(|why| format!("{why}\n{}", sender.describe_rest())))
+            // No repeat gets past an invalid batch, and the corrected file needs another name.
+            let is_invalid = matches!(
+                failure,
+                Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _)
+            );
+            let rest = match session.is_resumable && !is_invalid {
+                true => "no line is applied twice if you repeat the command".to_owned(),
+                false => sender.describe_rest(),
+            };
+            Err(failure.reworded(|why| format!("{why}\n{rest}")))
         }
         (Ok(()), Some(failure)) if !failure.is_silent() => {
             Err(failure.after("all lines are applied"))
@@ -85,6 +95,7 @@ struct Submitted {
 struct Sender<'a> {
     client: &'a Client,
     session: &'a Session,
+    interruption: Arc<Interruption>,
     fingerprint: u64,
     /// Each partition's producer, and the sequence of its last batch so far.
     producers: BTreeMap<u32, (Producer, u64)>,
@@ -98,7 +109,6 @@ struct Sender<'a> {
 
 impl Sender<'_> {
     async fn send_all(&mut self, mut rounds: Rounds, printer: &mut Printer) -> Result<(), Failure> {
-        let is_interrupted = flag_of_first_signal(self.client.timeout())?;
         self.unapplied = rounds.peek()?;
         if self.session.is_resumable {
             // Another file need not share a partition with this one, so the name is always taken here.
@@ -110,8 +120,10 @@ impl Sender<'_> {
         );
         while let Some(first) = self.unapplied {
             let submitted = match round {
-                _ if is_interrupted.load(Relaxed) => Err(Failure::Other("interrupted".to_owned())),
-                Ok(round) => self.submit(round).await,
+                _ if self.interruption.is_requested() => {
+                    Err(Failure::Other("interrupted".to_owned()))
+                }
+                Ok(round) => self.submit(first, round).await,
                 Err(failure) => Err(failure),
             };
             // The cluster works on this round while the last one is printed and the next one is read.
@@ -144,7 +156,7 @@ impl Sender<'_> {
         let opened = self.client.at(partition).session_with(name, options).await;
         let producer = opened.map_err(|error| match not_opened(error) {
             Failure::NodeRefused(Reason::Known(ErrorReason::PayloadMismatch), _) => Failure::Refused(format!(
-                "--resume {name} was used for other events (PAYLOAD_MISMATCH): give the same file, or another name"
+                "--resume {name} was used for other events (PAYLOAD_MISMATCH): give the same file; under another name, all lines are applied anew"
             )),
             failure => failure,
         })?;
@@ -157,11 +169,21 @@ impl Sender<'_> {
         Ok(())
     }
 
-    /// Submits all batches of a round, or none.
-    async fn submit(&mut self, mut round: Round) -> Result<(Round, Vec<Submitted>), Failure> {
+    /// Submits all batches of a round that begins at `first`, or none.
+    async fn submit(
+        &mut self,
+        first: Place,
+        mut round: Round,
+    ) -> Result<(Round, Vec<Submitted>), Failure> {
         for &partition in round.batches.keys() {
             self.open(partition).await?;
         }
+        let rest = round
+            .after
+            .map_or_else(String::new, |after| format!(", and none from {after} on"));
+        self.interruption.set_progress(format!(
+            "all lines before {first} are applied{rest}; the others may or may not be"
+        ));
         let mut submitted = Vec::new();
         for (&partition, batch) in &mut round.batches {
             let (producer, last) = self.producers.get_mut(&partition).expect("opened above");
@@ -243,17 +265,20 @@ impl Sender<'_> {
     }
 
     fn describe_rest(&self) -> String {
-        let others = if self.is_exact { "" } else { " other" };
+        let (others, gap) = match self.is_exact {
+            true => ("", ""),
+            false => (
+                " other",
+                ", which leaves out the lines that are named above",
+            ),
+        };
         match self.unapplied {
-            _ if self.session.is_resumable => {
-                "no line is applied twice if you repeat the command".to_owned()
-            }
             None => format!("all{others} lines are applied"),
             Some(place @ Place { index: 0, .. }) => {
                 format!("{place} and all after it are not applied")
             }
             Some(place) => format!(
-                "all{others} lines before {place} are applied, and none from there on; to continue there, give --skip {}",
+                "all{others} lines before {place} are applied, and none from there on; to continue there, give --skip {}{gap}",
                 place.index
             ),
         }
@@ -262,8 +287,11 @@ impl Sender<'_> {
 
 /// Returns the position in its batch of the first event that a refusal names.
 fn refused_event(error: &AppendError) -> Option<usize> {
-    let words = error.to_string();
-    let (_, rest) = words.split_once("batch.events[")?;
+    let Cause::Refused(refusal) = error.cause() else {
+        return None;
+    };
+    let (field, _) = refusal.violations.first()?;
+    let rest = field.strip_prefix("batch.events[")?;
     rest.split_once(']')?.0.parse().ok()
 }
 

@@ -94,6 +94,7 @@ async fn a_batch_without_a_response_is_named_with_its_session() {
         &output,
         "all other lines before line 4097 are applied, and none from there on",
     );
+    assert_says(&output, "--skip 4096, which leaves out the lines");
 }
 
 #[tokio::test]
@@ -129,6 +130,20 @@ async fn no_line_overtakes_a_batch_that_fails_and_the_rest_can_follow() {
         .await;
         assert_eq!((code(&output), applied(&peers)), (0, EVENTS));
     }
+}
+
+#[tokio::test]
+async fn a_resumable_file_with_an_invalid_batch_says_where_to_go_on() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    peers.state().faults = [None, Some(refuse("INVALID", true))].into();
+    let output = huntctl(
+        &peers,
+        &["event", "append", "--file", &file, "--resume", "r"],
+    )
+    .await;
+    assert_eq!((code(&output), applied(&peers)), (3, BATCH_EVENTS));
+    assert_says(&output, "give --skip 4096");
 }
 
 /// Starts `command` while the node holds its responses, and sends `signal` once it has a batch.
@@ -207,7 +222,7 @@ async fn a_second_signal_ends_a_file_at_once() {
     let output = child.wait_with_output().await.expect("it ends");
     assert_says(
         &output,
-        "without a printed outcome may or may not be applied",
+        "all lines before line 1 are applied, and none from line 4097 on; the others may",
     );
     assert_eq!(code(&output), 4);
 }
@@ -229,7 +244,7 @@ async fn one_sigterm_ends_a_file_whose_output_is_blocked() {
     kill_process(pid, Signal::TERM).expect("it runs");
     let ending = tokio::time::timeout(std::time::Duration::from_mins(1), child.wait_with_output());
     let output = ending.await.expect("it does not hang").expect("it ends");
-    assert_says(&output, "without a printed outcome");
+    assert_says(&output, "on; the others may or may not be");
     assert_eq!(code(&output), 4);
 }
 

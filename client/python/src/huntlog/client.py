@@ -114,10 +114,13 @@ class AsyncClient:
     ) -> AsyncReader:
         """Returns the matching events from "beginning", "earliest" or a cursor to the log's end.
 
-        `last` keeps only the newest so many of all partitions, and excludes `start`.
+        `last` keeps only the newest so many of all partitions, and excludes `start` and
+        `max_events`.
         """
         if last is not None and start is not None:
             raise ValueError("`last` excludes `start`; to follow a cursor, leave it out")
+        if last is not None and max_events is not None:
+            raise ValueError("`last` excludes `max_events`")
         filter = build_filter(hunts, players, kinds, effects, custom_types)
         read = ReadRequest(
             max_events=_positive("max_events", max_events),

@@ -49,51 +49,70 @@ fn table_head(titles: &[&str]) -> String {
     format!("\n{}{}|\n", row(titles), "|---".repeat(titles.len()))
 }
 
-/// Returns the section on `command` and its subcommands, without what `root_help` already says.
-fn describe(command: &str, root_help: Option<&str>) -> String {
+/// Returns what `command --help` prints before and after its usage.
+fn help(command: &str) -> (String, String) {
     let mut words = command.split(' ');
     let program = huntlog_jepsen::binary(words.next().expect("a program")).expect("it is built");
     let mut asking = Command::new(program);
     let output = asking.args(words).arg("--help").env_clear().output();
     let help = String::from_utf8(output.expect("it starts").stdout).expect("text");
     let (about, rest) = help.split_once("Usage: ").expect(command);
-    let (usage, mut rest) = rest.split_once("\n\n").expect(command);
+    let (_, rest) = rest.split_once("\n\n").expect(command);
+    (about.trim().to_owned(), rest.to_owned())
+}
 
-    let level = "#".repeat(command.split(' ').count().min(3) + 1);
-    let about = Vec::from_iter(about.trim().split("\n\n").map(|it| wrap("", &escape(it))));
-    let mut page = format!(
-        "\n{level} {command}\n\n{}\n```\n{usage}\n```\n",
-        about.join("\n")
-    );
-    let mut subcommands = String::new();
-    let inherited = Vec::from_iter(root_help.unwrap_or_default().split_whitespace()).join(" ");
-    while let Some((title, entries)) = next_list(&mut rest) {
-        let mut rows = String::new();
-        for (name, text) in entries {
-            let is_global = inherited.contains(&format!("{name} {text}"));
-            if title == "Commands" && name != "help" {
-                let path = format!("{command} {name}");
-                rows += &row(&[&format!("[`{name}`](#{})", path.replace(' ', "-")), &text]);
-                subcommands += &describe(&path, root_help.or(Some(&help)));
-            } else if !is_global && !["help", "-h, --help"].contains(&name) {
-                let text = match text.split_once(" Possible values: - ") {
-                    Some((about, values)) => {
-                        format!("{about}<br>{}", values.replace(" - ", "<br>"))
-                    }
-                    None => text.replace("=]", "]"),
-                };
-                rows += &row(&[&format!("`{name}`"), &text]).replace("\\<br>", "<br>");
-            }
+/// Returns a row for each command below `command`, other than those that only group others.
+fn command_rows(command: &str) -> String {
+    let (_, help) = help(command);
+    let (mut rest, mut rows) = (help.as_str(), String::new());
+    let lists = std::iter::from_fn(|| next_list(&mut rest));
+    let commands = lists
+        .filter(|(title, _)| *title == "Commands")
+        .flat_map(|(_, entries)| entries);
+    for (name, text) in commands.filter(|(name, _)| *name != "help") {
+        let path = format!("{command} {name}");
+        let below = command_rows(&path);
+        if below.is_empty() {
+            let (_, words) = path.split_once(' ').expect("a program and a command");
+            rows += &row(&[&format!("`{words}`"), &text]);
         }
-        // The node's settings have their own page.
-        if !rows.is_empty() && !title.starts_with("Settings") {
+        rows += &below;
+    }
+    rows
+}
+
+/// Returns the section on a program: its commands, and the options that precede them.
+fn describe(program: &str) -> String {
+    let (about, help) = help(program);
+    let about = Vec::from_iter(about.split("\n\n").map(|it| wrap("", &escape(it))));
+    let (mut page, mut rest) = (
+        format!("\n## {program}\n\n{}", about.join("\n")),
+        help.as_str(),
+    );
+    while let Some((title, entries)) = next_list(&mut rest) {
+        let options = entries
+            .iter()
+            .filter(|(name, _)| !["-h, --help", "-V, --version"].contains(name));
+        let rows = match title {
+            "Commands" => command_rows(program),
+            _ => String::from_iter(options.map(|(name, text)| option_row(name, text))),
+        };
+        if !rows.is_empty() {
             page += &(table_head(&[title, "Description"]) + &rows);
         }
     }
-    if !root_help.unwrap_or_default().contains(rest.trim()) {
+    if !rest.trim().is_empty() {
         page += &format!("\n```\n{}\n```\n", rest.trim());
     }
-    page + &subcommands
+    page
+}
+
+fn option_row(name: &str, text: &str) -> String {
+    let text = match text.split_once(" Possible values: - ") {
+        Some((about, values)) => format!("{about}<br>{}", values.replace(" - ", "<br>")),
+        None => text.replace("=]", "]"),
+    };
+    row(&[&format!("`{name}`"), &text]).replace("\\<br>", "<br>")
 }
 
 /// Takes the next list of commands, arguments or options from clap's help. Returns its title, and
@@ -129,13 +148,13 @@ fn next_list<'a>(help: &mut &'a str) -> Option<(&'a str, Vec<(&'a str, String)>)
 fn the_command_line_reference_is_current() {
     let page = format!(
         "<!-- {GENERATED} -->\n# Command line\n\n\
-         The `--help` of [`huntctl`](#huntctl), [`huntlog-node`](#huntlog-node) and\n\
-         [`huntlog-notifier`](#huntlog-notifier). The options \
-         listed for `huntctl` itself apply to all its\ncommands. `huntlog-node run` also has a \
-         flag for each [configuration key](configuration.md).\n{}{}{}",
-        describe("huntctl", None),
-        describe("huntlog-node", None),
-        describe("huntlog-notifier", None)
+         This page lists the commands of [`huntctl`](#huntctl), [`huntlog-node`](#huntlog-node) and\n\
+         [`huntlog-notifier`](#huntlog-notifier). For a command's arguments and options, add `--help`, \
+         as in\n`huntctl event read --help`. `huntctl manual DIR` writes the same texts as manual pages.\n\
+         `huntlog-node run` has a flag for each [configuration key](configuration.md).\n{}{}{}",
+        describe("huntctl"),
+        describe("huntlog-node"),
+        describe("huntlog-notifier")
     );
     assert_current("docs/reference/cli.md", &page);
 }

@@ -381,6 +381,8 @@ async fn a_resumed_file_loses_and_doubles_no_line_whatever_is_killed() {
             cluster.node(leader).kill().await.expect("killed");
         }
     }
+    let stranger = r#"event append --session import {"hunt":"none","custom":{"type":"t"}}"#;
+    run(&cluster, stranger).await.refused("rejected");
     run(&cluster, "event append --file longer --resume import")
         .await
         .refused("other events");

@@ -45,7 +45,9 @@ pub(crate) async fn run(
             }
             let session = Session {
                 is_resumable: resume.is_some(),
+                // The suffix keeps a `--session` of the same name from overwriting the progress.
                 name: resume
+                    .map(|name| format!("{name}.resume"))
                     .or(session)
                     .unwrap_or_else(|| destination.throwaway_session()),
             };

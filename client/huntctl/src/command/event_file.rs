@@ -66,18 +66,7 @@ pub(super) async fn append(
         ));
     }
     match (sent, printer.failure) {
-        (Err(failure), _) => {
-            // No repeat gets past an invalid batch, and the corrected file needs another name.
-            let is_invalid = matches!(
-                failure,
-                Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _)
-            );
-            let rest = match session.is_resumable && !is_invalid {
-                true => "no line is applied twice if you repeat the command".to_owned(),
-                false => sender.describe_rest(),
-            };
-            Err(failure.reworded(|why| format!("{why}\n{rest}")))
-        }
+        (Err(failure), _) => Err(sender.advise(failure)),
         (Ok(()), Some(failure)) if !failure.is_silent() => {
             Err(failure.after("all lines are applied"))
         }
@@ -155,9 +144,11 @@ impl Sender<'_> {
         );
         let opened = self.client.at(partition).session_with(name, options).await;
         let producer = opened.map_err(|error| match not_opened(error) {
-            Failure::NodeRefused(Reason::Known(ErrorReason::PayloadMismatch), _) => Failure::Refused(format!(
-                "--resume {name} was used for other events (PAYLOAD_MISMATCH): give the same file; under another name, all lines are applied anew"
-            )),
+            Failure::NodeRefused(reason @ Reason::Known(ErrorReason::PayloadMismatch), _) => {
+                let why = "the name of --resume was used for other events (PAYLOAD_MISMATCH): \
+                    give the same file; under another name, all lines are applied anew";
+                Failure::NodeRefused(reason, why.to_owned())
+            }
             failure => failure,
         })?;
         let sequence = if self.session.is_resumable {
@@ -262,6 +253,21 @@ impl Sender<'_> {
             advice = format!("\nthat event is at {place}");
         }
         Failure::from(error).reworded(|why| format!("{lines}: {why}{advice}"))
+    }
+
+    /// Adds to `failure` how to go on.
+    fn advise(&self, failure: Failure) -> Failure {
+        let reason = match &failure {
+            Failure::NodeRefused(Reason::Known(reason), _) => Some(*reason),
+            _ => None,
+        };
+        let advice = match (self.session.is_resumable, reason) {
+            // No repeat gets past an invalid batch, and the corrected file needs another name.
+            (false, _) | (true, Some(ErrorReason::Invalid)) => self.describe_rest(),
+            (true, Some(ErrorReason::PayloadMismatch)) => return failure,
+            (true, _) => "no line is applied twice if you repeat the command".to_owned(),
+        };
+        failure.reworded(|why| format!("{why}\n{advice}"))
     }
 
     fn describe_rest(&self) -> String {

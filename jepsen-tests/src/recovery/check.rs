@@ -2,6 +2,7 @@
 
 use huntlog_client::Cut;
 use huntlog_client::proto::CommittedEvent;
+use huntlog_client::proto::event::Kind;
 use huntlog_ids::LogId;
 
 use super::{BackupRun, RestoredPartition, SESSION};
@@ -25,14 +26,34 @@ pub(super) fn complete(runs: &[BackupRun], partition: u32, log: &[LogId]) -> Res
     })
 }
 
-/// Returns whether `after` is the event `before`. A cut before an erasure brings its texts back.
-fn is_restored(before: &CommittedEvent, after: &CommittedEvent) -> bool {
+/// Returns whether `after` is the event `before` of `log`. A cut before an erasure brings its texts
+/// and its metadata back.
+fn is_restored(before: &CommittedEvent, after: &CommittedEvent, log: &[CommittedEvent]) -> bool {
     let blanked = || CommittedEvent {
         event: before.event.clone(),
         erased: true,
         ..after.clone()
     };
-    before == after || before.erased && *before == blanked()
+    // An event whose texts stay is not marked.
+    let without_metadata = || {
+        let mut after = after.clone();
+        after.event.get_or_insert_default().metadata.clear();
+        after
+    };
+    before == after
+        || before.erased && *before == blanked()
+        || *before == without_metadata() && has_erasure_of(before, log)
+}
+
+/// Returns whether `log` erases the player of `committed`, or deletes its hunt.
+fn has_erasure_of(committed: &CommittedEvent, log: &[CommittedEvent]) -> bool {
+    let event = committed.event.clone().unwrap_or_default();
+    let mut events = log.iter().flat_map(|it| &it.event);
+    events.any(|it| match it.kind {
+        Some(Kind::PlayerErased(_)) => it.hunt == event.hunt && it.player == event.player,
+        Some(Kind::HuntDeleted(_)) => it.hunt == event.hunt,
+        _ => false,
+    })
 }
 
 /// I23: through the cut, the restored events are the original ones, and a cut at a time separates
@@ -61,7 +82,7 @@ pub(super) fn prefix(
         let position = event.offset.checked_sub(first_offset).filter(|_| is_kept);
         let holds = is_kept == (event.offset < cut.offset)
             && to_time_ms.is_none_or(|to_ms| is_kept == (time_ms <= to_ms))
-            && position.is_none_or(|it| usize::try_from(it).ok().and_then(|it| after.get(it)).is_some_and(|it| is_restored(event, it)));
+            && position.is_none_or(|it| usize::try_from(it).ok().and_then(|it| after.get(it)).is_some_and(|it| is_restored(event, it, before)));
         require(holds, || {
             format!("I23: partition {partition} is restored to {cut:?} for the time {to_time_ms:?}, which does not fit {event:?}")
         })

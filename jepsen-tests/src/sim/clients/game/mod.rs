@@ -149,6 +149,11 @@ fn judge(shared: &Shared, stop: &Stop) {
             ));
         }
         Stop::Call(error) if earliest_kept(error).is_some() => shared.note_given_up(error),
+        Stop::Call(error @ CallError::Refused(refusal))
+            if refusal.metadata.contains_key("earliest_time") =>
+        {
+            shared.note_given_up(error);
+        }
         _ => super::historian::judge(shared, stop),
     }
 }

@@ -496,9 +496,11 @@ proptest! {
 #[ignore = "slow: scripts/test --ci"]
 fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
     let (mut runner, mut covered) = (TestRunner::deterministic(), Covered::default());
+    // Every play needs clues. `an_amendment_adds_the_first_clue_and_removes_the_last` changes that key.
+    let keys = KEYS.iter().filter(|it| it.0 != "HuntDefinition.no_clues");
     for case in 0..2_000 {
         // A few keys need a rare definition.
-        if case >= 300 && KEYS.iter().all(|it| covered.applied.contains(it.0)) {
+        if case >= 300 && keys.clone().all(|it| covered.applied.contains(it.0)) {
             break;
         }
         run(
@@ -507,7 +509,7 @@ fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
         );
     }
     assert_eq!(covered.kinds.len(), 12, "{:?}", covered.kinds);
-    let never_applied = KEYS.iter().filter(|it| !covered.applied.contains(it.0));
+    let never_applied = keys.filter(|it| !covered.applied.contains(it.0));
     assert_eq!(Vec::from_iter(never_applied.map(|it| it.0)), [""; 0]);
     assert_eq!(
         Vec::from_iter(covered.refused),

@@ -110,12 +110,9 @@ fn print_outcomes(
     let printed = match format {
         Format::Json => output::json(&outcomes_document(appended, outcomes)),
         Format::Table => outcomes.iter().try_for_each(|outcome| {
-            output::line(&describe_outcome(
-                appended,
-                outcome,
-                partition_count,
-                &mut explained,
-            ))
+            output::line(&describe_outcome(appended, outcome, partition_count))?;
+            explain_once(outcome, &mut explained);
+            Ok(())
         }),
     };
     printed.map_err(|failure| failure.after("the events are applied"))?;
@@ -142,28 +139,29 @@ pub(crate) fn outcomes_document(appended: &Appended, outcomes: &[proto::EventOut
     })
 }
 
-/// Returns the line of an outcome.
-///
-/// Scripts match the lines, so only a terminal gets a rejection's explanation in its line.
-/// Otherwise it goes to standard error, unless its reason is in `explained` already.
+/// Returns the line of an outcome. Scripts match the lines, so only a terminal gets a rejection's
+/// explanation in its line.
 pub(crate) fn describe_outcome(
     appended: &Appended,
     outcome: &proto::EventOutcome,
     partition_count: u32,
-    explained: &mut BTreeSet<Reason>,
 ) -> String {
     let line = output::partition_label(appended.partition, partition_count) + &describe(outcome);
     match reason_of(outcome) {
-        Some(reason) if std::io::stdout().is_terminal() => {
-            return format!("{line} ({})", explain(reason));
-        }
-        Some(reason) if explained.insert(reason) => {
-            let code = huntlog_json::reject_reason(reason);
-            output::print_message(&format!("{code}: {}", explain(reason)));
-        }
-        _ => {}
+        Some(reason) if std::io::stdout().is_terminal() => format!("{line} ({})", explain(reason)),
+        _ => line,
     }
-    line
+}
+
+/// Explains a rejection on standard error, unless its line has done so or it is in `explained`.
+pub(crate) fn explain_once(outcome: &proto::EventOutcome, explained: &mut BTreeSet<Reason>) {
+    if let Some(reason) = reason_of(outcome)
+        && explained.insert(reason)
+        && !std::io::stdout().is_terminal()
+    {
+        let code = huntlog_json::reject_reason(reason);
+        output::print_message(&format!("{code}: {}", explain(reason)));
+    }
 }
 
 pub(crate) fn count_rejected(appended: &Appended) -> usize {

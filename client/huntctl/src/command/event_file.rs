@@ -16,8 +16,8 @@ use huntlog_json::text::printable;
 use super::event_rounds::{Round, Rounds};
 use super::event_spool::{Place, Spool};
 use crate::append::{
-    check_none_rejected, count_rejected, describe_outcome, not_opened, outcomes_document,
-    outcomes_of,
+    check_none_rejected, count_rejected, describe_outcome, explain_once, not_opened,
+    outcomes_document, outcomes_of,
 };
 use crate::failure::Failure;
 use crate::interrupt::{self, Interruption};
@@ -327,13 +327,17 @@ impl Printer {
             let batch = &appended[partition];
             lines.push(printable(&match self.format {
                 Format::Json => outcomes_document(batch, std::slice::from_ref(outcome)).to_string(),
-                Format::Table => {
-                    describe_outcome(batch, outcome, self.partition_count, &mut self.explained)
-                }
+                Format::Table => describe_outcome(batch, outcome, self.partition_count),
             }));
         }
         if self.failure.is_none() && !lines.is_empty() {
             self.failure = output::write(&lines.join("\n")).err();
+        }
+        if self.format == Format::Table {
+            let outcomes = appended
+                .values()
+                .flat_map(|it| it.outcomes.iter().flatten());
+            outcomes.for_each(|outcome| explain_once(outcome, &mut self.explained));
         }
     }
 }

@@ -21,6 +21,7 @@ UNUSED = {
     "Batch.acks",  # A worker sets it.
     # A reader sets these when it reconnects.
     "ReadRequest.passed_freezes",
+    "ReadRequest.until_offset",
     "SubscribeRequest.passed_freezes",
 }
 # The messages that a caller passes whole, or field by field under the same names.
@@ -59,6 +60,9 @@ def test_every_field_of_the_wrapped_requests_is_reachable(client, new_hunt, monk
     assert all(it.as_of.public_view for it in client.history(hunt, public_view=True))
     filters = {"hunts": hunt, "players": "ada", "kinds": "custom", "effects": "clue_solved"}
     client.read(**filters, start="1:1", max_events=1, stale=True).close()
+    now = datetime.now(UTC)
+    client.read(hunt, custom_types="note", from_time=now, until_time=now, last=1).close()
+    client.subscribe(hunt, from_time=now).close()
     for start in ("1:1", "end"):
         client.subscribe(**filters, start=start).close()
     for n, start in enumerate(["beginning", "end", 1, datetime.now(UTC)]):

@@ -307,25 +307,25 @@ async fn an_amendment_adds_the_first_clue_and_removes_the_last() {
             .done()["points"]
             .clone()
     };
-    let added = [
+    let added_and_removed = [
         "hunt start H",
         "player register H ann",
         "hunt amend H --file clue.toml --yes",
-        solve,
+        "hunt amend H --file stream.toml --yes --overrule",
     ];
-    assert_eq!(points_after(&added).await, 5);
-    assert_eq!(
-        points_after(&["hunt amend H --file stream.toml --yes"]).await,
-        0
-    );
-    assert_eq!(
-        points_after(&["hunt amend H --file clue.toml --yes"]).await,
-        5
-    );
+    assert_eq!(points_after(&added_and_removed).await, 0);
+    let solved = ["hunt amend H --file clue.toml --yes --overrule", solve];
+    assert_eq!(points_after(&solved).await, 5);
+    run(
+        &cluster,
+        &format!("hunt amend {} --file stream.toml --yes", hunts[0]),
+    )
+    .await
+    .refused("players have solved it");
     let wins = run(&cluster, "event read --effect hunt_won")
         .await
         .documents();
-    assert_eq!(wins.len(), 2, "nobody wins a hunt without clues: {wins:?}");
+    assert_eq!(wins.len(), 1, "nobody wins a hunt without clues: {wins:?}");
 }
 
 /// Returns the numbers in the custom events of each partition.

@@ -89,7 +89,7 @@ async fn exports_keep_every_text_and_replay_to_the_same_scoreboard() {
         rows[2].contains(",h,13,ada,clue_attempted,a,'=X1,{},"),
         "{table}"
     );
-    assert_eq!((rows.len(), rows[0].split(',').count()), (3, 16));
+    assert_eq!((rows.len(), rows[0].split(',').count()), (3, 17));
 
     let (table, _) = run_text(&cluster, "hunt scoreboard h --csv").await;
     let starts = [

@@ -16,7 +16,7 @@ use super::net::Socket;
 use super::random::Random;
 use crate::middlebox::{Fate, Middlebox};
 
-const LATE: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
+pub(super) const LATE: std::ops::Range<Duration> = Duration::from_millis(5)..Duration::from_secs(4);
 
 /// The chances that something happens to a request, per thousand requests.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

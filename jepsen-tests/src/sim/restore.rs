@@ -36,6 +36,8 @@ pub(super) fn run(world: &mut World, number: u64, recovery: &Arc<Recovery>, mut 
     let members = world.members();
     world.common().members.lock().clone_from(&members);
     world.clients.retain(|other, _| *other == number);
+    // A late copy of one of the archiver's openings would take the session over from these clients.
+    world.run_until(super::request_faults::LATE.end, |_| false);
     let (requests, mut requested) = mpsc::unbounded_channel();
     let ended = Arc::new(Mutex::new(None));
     let clients = Clients {

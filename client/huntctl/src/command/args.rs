@@ -28,7 +28,7 @@ pub(crate) enum EventCommand {
         session: Option<String>,
         /// Make the command safe to repeat: under this name, it continues where it has ended, even
         /// after a crash. Other events are refused under the name. It is forgotten after 7 days.
-        #[arg(long, value_name = "NAME", conflicts_with_all = ["session", "atomic", "key"])]
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["session", "atomic", "key"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
         resume: Option<String>,
         /// Leave out this many events at the start.
         #[arg(long, value_name = "EVENTS", default_value_t = 0)]

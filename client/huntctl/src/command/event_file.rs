@@ -245,7 +245,11 @@ impl Sender<'_> {
             lines += &format!(", those of partition {partition}");
         }
         let mut advice = String::new();
-        if error.disposition() == Disposition::Unknown && !self.session.is_resumable {
+        if let AppendError::Unknown { cause } = &error {
+            // A repeat settles the outcome, so the library's advice to read the log does not apply.
+            if self.session.is_resumable {
+                return Failure::Unavailable(format!("{lines}: unknown whether applied: {cause}"));
+            }
             advice = format!(
                 "\nthey are applied if `huntctl session list --partition {partition}` shows {name} at sequence {sequence}"
             );

@@ -146,6 +146,38 @@ async fn a_resumable_file_with_an_invalid_batch_says_where_to_go_on() {
     assert_says(&output, "give --skip 4096");
 }
 
+#[tokio::test]
+async fn a_resumable_file_needs_a_name() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    let output = huntctl(
+        &peers,
+        &["event", "append", "--file", &file, "--resume", ""],
+    )
+    .await;
+    assert_eq!((code(&output), applied(&peers)), (2, 0));
+}
+
+#[tokio::test]
+async fn a_resumable_file_without_a_response_only_has_to_be_repeated() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    peers.state().hold = true;
+    let arguments = [
+        "event",
+        "append",
+        "--file",
+        &file,
+        "--resume=r",
+        "--timeout=2s",
+    ];
+    let output = huntctl(&peers, &arguments).await;
+    assert_eq!(code(&output), 4);
+    assert_says(&output, "line 1 to line 4096: unknown whether applied");
+    assert_says(&output, "if you repeat the command");
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("read the log back"));
+}
+
 /// Starts `command` while the node holds its responses, and sends `signal` once it has a batch.
 async fn signalled(peers: &Peers, mut command: Command, signal: Signal) -> (Child, Pid) {
     peers.state().hold = true;

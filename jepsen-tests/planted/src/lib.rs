@@ -104,6 +104,8 @@ bugs! {
     GroupRemovalEndsNode "group-removal-ends-node" => "the exit of a node that still votes",
     /// A checkpoint leaves out the partitions that were idle in the last segment.
     CheckpointOmitsIdle "checkpoint-omits-idle" => "I1, I12",
+    /// A small write after a direct one leaves the start of its block to the page cache.
+    WriteTrustsPageCache "write-trusts-page-cache" => "I53",
     /// All partitions store their votes under one key.
     VotesUnderOneKey "votes-under-one-key" => "terms only rise; I12",
     /// A hunt is created in a partition that does not own its slot.

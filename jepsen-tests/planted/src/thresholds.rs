@@ -66,6 +66,7 @@ thresholds! {
     SNAPSHOT_CHUNK_BYTES: [61, 1_000],
     // Storage.
     BATCH_BYTES_MAX: [1, 1_000],
+    SMALL_BATCH_BYTES_MAX: [1, 200, 500],
     INDEX_BATCH_KEYS_MAX: [1, 2],
     INDEX_STEP_MAX: [1, 2],
     OPEN_SEGMENTS_MAX: [1, 2],

@@ -234,8 +234,10 @@ impl Remains {
 
 impl Disk {
     pub(super) fn new(seed: u64, random: Random) -> Self {
+        let files = SimFiles::new(seed);
+        files.take_direct_writes(!seed.is_multiple_of(4));
         Self {
-            files: SimFiles::new(seed),
+            files,
             index: SimIndex::new(),
             state: Arc::new(Mutex::new(State {
                 random,

@@ -165,8 +165,16 @@ async fn a_failing_disk_stops_the_node_and_a_failed_sync_is_not_retried() {
             "log",
             "fdatasync failed on",
         ),
-        ("pwrite64:error=EIO:when=7", "log", "write failed on"),
-        ("pwrite64:error=ENOSPC:when=7", "log", "write failed on"),
+        (
+            "pwrite64,pwritev:error=EIO:when=7",
+            "log",
+            "write failed on",
+        ),
+        (
+            "pwrite64,pwritev:error=ENOSPC:when=7",
+            "log",
+            "write failed on",
+        ),
         ("pwrite64:error=EIO:when=1+", "index", "update failed on"),
         ("pwrite64:error=ENOSPC:when=1+", "index", "update failed on"),
         ("fsync,fdatasync:error=EIO:when=1+", "index", " failed on"),

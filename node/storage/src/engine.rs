@@ -5,13 +5,14 @@
 //! production, one writer thread drives it; in the simulation, the caller does.
 
 use crate::error::FatalError;
-use crate::files::{File, Files, with_descriptor};
+use crate::files::Files;
 use crate::index::{IndexOperation, IndexUpdates, Location};
 use crate::mark::{HighWater, Mark};
+use crate::open_segment::OpenSegment;
 use crate::options::{BatchStats, Metrics};
 use crate::segment::{
-    BatchBuilder, BatchBytes, BatchHeader, DIR, FRAME_HEADER_BYTES, Footer, Frame, FrameKind,
-    HEADER_BYTES, LastHeader, Position, Seed, file_name,
+    BatchBuilder, BatchBytes, BatchHeader, Footer, Frame, FrameKind, HEADER_BYTES, LastHeader,
+    Position, file_name,
 };
 use crate::state::PartitionState;
 use bytes::BytesMut;
@@ -24,12 +25,6 @@ use std::time::Instant;
 /// Largest capacity of a write buffer that is kept for the next batch.
 const BUFFER_KEPT_BYTES: usize = 8 << 20;
 
-/// Largest batch after which the space for the following ones is initialised. With larger batches,
-/// writing everything twice would cost more than it saves.
-const SMALL_BATCH_BYTES: u64 = 32 << 10;
-/// Bytes that are initialised at a time.
-const INITIALISED_BYTES: u64 = 256 << 10;
-
 /// A segment to which nothing more is written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClosedSegment {
@@ -37,32 +32,6 @@ pub(crate) struct ClosedSegment {
     /// End of the last batch; the footer, if any, follows it.
     pub end: u64,
     pub footer: Footer,
-}
-
-struct OpenSegment {
-    number: u64,
-    file: Arc<dyn File>,
-    name: String,
-    seed: Seed,
-    /// Offset of the next batch.
-    offset: u64,
-    counts: Footer,
-    /// The space that is reserved, but has never been written.
-    unwritten: Range<u64>,
-}
-
-impl OpenSegment {
-    /// Writes zeros behind a batch that ends at `end`, if it is small and has reached unwritten
-    /// space. The first sync of a reserved block also has to update the file system's metadata, so
-    /// this pays that price once for many batches.
-    fn initialise_after(&mut self, end: u64) -> std::io::Result<()> {
-        if end <= self.unwritten.start || end - self.offset > SMALL_BATCH_BYTES {
-            return Ok(());
-        }
-        let start = end.next_multiple_of(4096);
-        self.unwritten.start = (start + INITIALISED_BYTES).min(self.unwritten.end);
-        self.file.initialise(start..self.unwritten.start)
-    }
 }
 
 /// The log that the engine continues.
@@ -113,7 +82,13 @@ impl Engine {
         segment_bytes: u64,
         start: Start,
     ) -> Result<Self, FatalError> {
-        let segment = create_segment(&*files, &start.salt, start.segment, segment_bytes)?;
+        let segment = OpenSegment::create(
+            &*files,
+            &start.salt,
+            start.segment,
+            start.previous,
+            segment_bytes,
+        )?;
         Ok(Self {
             files,
             metrics,
@@ -139,7 +114,25 @@ impl Engine {
     }
 
     pub(crate) fn position(&self) -> Position {
-        Position::new(self.segment.number, self.segment.offset)
+        self.segment.end()
+    }
+
+    /// Asserts that the segment `number` can be deleted: it is no part of the log, and a later
+    /// segment has a synced checkpoint.
+    pub(crate) fn assert_spare(&self, number: u64) {
+        let closed = self.closed.binary_search_by_key(&number, |it| it.number);
+        assert!(
+            closed.is_err() && number < self.synced_to.segment,
+            "segment {number} would be deleted, but the log needs it"
+        );
+    }
+
+    /// Returns a function that wraps the I/O error of an operation on the open segment.
+    fn failed(&self, operation: &'static str) -> impl Fn(std::io::Error) -> FatalError {
+        move |error| {
+            let file = self.files.path(&file_name(self.position().segment));
+            FatalError::io(operation, file.display(), error)
+        }
     }
 
     /// Writes the frames as one batch and syncs it. After an error nothing more may be
@@ -150,29 +143,21 @@ impl Engine {
     ) -> Result<(IndexUpdates, BatchStats), FatalError> {
         let body: usize = frames.iter().map(|frame| frame.encoded_bytes()).sum();
         let size = (HEADER_BYTES + body) as u64;
-        if self.segment.offset > 0 && self.segment.offset + size > self.segment_bytes {
+        let offset = self.position().offset;
+        if offset > 0 && offset + size > self.segment_bytes {
             self.roll()?;
         }
 
         let (header, bytes, operations) = self.encode(frames);
-        let written = self
-            .segment
-            .file
-            .write_parts_at(&bytes.parts(), header.position.offset);
-        let written = written.and_then(|()| self.segment.initialise_after(header.end().offset));
-        let name = || self.files.path(&self.segment.name).display().to_string();
-        written.map_err(|error| FatalError::io("write", name(), error))?;
+        let appended = self.segment.append(&header, &bytes);
+        appended.map_err(self.failed("write"))?;
         let written = Instant::now();
-        self.segment
-            .file
-            .sync()
-            .map_err(|error| FatalError::io("fdatasync", name(), error))?;
+        self.segment.sync().map_err(self.failed("fdatasync"))?;
         let synced = Instant::now();
 
         // The next batch will link to this one. The high-water mark records where this one
         // ends.
         let end = header.end();
-        self.segment.offset = end.offset;
         self.synced_to = end;
         self.link = LastHeader {
             number: header.number,
@@ -199,8 +184,7 @@ impl Engine {
         if bytes.buffer.capacity() <= BUFFER_KEPT_BYTES {
             self.buffer = bytes.buffer;
         }
-        let segment_entries =
-            BTreeMap::from([(self.segment.number, self.segment.counts.entries())]);
+        let segment_entries = BTreeMap::from([(end.segment, self.segment.counts.entries())]);
         Ok((
             IndexUpdates {
                 operations,
@@ -263,27 +247,18 @@ impl Engine {
     /// Seals the open segment and creates the next one.
     fn roll(&mut self) -> Result<(), FatalError> {
         let end = self.position();
-        let counts = std::mem::take(&mut self.segment.counts);
-        write_footer(
-            &*self.segment.file,
-            self.segment.seed,
-            end,
-            self.link,
-            &counts,
-        )
-        .map_err(|error| {
-            FatalError::io("seal", self.files.path(&self.segment.name).display(), error)
-        })?;
+        self.segment.seal(self.link).map_err(self.failed("seal"))?;
         self.closed.push_back(ClosedSegment {
             number: end.segment,
             end: end.offset,
-            footer: counts,
+            footer: std::mem::take(&mut self.segment.counts),
         });
         self.previous = end;
-        self.segment = create_segment(
+        self.segment = OpenSegment::create(
             &*self.files,
             &self.salt,
             end.segment + 1,
+            end,
             self.segment_bytes,
         )?;
         self.metrics.segment_begun();
@@ -313,12 +288,9 @@ impl Engine {
 
     /// Returns the newest segment whose number is below `end`.
     pub(crate) fn contents_before(&self, end: u64) -> Option<SegmentContents> {
-        let (number, bytes, footer) = if self.segment.number < end {
-            (
-                self.segment.number,
-                self.segment.offset,
-                &self.segment.counts,
-            )
+        let open = self.position();
+        let (number, bytes, footer) = if open.segment < end {
+            (open.segment, open.offset, &self.segment.counts)
         } else {
             let earlier = self.closed.partition_point(|segment| segment.number < end);
             let segment = &self.closed[earlier.checked_sub(1)?];
@@ -353,10 +325,12 @@ impl Engine {
                 })
             })
         });
-        if kept || self.segment.offset == 0 {
+        if kept || self.synced_to.segment < self.position().segment {
             return None;
         }
-        self.closed.pop_front()
+        let released = self.closed.pop_front()?;
+        self.assert_spare(released.number);
+        Some(released)
     }
 
     /// Puts back a segment whose file could not be removed.
@@ -410,57 +384,4 @@ pub(crate) fn take_in(
         }),
         _ => {}
     }
-}
-
-fn create_segment(
-    files: &dyn Files,
-    salt: &[u8; 16],
-    number: u64,
-    segment_bytes: u64,
-) -> Result<OpenSegment, FatalError> {
-    let name = file_name(number);
-    let failed = |operation, error| FatalError::io(operation, files.path(&name).display(), error);
-    // If no file descriptor is free, wait for one. An error would stop the node, and a retry is
-    // safe because nothing is written yet.
-    let file = with_descriptor(|| files.create(&name)).map_err(|error| failed("create", error))?;
-    // Preallocation makes every sync cheaper: on ext4, an fdatasync took 30% less time. The log
-    // also works without it, but then a write can fail on a full disk.
-    let mut unwritten = 0..segment_bytes;
-    if let Err(error) = file.reserve(segment_bytes) {
-        unwritten.end = 0;
-        tracing::warn!(file = %files.path(&name).display(), %error, "no space was set aside for the segment");
-    }
-    with_descriptor(|| files.sync_dir(DIR)).map_err(|error| failed("create", error))?;
-    let seed = Seed::new(salt, number);
-    Ok(OpenSegment {
-        number,
-        file,
-        name,
-        seed,
-        offset: 0,
-        counts: Footer::default(),
-        unwritten,
-    })
-}
-
-/// Seals a segment: writes the footer at `end`, truncates the file after the footer, and
-/// syncs the file.
-pub(crate) fn write_footer(
-    file: &dyn File,
-    seed: Seed,
-    end: Position,
-    link: LastHeader,
-    counts: &Footer,
-) -> std::io::Result<()> {
-    let mut builder = BatchBuilder::new(BytesMut::with_capacity(FRAME_HEADER_BYTES), seed, end);
-    builder.push(&Frame {
-        partition: PartitionId(0),
-        kind: FrameKind::Footer {
-            counts: counts.encode(),
-        },
-    });
-    let (header, bytes) = builder.finish(link.number + 1, end, link.crc);
-    file.write_parts_at(&bytes.parts(), end.offset)?;
-    file.set_size(header.end().offset)?;
-    file.sync()
 }

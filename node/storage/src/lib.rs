@@ -2,8 +2,8 @@
 //! truth, an index over them, and snapshots beside them.
 //!
 //! The modules, bottom up: `files` wraps the file system; `segment` defines frames and
-//! batches; `state` folds frames into the state of a log; `engine` writes batches, one
-//! fdatasync each; `recovery` finds the log in a directory; `index` locates entries and
+//! batches; `state` folds frames into the state of a log; `engine` writes batches to the
+//! `open_segment`, one fdatasync each; `recovery` finds the log in a directory; `index` locates entries and
 //! keeps derived records, and can be rebuilt; `live` is the log in memory; `writer` and
 //! `indexer` each have a queue, and a step function that takes work from it; `pipeline`
 //! runs these steps, on two threads or in a simulation, and reports a failure to every
@@ -53,6 +53,7 @@ mod inspect;
 mod live;
 mod mark;
 mod open;
+mod open_segment;
 mod options;
 mod owner;
 mod partition;

@@ -6,6 +6,8 @@ pub const ENTRY_BYTES_MAX: usize = 16 << 20;
 /// Largest body of one batch that the writer gathers; a larger entry gets a batch of its
 /// own.
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Largest batch ahead of which zeros are written. Larger ones bypass the page cache, where they can.
+pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
 /// Limit on the bytes queued and not yet durable; above it, `PartitionLog::when_room`
 /// waits.
 pub const QUEUE_BYTES_MAX: usize = 128 << 20;

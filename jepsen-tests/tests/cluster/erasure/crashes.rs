@@ -122,7 +122,7 @@ async fn a_compaction_killed_at_any_rename_or_removal_leaves_a_whole_directory()
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all erasure"]
 async fn a_compaction_whose_file_operations_fail_once_leaves_a_whole_directory() {
-    let calls = ["/^rename", "fsync", "fdatasync", "pwrite64"];
+    let calls = ["/^rename", "fsync", "fdatasync", "pwrite64", "pwritev"];
     sweep(None, &calls, "error=EIO").await;
 }
 

@@ -5,6 +5,8 @@
 //! bytes and size are durable only after [`File::sync`]. A directory's names are durable only
 //! after [`Files::sync_dir`].
 
+#[cfg(target_os = "linux")]
+mod direct;
 mod os;
 mod overlay;
 mod read_only;
@@ -27,6 +29,9 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The unit of direct writes.
+pub(crate) const BLOCK_BYTES: usize = 4096;
 
 /// A directory tree.
 pub(crate) trait Files: Send + Sync {
@@ -105,6 +110,15 @@ pub(crate) trait File: Send + Sync {
     /// Writes the concatenation of `parts`, as [`Self::write_at`] does.
     fn write_parts_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
         self.write_at(&parts.concat(), position)
+    }
+    /// Whether [`Self::write_direct_at`] bypasses the page cache.
+    fn takes_direct_writes(&self) -> bool {
+        false
+    }
+    /// Writes whole blocks, as [`Self::write_parts_at`] does, but past the page cache. They are
+    /// durable only after a sync all the same.
+    fn write_direct_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        self.write_parts_at(parts, position)
     }
     /// Writes zeros over a range that already reads as zeros. That only makes later syncs of the
     /// range cheaper, so files that are not on a disk do nothing.

@@ -156,6 +156,25 @@ impl File for fs::File {
         Ok(())
     }
 
+    /// Only ext4 and XFS are tested with direct writes between cached reads.
+    #[cfg(target_os = "linux")]
+    fn takes_direct_writes(&self) -> bool {
+        overwrites_in_place(self) && super::direct::is_supported(self)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn write_direct_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        use io::ErrorKind::{InvalidInput, OutOfMemory};
+        match super::direct::write(self, parts, position) {
+            // These are no faults of the disk. A limit on the file's size can cut a write inside a
+            // block, for example, and only a cached write then names the cause.
+            Err(error) if matches!(error.kind(), InvalidInput | OutOfMemory) => {
+                self.write_parts_at(parts, position)
+            }
+            written => written,
+        }
+    }
+
     fn initialise(&self, range: Range<u64>) -> io::Result<()> {
         // On a copy-on-write file system, the zeros would use up the reserved space instead.
         if !overwrites_in_place(self) {
@@ -216,6 +235,15 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         file.as_file().write_parts_at(&parts, 3).expect("written");
         assert_eq!(fs::read(file.path()).expect("readable")[3..], bytes);
+    }
+
+    #[test]
+    fn a_direct_write_that_the_kernel_refuses_goes_through_the_page_cache() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        file.as_file()
+            .write_direct_at(&[b"ab"], 1)
+            .expect("written");
+        assert_eq!(fs::read(file.path()).expect("readable"), b"\0ab");
     }
 
     #[test]

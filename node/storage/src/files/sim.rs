@@ -5,8 +5,11 @@
 //! for each change of a directory since its last sync. After a failed sync the written
 //! bytes stay readable and later syncs succeed, but the bytes may be lost in the next power
 //! cut all the same, as on Linux.
+//!
+//! Direct writes are torn and lost like the others. Readers see them at once, but a later write of
+//! a part of their last block starts from a stale page, as if the kernel had not dropped it.
 
-use super::{DiskSpace, File, Files};
+use super::{BLOCK_BYTES, DiskSpace, File, Files};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
@@ -50,6 +53,7 @@ struct Disk {
     /// fails, and the errno.
     fail_at: Option<(u64, i32)>,
     ignore_syncs: bool,
+    takes_direct_writes: bool,
     capacity: Option<u64>,
     /// Number of restarts; handles from before the last one no longer work.
     life: u64,
@@ -66,6 +70,8 @@ struct Content {
     /// Changes whose sync failed. They stay readable, but no later sync writes them to the
     /// disk.
     dropped: Vec<Change>,
+    /// The position of the last direct write's last block, and that block's bytes before the write.
+    stale_page: Option<(usize, Vec<u8>)>,
 }
 
 #[derive(Clone)]
@@ -91,6 +97,7 @@ impl SimFiles {
                 syncs_failed: 0,
                 fail_at: None,
                 ignore_syncs: false,
+                takes_direct_writes: false,
                 capacity: None,
                 life: 0,
             })),
@@ -177,6 +184,11 @@ impl SimFiles {
         self.disk.lock().ignore_syncs = ignore;
     }
 
+    /// Makes this a file system with direct writes, or one without.
+    pub fn take_direct_writes(&self, takes: bool) {
+        self.disk.lock().takes_direct_writes = takes;
+    }
+
     /// Limits the total size of all files, in bytes; `None` lifts the limit.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.disk.lock().capacity = bytes;
@@ -198,6 +210,10 @@ impl SimFiles {
         match crash {
             Crash::Power => disk.cut_power(),
             Crash::Process => disk.forget_dropped(),
+        }
+        // Recovery verifies the pages that it writes to.
+        for content in disk.names.values() {
+            content.lock().stale_page = None;
         }
         disk.crashed = false;
         disk.crash_at = None;
@@ -385,6 +401,22 @@ fn not_found(name: &str) -> io::Error {
 
 fn parent(name: &str) -> &str {
     name.rsplit_once('/').map_or("", |(dir, _)| dir)
+}
+
+impl Content {
+    /// Returns the change that a write makes. It includes the stale bytes before it in its page.
+    fn write_over_stale_page(&mut self, position: usize, bytes: &[u8]) -> Change {
+        let is_hit =
+            |(start, _): &mut (usize, _)| (*start..*start + BLOCK_BYTES).contains(&position);
+        let (start, page) = self
+            .stale_page
+            .take_if(is_hit)
+            .unwrap_or((position, Vec::new()));
+        Change::Write {
+            position: start,
+            bytes: [&page[..position - start], bytes].concat(),
+        }
+    }
 }
 
 impl Change {
@@ -605,14 +637,33 @@ impl File for SimFile {
         let size = self.content.lock().cached.len() as u64;
         disk.has_room((position + length as u64).saturating_sub(size))?;
         let position = usize::try_from(position).map_err(|_| down())?;
-        let change = Change::Write {
-            position,
-            bytes: bytes[..length].to_vec(),
-        };
         let mut content = self.content.lock();
+        let change = content.write_over_stale_page(position, &bytes[..length]);
         change.apply(&mut content.cached);
         content.pending.push(change);
         if done? { Err(down()) } else { Ok(()) }
+    }
+
+    fn takes_direct_writes(&self) -> bool {
+        self.disk.lock().takes_direct_writes
+    }
+
+    fn write_direct_at(&self, parts: &[&[u8]], position: u64) -> io::Result<()> {
+        let bytes = parts.concat();
+        let start = usize::try_from(position).map_err(|_| down())?;
+        assert!(
+            self.takes_direct_writes()
+                && start.is_multiple_of(BLOCK_BYTES)
+                && bytes.len().is_multiple_of(BLOCK_BYTES),
+            "the disk takes no direct write of {} bytes at {position}",
+            bytes.len()
+        );
+        let last_block = start + bytes.len() - BLOCK_BYTES;
+        let mut stale = vec![0; BLOCK_BYTES];
+        self.read_at(&mut stale, last_block as u64)?;
+        self.write_at(&bytes, position)?;
+        self.content.lock().stale_page = Some((last_block, stale));
+        Ok(())
     }
 
     /// Zeros over zeros change nothing, however a crash tears them. So this only checks the range.

@@ -22,11 +22,12 @@ pub(crate) use chain::floor;
 pub(crate) use context::{Context, States};
 pub(crate) use replay::{ReplayError, bring_up_to_date, frames};
 
-use crate::engine::{ClosedSegment, Engine, Start, write_footer};
+use crate::engine::{ClosedSegment, Engine, Start};
 use crate::error::OpenError;
 use crate::identity;
 use crate::index::IndexUpdates;
 use crate::mark::{self, Mark};
+use crate::open_segment::write_footer;
 use crate::options::TailCut;
 use crate::ranges::RangeSet;
 use crate::segment::{
@@ -108,7 +109,7 @@ pub(crate) fn recover(
             mark,
         };
         let mut recovered = begin(context, start, &[])?;
-        remove_strays(context, &numbers, &[])?;
+        remove_strays(context, &recovered.engine, &numbers, &[])?;
         recovered.fresh = true;
         return Ok(recovered);
     };
@@ -144,11 +145,11 @@ pub(crate) fn recover(
     for number in found.unsealed {
         seal(context, number, recovered.engine.closed())?;
     }
-    remove_strays(context, &numbers, &kept)?;
+    remove_strays(context, &recovered.engine, &numbers, &kept)?;
     // Remove released segments at once: on a full disk, startup needs their space.
     let released = std::iter::from_fn(|| recovered.engine.take_released());
     let released: Vec<u64> = released.map(|segment| segment.number).collect();
-    remove_segments(context, &released)?;
+    remove_segments(context, &recovered.engine, &released)?;
     recovered.log_bytes = recovered
         .engine
         .closed()
@@ -393,7 +394,12 @@ fn seal(
 
 /// Removes segments that are not part of the log: they were never synced, or their content
 /// was rewritten.
-fn remove_strays(context: &Context<'_>, numbers: &[u64], kept: &[u64]) -> Result<(), OpenError> {
+fn remove_strays(
+    context: &Context<'_>,
+    engine: &Engine,
+    numbers: &[u64],
+    kept: &[u64],
+) -> Result<(), OpenError> {
     let strays = numbers.iter().filter(|number| !kept.contains(number));
     let strays: Vec<u64> = strays.copied().collect();
     for number in &strays {
@@ -402,12 +408,17 @@ fn remove_strays(context: &Context<'_>, numbers: &[u64], kept: &[u64]) -> Result
             "removing a segment that holds nothing of the log"
         );
     }
-    remove_segments(context, &strays)
+    remove_segments(context, engine, &strays)
 }
 
 /// Removes the files of the segments, in the given order.
-fn remove_segments(context: &Context<'_>, numbers: &[u64]) -> Result<(), OpenError> {
+fn remove_segments(
+    context: &Context<'_>,
+    engine: &Engine,
+    numbers: &[u64],
+) -> Result<(), OpenError> {
     for number in numbers {
+        engine.assert_spare(*number);
         context
             .files
             .remove(&file_name(*number))

@@ -45,13 +45,21 @@ pub(crate) fn frames(
     }
 }
 
-/// Finds the last batch before `end`.
+/// Finds the batch that ends at `end`. The caller cuts the segment there, so `end` must not be
+/// inside a batch.
 pub(super) fn link_at(
     context: &Context<'_>,
     number: u64,
     end: u64,
 ) -> Result<LastHeader, OpenError> {
-    let link = frames(context, number, Some(end), &mut |_, _, _| {})?;
+    let mut reached = 0;
+    let link = frames(context, number, Some(end), &mut |batch_end, _, _| {
+        reached = batch_end.offset
+    })?;
+    if reached > end {
+        let what = "the segment is said to end here, inside a batch";
+        return Err(context.damaged(Position::new(number, end), what.to_owned()));
+    }
     Ok(link.unwrap_or(LastHeader { number: 0, crc: 0 }))
 }
 

@@ -11,6 +11,7 @@ mod blocks;
 mod crash;
 mod damage;
 mod data_versions;
+mod direct_writes;
 mod directory_fuzz;
 mod inspect;
 mod io_errors;

@@ -1,5 +1,5 @@
 //! Benchmark of the disk alone: a write and its fdatasync, again and again, as a node's
-//! log does it. An append waits for the fdatasync of a quorum of nodes.
+//! log does it for small batches. An append waits for the fdatasync of a quorum of nodes.
 
 use std::fs::File;
 use std::io;

@@ -75,6 +75,7 @@ impl World {
     pub(crate) fn new(seed: u64, faults: Faults) -> Self {
         let files = SimFiles::new(seed);
         files.ignore_syncs(faults.ignore_syncs);
+        files.take_direct_writes(has_direct_writes(seed));
         Self {
             seed,
             random: Random(seed),
@@ -101,7 +102,11 @@ impl World {
     }
 
     fn options(&mut self) -> Options {
-        let segment_bytes = [1500, 4096, 20_000][self.random.below(3) as usize];
+        let sizes = match has_direct_writes(self.seed) {
+            true => [4096, 50_000, 200_000],
+            false => [1500, 4096, 20_000],
+        };
+        let segment_bytes = sizes[self.random.below(3) as usize];
         Options {
             segment_bytes,
             tail_bytes: 4000,
@@ -381,11 +386,11 @@ impl World {
         // Committed entries that were lost here come back from the leader unchanged.
         let term_at = |index: u64| side.committed.get(&index).map_or(side.term, |id| id.term);
         let sized = |index: u64| {
-            entry(
-                term_at(index),
-                index,
-                (term_at(index) * 7 + index * 131) as usize % 700,
-            )
+            let number = (term_at(index) * 7 + index * 131) as usize;
+            // With what else is in their batch, these are on both sides of the size of a direct write.
+            let is_large = has_direct_writes(self.seed) && number.is_multiple_of(11);
+            let length = number % 700 + if is_large { 32_000 } else { 0 };
+            entry(term_at(index), index, length)
         };
         let entries: Vec<LogEntry> = (first..first + count).map(sized).collect();
         let done = self.submit(id, Op::Append(entries.clone()));
@@ -572,6 +577,10 @@ impl World {
                 .collect();
         }
     }
+}
+
+fn has_direct_writes(seed: u64) -> bool {
+    seed.is_multiple_of(3)
 }
 
 /// Returns the `committed_end` for a purge: `local_end` if this node's entry at `local_end - 1`

@@ -1,4 +1,4 @@
-//! A disk for a single node: ext4 on a loop device. The disk's power can be cut.
+//! A disk for a single node: ext4 or XFS on a loop device. The disk's power can be cut.
 
 use std::fs::{self, File};
 use std::io;
@@ -17,10 +17,13 @@ use crate::lock::LockFile;
 /// only directories with this prefix.
 const PREFIX: &str = "huntlog-disk-";
 const IMAGE: &str = "image";
-/// `EXT4_IOC_SHUTDOWN` of linux/fs/ext4/ext4.h: `_IOR('X', 125, __u32)`.
+/// `EXT4_IOC_SHUTDOWN` of linux/fs/ext4/ext4.h: `_IOR('X', 125, __u32)`. XFS has the same call.
 const EXT4_IOC_SHUTDOWN: Opcode = ioctl::opcode::read::<u32>(b'X', 125);
 /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: neither data nor the journal is written out.
 const NO_LOG_FLUSH: u32 = 2;
+/// The command that makes ext4. No blocks are reserved for root, so that full means full.
+const MAKE_EXT4: &[&str] = &["mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard"];
+const MAKE_XFS: &[&str] = &["mkfs.xfs", "-q", "-f", "-K"];
 /// The time to wait for a killed process to release the file system.
 const BUSY_LIMIT: Duration = Duration::from_secs(10);
 
@@ -62,7 +65,7 @@ impl LoopDisk {
             // The mount point is within the disk's own directory, so that
             // `remove_leftovers` removes it too if this process is killed.
             let mount_point = dir.path().join("mount");
-            let disk = Self::create_in(dir, &mount_point, 8 << 20)?;
+            let disk = Self::create_in(dir, &mount_point, 8 << 20, MAKE_EXT4)?;
             disk.shut_down()?;
             disk.remount()
         };
@@ -72,12 +75,19 @@ impl LoopDisk {
     }
 
     /// Makes a disk of `size_bytes` and mounts it at `mount_point`, which is created.
-    /// Blocks take space on the host only once they are written.
+    /// Blocks take space on the host only once they are written. The file system is ext4, or
+    /// XFS if `JEPSEN_XFS` is set. XFS needs 300 MB or more.
     pub fn create(mount_point: &Path, size_bytes: u64) -> Result<Self, DiskError> {
-        Self::create_in(own_directory()?, mount_point, size_bytes)
+        let make = std::env::var_os("JEPSEN_XFS").map_or(MAKE_EXT4, |_| MAKE_XFS);
+        Self::create_in(own_directory()?, mount_point, size_bytes, make)
     }
 
-    fn create_in(dir: TempDir, mount_point: &Path, size_bytes: u64) -> Result<Self, DiskError> {
+    fn create_in(
+        dir: TempDir,
+        mount_point: &Path,
+        size_bytes: u64,
+        make: &[&str],
+    ) -> Result<Self, DiskError> {
         let image = dir.path().join(IMAGE);
         let lock = LockFile::hold(&image)
             .and_then(|lock| {
@@ -85,10 +95,7 @@ impl LoopDisk {
                 Ok(lock)
             })
             .map_err(DiskError::io(format!("making {}", image.display())))?;
-        // No blocks are reserved for root, so that full means full.
-        run(Command::new("mkfs.ext4")
-            .args(["-q", "-m", "0", "-E", "nodiscard"])
-            .arg(&image))?;
+        run(Command::new(make[0]).args(&make[1..]).arg(&image))?;
         fs::create_dir_all(mount_point)
             .map_err(DiskError::io(format!("making {}", mount_point.display())))?;
         let disk = Self {
@@ -120,7 +127,7 @@ impl LoopDisk {
         let image = self.dir.path().join(IMAGE);
         // Unmounting also frees the loop device.
         run(Command::new("mount")
-            .args(["-t", "ext4", "-o", "loop"])
+            .args(["-o", "loop"])
             .args([&image, &self.mount_point]))?;
         Ok(())
     }
@@ -132,7 +139,7 @@ impl LoopDisk {
         let root = File::open(&self.mount_point).map_err(DiskError::io(what()))?;
         #[expect(unsafe_code, reason = "the kernel has no safe call for this")]
         // SAFETY: the ioctl reads a u32 through a pointer, and the setter passes such a
-        // pointer. `root` is on an ext4 file system that we created.
+        // pointer. `root` is on a file system that we created.
         let done = unsafe {
             let flags = Setter::<EXT4_IOC_SHUTDOWN, u32>::new(NO_LOG_FLUSH);
             ioctl::ioctl(&root, flags)

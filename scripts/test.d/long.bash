@@ -64,6 +64,7 @@ require_tools_of() {
         lacks "npm packages for the part $1; run .ci/install"
     [[ ! $1 =~ ^(console|notifier|python)$ ]] || has chromium || lacks "chromium for the part $1"
     [[ $1 != http ]] || has nginx || has apt-get || lacks "nginx for the part $1"
+    [[ $1 != disks ]] || has mkfs.xfs || lacks "xfsprogs for the part $1"
     [[ $1 != grpc ]] || use_grpc_tools "$(absolute "$target")"
     [[ $1 != packages || -d $target/package-tools/python ]] || lacks "tools for the part $1; run .ci/install packages"
     [[ $1 != recovery || $(rclone serve --help 2>/dev/null) == *" s3 "* ]] ||

@@ -4,14 +4,19 @@
 mod index_copy;
 
 use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Read as _, Seek as _, SeekFrom};
+use std::path::PathBuf;
 use std::time::Duration;
 
+use huntlog_client::Start;
 use huntlog_jepsen::{Cluster, Injection, LoopDisk};
 use indicatif::{ProgressBar, ProgressStyle};
+use tokio::task::JoinSet;
 
 use crate::support::{
-    Acknowledged, Load, Random, check_all_nodes, end_offset, no_node_panicked, require, setting,
-    start_nodes, start_on_disks,
+    Acknowledged, Load, Random, check_all_nodes, end_offset, long_timeout_client, no_node_panicked,
+    require, setting, start_nodes, start_on_disks,
 };
 
 /// The size of a node's disk: room for a few segments of 64 MiB, the index and
@@ -91,6 +96,58 @@ impl Votes {
     }
 }
 
+/// Returns sizes with which a node's writes change between direct and cached ones.
+fn payload_bytes(rounds: u64) -> usize {
+    match rounds % 16 {
+        0 | 1 => 20_001,
+        _ => 64,
+    }
+}
+
+/// Follows the end of the newest segment in `dir` through the page cache, which so holds the blocks
+/// that the node writes next. A subscriber would get those entries from the node's memory.
+async fn read_log_end(dir: PathBuf) {
+    let mut place = (PathBuf::new(), 0);
+    let mut read = || -> Option<()> {
+        let newest = fs::read_dir(&dir)
+            .ok()?
+            .flatten()
+            .map(|it| it.path())
+            .max()?;
+        if place.0 != newest {
+            place = (newest, 0);
+        }
+        let mut file = fs::File::open(&place.0).ok()?;
+        file.seek(SeekFrom::Start(place.1)).ok()?;
+        let mut bytes = Vec::new();
+        file.take(128 << 10).read_to_end(&mut bytes).ok()?;
+        place.1 += bytes.iter().rposition(|byte| *byte != 0)? as u64;
+        Some(())
+    };
+    loop {
+        // It fails while the disk has no power.
+        read();
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Starts a subscriber, and a reader of each node's open segment.
+async fn start_readers(cluster: &Cluster) -> JoinSet<()> {
+    let mut readers = JoinSet::new();
+    for node in cluster.nodes() {
+        readers.spawn(read_log_end(node.spec().data_dir().join("segments")));
+    }
+    let (client, first) = (long_timeout_client(cluster), end_offset(cluster).await);
+    readers.spawn(async move {
+        let mut subscription = client.subscribe(Start::Offset(first), None);
+        for offset in first.. {
+            let event = subscription.next().await.expect("it goes on");
+            assert_eq!(event.offset, offset, "I5: a gap, or one twice");
+        }
+    });
+    readers
+}
+
 /// Cuts the power of one node, then of two, then of all three, under load. Afterwards checks
 /// that every node has all acknowledged events.
 async fn round(
@@ -99,7 +156,8 @@ async fn round(
     votes: &mut Votes,
     acknowledged: &mut Acknowledged,
 ) {
-    let load = Load::start(cluster, 8).await;
+    let load = Load::with_payloads(cluster, 8, payload_bytes).await;
+    let mut readers = start_readers(cluster).await;
     for count in 1..=3 {
         load.progress(cluster, 20 + random.below(150)).await;
         votes.observe(cluster).await;
@@ -123,6 +181,8 @@ async fn round(
         votes.observe(cluster).await;
     }
     acknowledged.extend(load.finish().await);
+    assert!(readers.try_join_next().is_none(), "a reader has failed");
+    readers.shutdown().await;
     check_all_nodes(cluster, acknowledged).await;
     no_node_panicked(cluster);
 }

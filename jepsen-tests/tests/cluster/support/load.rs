@@ -34,6 +34,15 @@ pub(crate) struct Load {
 
 impl Load {
     pub(crate) async fn start(cluster: &Cluster, sessions: u32) -> Self {
+        Self::with_payloads(cluster, sessions, |_| 64).await
+    }
+
+    /// Starts a load whose events have `payload_bytes`, given the rounds of all sessions so far.
+    pub(crate) async fn with_payloads(
+        cluster: &Cluster,
+        sessions: u32,
+        payload_bytes: fn(u64) -> usize,
+    ) -> Self {
         let client = long_timeout_client(cluster);
         let hunts = hunt_of_each(cluster.partitions());
         open_hunts(&client, &hunts).await;
@@ -53,7 +62,8 @@ impl Load {
                 while !stop.load(Ordering::Relaxed) {
                     let mut tickets = Vec::new();
                     for hunt in &hunts {
-                        let position = event::custom(hunt.as_str(), "", "position", vec![7; 64]);
+                        let payload = vec![7; payload_bytes(acknowledged.load(Ordering::Relaxed))];
+                        let position = event::custom(hunt.as_str(), "", "position", payload);
                         let batch = vec![position.clone(), position];
                         tickets.push(producer.append_batch(batch).await.expect("room"));
                     }

@@ -61,8 +61,11 @@ impl Hunt {
             put_effect(effects, &Effect::WinRevoked);
         }
         let is_open = |player, clue| self.is_open(player, clue, at.time_ms);
-        let affected = self.rules.affected_by(clue).into_iter();
+        let affected = self
+            .schedule
+            .affected_by(&self.rules, after, clue, at.time_ms);
         let locked: Vec<&str> = affected
+            .into_iter()
             .filter(|&other| is_open(before, other) && !is_open(after, other))
             .map(|other| clues[other].id.as_str())
             .collect();

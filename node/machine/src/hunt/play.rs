@@ -92,7 +92,7 @@ impl Hunt {
         let (rules, schedule) = (&self.rules, &self.schedule);
         let is_unlocked =
             |player: &Player, clue| schedule.is_unlocked(rules, player, clue, at.time_ms);
-        let mut locked = rules.affected_by(index);
+        let mut locked = schedule.affected_by(rules, player, index, at.time_ms);
         locked.retain(|&clue| {
             clue != index && !player.has_solved(clue) && !is_unlocked(player, clue)
         });

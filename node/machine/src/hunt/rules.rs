@@ -86,6 +86,17 @@ impl ClueSet {
     }
 }
 
+/// Returns the clues of a sorted list whose number is reached when `value` grows by `step`.
+fn newly_reached(
+    clues: &[(u64, ClueIndex)],
+    value: u64,
+    step: u64,
+) -> impl Iterator<Item = ClueIndex> {
+    let reached = |value| clues.partition_point(|(needed, _)| *needed <= value);
+    let newly = &clues[reached(value)..reached(value.saturating_add(step))];
+    newly.iter().map(|(_, clue)| *clue)
+}
+
 fn stored(clue: ClueIndex) -> StoredIndex {
     StoredIndex::try_from(clue).expect("a hunt has at most 4,096 clues")
 }
@@ -170,14 +181,14 @@ pub(crate) struct Rules {
     answers: Vec<RightAnswers>,
     /// The clues that each clue requires.
     requires: Vec<ClueSet>,
-    /// The clues that require each clue.
+    /// The clues that require each clue, or name it for their `requires_count`.
     required_by: Vec<Vec<StoredIndex>>,
     /// The clues that each treasure requires.
     treasure_requires: Vec<ClueSet>,
     /// The clues that count for each clue's `requires_count`; empty if no clue has one.
     counted: Vec<ClueSet>,
-    /// The clues that any solve can unlock, since a count or a time decides.
-    open_ended: Vec<StoredIndex>,
+    /// The clues for which any solve counts, each with the number of solves that it needs, lowest first.
+    by_count: Vec<(u64, ClueIndex)>,
     /// The clues that unlock by time, each with its time after the start, soonest first.
     timed: Vec<(u64, ClueIndex)>,
     answer_count: usize,
@@ -203,23 +214,29 @@ impl Rules {
             .iter()
             .map(|treasure| resolve(&treasure.requires))
             .collect();
+        let of = |clue: &Clue| resolve(clue.requires_count.as_ref().map_or(&[], |it| &it.of));
+        let has_counts = clues.iter().any(|clue| clue.requires_count.is_some());
+        let counted: Vec<_> = clues.iter().filter(|_| has_counts).map(of).collect();
         let mut required_by = vec![Vec::new(); requires.len()];
-        for (clue, required) in requires.iter().enumerate() {
+        for (clue, required) in requires
+            .iter()
+            .enumerate()
+            .chain(counted.iter().enumerate())
+        {
             for required in required.clues() {
                 required_by[required].push(stored(clue));
             }
         }
-        let of = |clue: &Clue| resolve(clue.requires_count.as_ref().map_or(&[], |it| &it.of));
-        let has_counts = clues.iter().any(|clue| clue.requires_count.is_some());
-        let counted = clues.iter().filter(|_| has_counts).map(of).collect();
-        let is_open_ended = |clue: &Clue| {
-            clue.requires_count.is_some()
-                || clue.unlock_after_ms.is_some() && definition.time_per_solve_ms > 0
-        };
-        let open_ended = (0..clues.len())
-            .filter(|&clue| is_open_ended(&clues[clue]))
-            .map(stored)
+        let mut by_count: Vec<_> = (0..clues.len())
+            .filter_map(|clue| {
+                let required = clues[clue].requires_count.as_ref()?;
+                required
+                    .of
+                    .is_empty()
+                    .then_some((required.count.into(), clue))
+            })
             .collect();
+        by_count.sort_unstable();
         let mut timed: Vec<_> = (0..clues.len())
             .filter_map(|clue| Some((clues[clue].unlock_after_ms?, clue)))
             .collect();
@@ -243,7 +260,7 @@ impl Rules {
             required_by,
             treasure_requires,
             counted,
-            open_ended,
+            by_count,
             timed,
             answer_count,
             definition,
@@ -344,14 +361,26 @@ impl Rules {
             && required.is_none_or(|it| solves() >= it.count as usize)
     }
 
-    /// Returns the clues that solving `clue` may unlock, in the order of the definition.
-    pub(crate) fn affected_by(&self, clue: ClueIndex) -> Vec<ClueIndex> {
-        let both = self.required_by[clue].iter().chain(&self.open_ended);
-        let mut affected: Vec<_> = both.copied().map(ClueIndex::from).collect();
-        if !self.open_ended.is_empty() {
-            affected.sort_unstable();
-            affected.dedup();
+    /// Returns the clues that solving `clue` may unlock, in the order of the definition. Without
+    /// that solve, the player has `solves`, and has played for `elapsed_ms`.
+    pub(crate) fn affected_by(
+        &self,
+        clue: ClueIndex,
+        solves: usize,
+        elapsed_ms: Option<u64>,
+    ) -> Vec<ClueIndex> {
+        let requiring = self.required_by[clue].iter().copied().map(ClueIndex::from);
+        let mut affected: Vec<_> = requiring.collect();
+        affected.extend(newly_reached(&self.by_count, solves as u64, 1));
+        if let Some(elapsed_ms) = elapsed_ms {
+            affected.extend(newly_reached(
+                &self.timed,
+                elapsed_ms,
+                self.definition.time_per_solve_ms,
+            ));
         }
+        affected.sort_unstable();
+        affected.dedup();
         affected
     }
 

@@ -35,6 +35,18 @@ impl Schedule {
         by_solves || has_bit(&self.released, clue) || after_ms.is_some_and(is_due)
     }
 
+    /// Returns the clues that `player`, who has not solved `clue`, may unlock by solving it.
+    pub(super) fn affected_by(
+        &self,
+        rules: &Rules,
+        player: &Player,
+        clue: ClueIndex,
+        time_ms: u64,
+    ) -> Vec<ClueIndex> {
+        let elapsed_ms = self.elapsed_ms(rules, player, time_ms);
+        rules.affected_by(clue, player.solved.len(), elapsed_ms)
+    }
+
     /// Returns the time since the start as it counts for `player`: with the head start of a
     /// tester, and the credit for each solve. `None` before the start.
     fn elapsed_ms(&self, rules: &Rules, player: &Player, time_ms: u64) -> Option<u64> {
@@ -137,5 +149,95 @@ impl Hunt {
                 .players
                 .get(player)
                 .is_some_and(|player| is_early(player))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::{collection, option};
+
+    use super::*;
+    use crate::{Clue, HuntDefinition, RequiredCount};
+
+    const CLUES: usize = 8;
+
+    fn clue(number: usize, count: Option<u32>, of: Vec<usize>) -> Clue {
+        let of = of.iter().map(ToString::to_string).collect();
+        Clue {
+            id: number.to_string(),
+            answer_hashes: vec![[0; 32]],
+            requires_count: count.map(|count| RequiredCount { count, of }),
+            ..Clue::default()
+        }
+    }
+
+    /// Returns a clue that depends only on those before it.
+    fn any_clue(number: usize) -> impl Strategy<Value = Clue> {
+        let earlier = || {
+            collection::vec(any::<bool>(), number)
+                .prop_map(|picks| Vec::from_iter((0..picks.len()).filter(|at| picks[*at])))
+        };
+        let parts = (
+            earlier(),
+            earlier(),
+            any::<[bool; 2]>(),
+            0..4_usize,
+            option::of(1..50_u64),
+        );
+        parts.prop_map(
+            move |(requires, mut of, [has_requires, has_of], count, unlock_after_ms)| {
+                of.retain(|_| has_of);
+                let count = count.min(if of.is_empty() { number } else { of.len() });
+                let count = u32::try_from(count).ok().filter(|count| *count > 0);
+                let requires = requires.iter().filter(|_| has_requires);
+                Clue {
+                    requires: requires.map(ToString::to_string).collect(),
+                    unlock_after_ms,
+                    ..clue(number, count, of)
+                }
+            },
+        )
+    }
+
+    proptest! {
+        #[test]
+        fn a_solve_unlocks_only_the_clues_that_it_affects(
+            clues in Vec::from_iter((0..CLUES).map(any_clue)),
+            order in Just(Vec::from_iter(0..CLUES)).prop_shuffle(),
+            time_per_solve_ms in 0..10_u64,
+            started_ms in option::of(0..5_u64),
+            time_ms in 0..20_u64,
+        ) {
+            let has_times = clues.iter().any(|clue| clue.unlock_after_ms.is_some());
+            let time_per_solve_ms = time_per_solve_ms * u64::from(has_times);
+            let definition = HuntDefinition { clues, time_per_solve_ms, ..HuntDefinition::default() };
+            let rules = Rules::new(definition).expect("sound");
+            let schedule = Schedule { started_ms, ..Schedule::default() };
+            let mut player = Player::new("p".into(), "", 0);
+            for solved in order {
+                let before = player.clone();
+                player.add_solved(solved);
+                let changes = |clue: &usize| {
+                    schedule.is_unlocked(&rules, &before, *clue, time_ms)
+                        != schedule.is_unlocked(&rules, &player, *clue, time_ms)
+                };
+                let mut affected = schedule.affected_by(&rules, &before, solved, time_ms);
+                affected.retain(changes);
+                prop_assert_eq!(affected, Vec::from_iter((0..CLUES).filter(changes)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_solve_affects_only_the_clues_whose_count_it_reaches() {
+        let counted =
+            |number: u32| clue(number as usize, (number > 0).then_some(number), Vec::new());
+        let definition = HuntDefinition {
+            clues: (0..1_000).map(counted).collect(),
+            ..HuntDefinition::default()
+        };
+        let rules = Rules::new(definition).expect("sound");
+        assert_eq!(rules.affected_by(6, 6, Some(0)), [7]);
     }
 }

@@ -4,6 +4,7 @@ use huntlog_client::proto::{self, GetScoreboardResponse};
 use huntlog_json::text::{is_deceptive, searchable};
 use huntlog_json::time::format_time_if;
 use huntlog_json::{hunt_state, player_name, points};
+use memchr::memmem::Finder;
 use serde_json::{Value, json};
 
 use crate::config::View;
@@ -38,7 +39,6 @@ pub(super) struct Row {
     pub player: String,
     /// The id, or the name if ids are hidden. A hash of the id would confirm guessed ids.
     pub link: String,
-    searchable: String,
     pub json: Value,
 }
 
@@ -62,7 +62,6 @@ impl Row {
         }
         let link = if hides_ids { &name } else { &row.player };
         Self {
-            searchable: format!("{}\n{}", searchable(&name), searchable(link)),
             link: link.clone(),
             player: row.player,
             json,
@@ -75,6 +74,11 @@ pub(super) struct Standings {
     /// The fields that all pages share.
     pub head: Value,
     pub rows: Vec<Row>,
+    /// Each row's name and link in their searchable form, each on a line. A search has no line
+    /// break, so one pass over this text finds its rows.
+    searchable: String,
+    /// The offset in `searchable` at which each row ends.
+    row_ends: Vec<usize>,
     page_rows: usize,
 }
 
@@ -95,9 +99,18 @@ impl Standings {
             "unlisted": board.total.saturating_sub(board.rows.len() as u64),
         });
         let rows = board.rows.into_iter();
+        let rows: Vec<_> = rows.map(|row| Row::new(row, view.hides_ids)).collect();
+        let (mut text, mut row_ends) = (String::new(), Vec::new());
+        for row in &rows {
+            let name = row.json["name"].as_str().unwrap_or_default();
+            text += &format!("{}\n{}\n", searchable(name), searchable(&row.link));
+            row_ends.push(text.len());
+        }
         Self {
             head,
-            rows: rows.map(|row| Row::new(row, view.hides_ids)).collect(),
+            rows,
+            searchable: text,
+            row_ends,
             page_rows: view.rows as usize,
         }
     }
@@ -112,21 +125,76 @@ impl Standings {
         standings
     }
 
-    pub(super) fn page(&self, query: &Query) -> Value {
-        let is_linked = |index: &usize| query.row.as_ref() == Some(&self.rows[*index].link);
-        let mut is_near = vec![query.row.is_none(); self.rows.len()];
-        for index in (0..self.rows.len()).filter(is_linked) {
-            let end = self.rows.len().min(index + 1 + limits::NEIGHBOURS);
-            is_near[index.saturating_sub(limits::NEIGHBOURS)..end].fill(true);
+    /// Returns the indexes of the rows that contain `search`.
+    fn find(&self, search: &str) -> Vec<usize> {
+        if search.is_empty() {
+            return (0..self.rows.len()).collect();
         }
-        let mut rows = Vec::from_iter(is_near.into_iter().zip(&self.rows));
-        rows.retain(|(is_near, row)| *is_near && row.searchable.contains(&query.search));
+        let (finder, text) = (Finder::new(search), self.searchable.as_bytes());
+        let (mut found, mut row, mut from) = (Vec::new(), 0, 0);
+        while let Some(offset) = finder.find(&text[from..]) {
+            while self.row_ends[row] <= from + offset {
+                row += 1;
+            }
+            found.push(row);
+            from = self.row_ends[row];
+        }
+        found
+    }
+
+    pub(super) fn page(&self, query: &Query) -> Value {
+        let mut rows = self.find(&query.search);
+        if let Some(link) = &query.row {
+            let mut is_near = vec![false; self.rows.len()];
+            for index in (0..self.rows.len()).filter(|index| self.rows[*index].link == *link) {
+                let end = self.rows.len().min(index + 1 + limits::NEIGHBOURS);
+                is_near[index.saturating_sub(limits::NEIGHBOURS)..end].fill(true);
+            }
+            rows.retain(|index| is_near[*index]);
+        }
         let mut pages = rows.chunks(self.page_rows);
         let mut document = self.head.clone();
         document["page"] = (query.pages_skipped + 1).into();
         document["pages"] = pages.len().into();
         let page = pages.nth(query.pages_skipped).unwrap_or_default();
-        document["rows"] = page.iter().map(|(_, row)| row.json.clone()).collect();
+        document["rows"] = page
+            .iter()
+            .map(|index| self.rows[*index].json.clone())
+            .collect();
         document
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_finds_each_row_once_and_never_spans_two_texts() {
+        let row = |(player, name): (&str, &str)| proto::ScoreboardRow {
+            player: player.to_owned(),
+            display_name: name.to_owned(),
+            ..Default::default()
+        };
+        let rows = [("ab", "Abab"), ("c", "Zoë"), ("d", "Crab")];
+        let board = GetScoreboardResponse {
+            rows: rows.map(row).into(),
+            ..Default::default()
+        };
+        let view = View {
+            rows: 10,
+            hides_ids: false,
+        };
+        let standings = Standings::new(&proto::Hunt::default(), board, view);
+        for (search, expected) in [
+            ("", &[0, 1, 2][..]),
+            ("ab", &[0, 2]),
+            ("zoe", &[1]),
+            ("d", &[2]),
+            ("ec", &[]),
+            ("c\nc", &[]),
+        ] {
+            assert_eq!(standings.find(&searchable(search)), expected, "{search}");
+        }
     }
 }

@@ -746,6 +746,9 @@ pub(crate) const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 /// Time after which an HTTP/1 connection is closed if this node has sent nothing on it.
 pub(crate) const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Size above which the rest of a page goes into the next chunk of server-sent events.
+pub(crate) const STREAM_CHUNK_BYTES_TARGET: usize = 2 * MIB;
+const _: () = assert!(4 * STREAM_CHUNK_BYTES_TARGET <= UNSENT_BYTES_PER_CONNECTION_MAX);
 /// Maximum size of a message that is converted to or from JSON without waiting for a turn.
 pub(crate) const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of larger messages of appends that are converted at once.

@@ -128,7 +128,7 @@ async fn read<'b>(
 }
 
 fn parse(body: &[u8]) -> Result<Vec<v1::Event>, Problem> {
-    if count_values(body) > HTTP_BODY_VALUES_MAX {
+    if body.len() > HTTP_BODY_VALUES_MAX && count_values(body) > HTTP_BODY_VALUES_MAX {
         return Err(too_large(format!(
             "it has more than {HTTP_BODY_VALUES_MAX} JSON values"
         )));

@@ -136,6 +136,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
     ));
     let live = Live {
         pages: stream::select_all(subscriptions).take_until(grown).boxed(),
+        unfinished: None,
         reporter: filters[0].0,
         position_fields,
         exchange,
@@ -188,6 +189,8 @@ fn stream_response(body: impl Into<axum::body::Body>) -> Response<Body> {
 struct Live {
     exchange: Exchange,
     pages: Pages,
+    /// A page of which only the events before the cursor have been sent.
+    unfinished: Option<Bytes>,
     cursor: VectorCursor,
     /// The partition whose empty pages are reported, so that an idle stream has one id a second.
     reporter: u32,
@@ -196,22 +199,34 @@ struct Live {
 }
 
 impl Live {
+    async fn next_page(&mut self) -> Result<Option<Bytes>, Status> {
+        match self.unfinished.take() {
+            None => self.pages.next().await.transpose(),
+            page => Ok(page),
+        }
+    }
+
     async fn next_chunk(&mut self) -> Result<Option<Bytes>, Problem> {
-        while let Some(page) = self.pages.next().await.transpose()? {
-            let _turn = self.exchange.turn_to_convert(page.len()).await?;
-            let page = decode(&page)?;
+        while let Some(encoded) = self.next_page().await? {
+            let _turn = self.exchange.turn_to_convert(encoded.len()).await?;
+            let page = decode(&encoded)?;
             let partition = page.partition as usize;
-            let next_offset = page.next_offset.max(self.cursor.offsets()[partition]);
+            let first_offset = self.cursor.offsets()[partition];
             (self.cursor).set_passed_freezes(page.partition, &page.passed_freezes);
             let mut chunk = Vec::new();
-            for event in &page.events {
+            for event in page.events.iter().skip_while(|it| it.offset < first_offset) {
+                // Each event repeats the cursor, which grows with the partitions and the passed freezes.
+                if chunk.len() > limits::STREAM_CHUNK_BYTES_TARGET {
+                    self.unfinished = Some(encoded);
+                    return self.exchange.count(chunk, false).map(Some);
+                }
                 self.cursor.offsets_mut()[partition] = event.offset + 1;
                 chunk.extend(format!("id: {}\ndata: ", self.cursor).bytes());
                 serde_json::to_writer(&mut chunk, &event_response(event))
                     .expect("an event is JSON");
                 chunk.extend(b"\n\n");
             }
-            self.cursor.offsets_mut()[partition] = next_offset;
+            self.cursor.offsets_mut()[partition] = page.next_offset.max(first_offset);
             if chunk.is_empty() {
                 if page.partition != self.reporter {
                     continue;

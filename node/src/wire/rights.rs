@@ -365,7 +365,7 @@ impl<'a> Visibility<'a> {
             let shows = |hunt: &Hunt| hunt.player(player).is_none_or(|it| !it.is_hidden());
             // A player who was hidden at the freeze stays so until the thaw.
             let is_before = |frozen: &Frozen| offset < frozen.end_offset && shows(&frozen.hunt);
-            shows(hunt) && hunt.frozen().is_none_or(is_before)
+            hunt.frozen().is_none_or(is_before) && shows(hunt)
         })
     }
 

@@ -213,6 +213,14 @@ mod tests {
     }
 
     #[test]
+    fn a_hexadecimal_payload_has_only_pairs_of_digits() {
+        let parses =
+            |hex| parse_events(format!(r#"{{"custom":{{"hex":"{hex}"}}}}"#).as_bytes()).is_ok();
+        assert_eq!(["", "0aFf"].map(parses), [true; 2]);
+        assert_eq!(["0x", "0Xff", "abc", "fg"].map(parses), [false; 4]);
+    }
+
+    #[test]
     fn the_keys_of_metadata_stay_as_they_are() {
         let text = br#"{"hunt":"h","huntOpened":{},"metadata":{"requestId":"1","request_id":""}}"#;
         let events = parse_events(text).expect("valid");

@@ -33,6 +33,10 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 pub(crate) fn bytes(field: &str, text: &str) -> Result<Vec<u8>, FieldError> {
+    // The library would accept this prefix.
+    if text.starts_with("0x") || text.starts_with("0X") {
+        return Err(FieldError::new(field, "leave out the prefix 0x"));
+    }
     hex::decode(text).map_err(|error| FieldError::new(field, error))
 }
 

@@ -91,10 +91,11 @@ impl LineColumn {
     /// Returns the place of the byte at `offset`. An offset past the end stands for the end.
     pub fn of(text: &str, offset: usize) -> Self {
         let offset = text.floor_char_boundary(offset);
-        let line = text[..offset].rsplit(['\n', '\r']).next();
+        let line_end = memchr::memrchr2(b'\n', b'\r', &text.as_bytes()[..offset]);
+        let line = &text[line_end.map_or(0, |at| at + 1)..offset];
         Self {
             line: 1 + line_ends(text, 0..offset),
-            column: 1 + line.unwrap_or_default().chars().count(),
+            column: 1 + line.chars().count(),
         }
     }
 
@@ -116,12 +117,10 @@ impl fmt::Display for LineColumn {
 /// Counts the line endings (LF, CRLF or CR) in this part of `text`.
 pub fn line_ends(text: &str, part: Range<usize>) -> usize {
     let bytes = text.as_bytes();
-    let ends = |at: &usize| match bytes[*at] {
-        b'\n' => true,
-        b'\r' => bytes.get(at + 1) != Some(&b'\n'),
-        _ => false,
-    };
-    part.filter(ends).count()
+    let breaks = memchr::memchr2_iter(b'\n', b'\r', &bytes[part.clone()]);
+    breaks
+        .filter(|at| !bytes[part.start + at..].starts_with(b"\r\n"))
+        .count()
 }
 
 #[cfg(test)]

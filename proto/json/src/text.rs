@@ -37,6 +37,9 @@ pub fn fitted(text: &str, width: usize) -> String {
 /// Replaces each deceptive character of `text` with `\uXXXX`, unless it is part of an emoji or of a
 /// script's spelling. JSON uses the same escapes, so a JSON document keeps its meaning.
 pub fn printable(text: &str) -> String {
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return text.to_owned();
+    }
     let mut shown = String::with_capacity(text.len());
     for (start, c) in text.char_indices() {
         if !is_invisible(c) || is_spelling(&shown, c, &text[start..]) {

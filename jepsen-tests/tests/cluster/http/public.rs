@@ -99,6 +99,23 @@ async fn a_stream_that_has_passed_the_freeze_ends_at_the_thaw_and_resumes_before
     }
 }
 
+/// Every event repeats the cursor, so one page of them fills several chunks of the stream.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_has_passed_many_freezes_gets_each_event_once() {
+    let cluster = start_cluster(1, LONG_TIMERS).await;
+    let mut events = Vec::new();
+    for hunt in (0..500).map(|number| format!("h{number}")) {
+        events.extend(items(&running_hunt(&hunt, &[])).iter().cloned());
+        events.push(of_hunt(&hunt, "scoreboard_frozen"));
+    }
+    let count = events.len();
+    append(&cluster, 1, "setup", &events.into()).await;
+    let curl = Curl::of(&cluster, 1);
+    let mut stream = Stream::open(&cluster, &curl, "public_view=true&from=earliest").await;
+    let expected = Vec::from_iter(0..count as u64);
+    assert_eq!(offsets(&stream.take(count).await), expected);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cursor_that_has_passed_the_freeze_leads_back_to_it_after_the_thaw() {
     const QUERY: &str = "public_view=true&from=earliest";

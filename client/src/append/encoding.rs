@@ -1,18 +1,61 @@
 //! Encoding of batches. Events are encoded once, however often their batch is sent.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
+use huntlog_proto::codec::{EventCodec, EventDecoder};
 use huntlog_proto::v1;
 use prost::Message;
+use prost::encoding::{self, WireType};
+use tonic::Status;
+use tonic::codec::{Codec, EncodeBuf, Encoder};
 
-/// `huntlog.v1.AppendRequest` with its batch in encoded form: on the wire a
-/// nested message and bytes look the same (protobuf encoding, "Length-Delimited
-/// Records").
-#[derive(Clone, PartialEq, Message)]
+/// A `huntlog.v1.AppendRequest` whose batch is the concatenation of two encoded parts. The fields
+/// of a protobuf message can come in any order, so every attempt shares the part with the events.
 pub(crate) struct EncodedAppendRequest {
-    #[prost(uint32, tag = "1")]
     pub(crate) partition: u32,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub(crate) batch: Bytes,
+    pub(crate) head: Vec<u8>,
+    pub(crate) body: Bytes,
+}
+
+impl EncodedAppendRequest {
+    pub(crate) fn batch_bytes(&self) -> usize {
+        self.head.len() + self.body.len()
+    }
+
+    fn encode(&self, buffer: &mut impl BufMut) {
+        encoding::uint32::encode(1, &self.partition, buffer);
+        encoding::encode_key(2, WireType::LengthDelimited, buffer);
+        encoding::encode_varint(self.batch_bytes() as u64, buffer);
+        buffer.put_slice(&self.head);
+        buffer.put_slice(&self.body);
+    }
+}
+
+/// The codec of an `AppendStream` call.
+pub(super) struct AppendCodec;
+
+impl Codec for AppendCodec {
+    type Encode = EncodedAppendRequest;
+    type Decode = v1::AppendStreamResponse;
+    type Encoder = Self;
+    type Decoder = EventDecoder<v1::AppendStreamResponse>;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        EventCodec::<(), _>::default().decoder()
+    }
+}
+
+impl Encoder for AppendCodec {
+    type Item = EncodedAppendRequest;
+    type Error = Status;
+
+    fn encode(&mut self, request: Self::Item, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        request.encode(buffer);
+        Ok(())
+    }
 }
 
 /// Encodes the part of a `huntlog.v1.Batch` that does not depend on its sequence.
@@ -31,8 +74,7 @@ pub(crate) fn encode_body(
     .into()
 }
 
-/// Encodes the whole request. The fields of a protobuf message can come in any order, so
-/// the session, epoch and sequence are simply written before the encoded events.
+/// Returns the request for one attempt.
 pub(crate) fn encode_request(
     partition: u32,
     session: &str,
@@ -46,19 +88,17 @@ pub(crate) fn encode_request(
         sequence,
         ..Default::default()
     };
-    let mut batch = BytesMut::with_capacity(numbers.encoded_len() + body.len());
-    numbers
-        .encode(&mut batch)
-        .expect("the buffer grows as needed");
-    batch.put_slice(body);
     EncodedAppendRequest {
         partition,
-        batch: batch.freeze(),
+        head: numbers.encode_to_vec(),
+        body: body.clone(),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BytesMut;
+
     use super::*;
     use crate::event;
 
@@ -74,7 +114,8 @@ mod tests {
             body.put(encode_body(vec![event.clone()], vec![], vec![]));
         }
         body.put(encode_body(vec![], expected.clone(), vec![]));
-        let encoded = encode_request(3, "session", 9, 12, &body.freeze()).encode_to_vec();
+        let mut encoded = Vec::new();
+        encode_request(3, "session", 9, 12, &body.freeze()).encode(&mut encoded);
         let decoded = v1::AppendRequest::decode(&encoded[..]).expect("valid");
         assert_eq!(
             decoded,

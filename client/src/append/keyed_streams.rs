@@ -51,7 +51,8 @@ impl KeyedStreams {
             key: batch.idempotency_key.clone(),
             request: EncodedAppendRequest {
                 partition,
-                batch: batch.encode_to_vec().into(),
+                head: batch.encode_to_vec(),
+                body: bytes::Bytes::new(),
             },
             caller,
         };

@@ -329,7 +329,7 @@ impl OpenSession {
             &out.payload.body,
         );
         self.sent.push_back(Sent {
-            bytes: request.batch.len(),
+            bytes: request.batch_bytes(),
             at: now,
         });
         Some((request, out.payload.events))

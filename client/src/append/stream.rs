@@ -10,9 +10,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
-use tonic_prost::ProstCodec;
 
-use super::encoding::EncodedAppendRequest;
+use super::encoding::{AppendCodec, EncodedAppendRequest};
 use crate::cluster::{Cluster, LEADER_HEADER};
 use crate::error::Refusal;
 use crate::limits;
@@ -117,14 +116,13 @@ async fn call(
     let mut grpc =
         tonic::client::Grpc::new(channel).max_decoding_message_size(limits::MESSAGE_BYTES);
     grpc.ready().await.map_err(broken)?;
-    let codec: ProstCodec<EncodedAppendRequest, v1::AppendStreamResponse> = ProstCodec::default();
     let mut request = Request::new(ReceiverStream::new(outgoing));
     *request.metadata_mut() = cluster.request_headers();
     request
         .metadata_mut()
         .insert(PARTITION_HEADER, partition.into());
     let response = grpc
-        .streaming(request, PathAndQuery::from_static(METHOD), codec)
+        .streaming(request, PathAndQuery::from_static(METHOD), AppendCodec)
         .await
         .map_err(|status: Status| {
             let refusal = cluster.refusal_of(&address, &status);

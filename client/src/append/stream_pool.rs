@@ -238,13 +238,13 @@ impl StreamPool {
             route.trust_node(self.cluster.now());
         }
         if let Some(pace) = self.paces.get_mut(pace_key(&self.cluster, link)) {
-            pace.note_batch(events, request.batch.len(), self.cluster.now());
+            pace.note_batch(events, request.batch_bytes(), self.cluster.now());
         }
         self.batches_sent += 1;
         route.last_turn = self.batches_sent;
         for in_flight in [&mut route.in_flight, &mut link.in_flight] {
             in_flight.batches += 1;
-            in_flight.bytes += request.batch.len();
+            in_flight.bytes += request.batch_bytes();
         }
         link.stream.send(request);
     }

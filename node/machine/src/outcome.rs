@@ -385,6 +385,14 @@ impl<'a> Iterator for Outcomes<'a> {
             }
         }
     }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let remaining = match &self.0 {
+            Source::Plain { remaining, .. } => *remaining,
+            Source::Runs { events, .. } => events.remaining(),
+        };
+        (remaining as usize, Some(remaining as usize))
+    }
 }
 
 /// Names a partition in a message. A pool's partitions come after the `original` ones.

@@ -420,16 +420,16 @@ impl SessionTable<'_> {
 
     /// Stores the result of an admitted batch that has been applied.
     pub(crate) fn applied(&mut self, slot: u32, result: StoredResult) {
-        let previous = self.sessions.session(slot).newest;
-        let newest = self.sessions.results.push(Queued {
-            result: result.clone(),
+        let newest = self.sessions.results.next_number();
+        let session = self.sessions.session_mut(slot);
+        let previous = std::mem::replace(&mut session.newest, newest);
+        session.last_sequence += 1;
+        session.last = result.clone();
+        self.sessions.results.push(Queued {
+            result,
             previous,
             slot,
         });
-        let session = self.sessions.session_mut(slot);
-        session.last_sequence += 1;
-        session.newest = newest;
-        session.last = result;
         self.note_superseded(slot, previous);
         self.drop_results_beyond(self.limits.result_budget_bytes);
     }

@@ -111,8 +111,8 @@ impl ResultQueue {
         self.next == number
     }
 
-    /// Adds a result and returns its number.
-    pub(crate) fn push(&mut self, queued: Queued) -> u64 {
+    /// Adds a result, under [`Self::next_number`].
+    pub(crate) fn push(&mut self, queued: Queued) {
         let number = self.next;
         self.next += 1;
         self.bytes += queued.bytes();
@@ -122,7 +122,6 @@ impl ResultQueue {
         });
         chunk.present |= 1 << (number % 64);
         chunk.results.push_back(queued);
-        number
     }
 
     pub(crate) fn remove(&mut self, number: u64) -> Option<Queued> {

@@ -1,5 +1,6 @@
 //! The events a benchmark appends.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -14,6 +15,13 @@ pub(super) const TYPE: &str = "load";
 
 /// The number of player names to use when no players are registered.
 const UNKNOWN_PLAYERS: u32 = 1_000;
+
+/// The random bytes from which payloads are cut, so that no file system or disk compresses them.
+static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut noise = vec![0; 4 << 20];
+    rand::fill(&mut noise[..]);
+    noise
+});
 
 /// Returns the names of each hunt's players. If `registered` is 0, returns [`UNKNOWN_PLAYERS`]
 /// unregistered names.
@@ -30,7 +38,7 @@ pub(super) struct Payloads {
     hunts: Vec<String>,
     players: Vec<String>,
     batch: usize,
-    filler: Bytes,
+    event_bytes: usize,
     /// The number that identifies this run in the stamps of its events; `None` if they are
     /// not stamped.
     run: Option<u64>,
@@ -49,14 +57,11 @@ impl Payloads {
         event_bytes: u32,
         run: Option<u64>,
     ) -> Self {
-        // No two neighbouring bytes are alike, so that a file system does not find runs
-        // to compress.
-        let filler = (0..event_bytes).map(|at| (at * 131 % 251).to_le_bytes()[0]);
         Self {
             hunts,
             players: players(registered).collect(),
             batch: usize::from(batch),
-            filler: filler.collect(),
+            event_bytes: event_bytes as usize,
             run,
             is_by_players: false,
         }
@@ -77,6 +82,17 @@ impl Payloads {
         self
     }
 
+    /// Returns endless payloads, from a random place on.
+    fn payloads(&self) -> impl Iterator<Item = Bytes> {
+        let bytes = self.event_bytes;
+        let starts = NOISE.len() - bytes;
+        let first = rand::random_range(0..starts);
+        (0..).map(move |number| {
+            let start = (first + number * bytes) % starts;
+            Bytes::from_static(&NOISE[start..start + bytes])
+        })
+    }
+
     /// Generates the events of one request of a session. `due` is the time at which the
     /// request was due, counted from the run's origin. If the run is stamped, the first
     /// event carries this time.
@@ -87,10 +103,10 @@ impl Payloads {
             let turn = usize::try_from(request / count).unwrap_or(0) * self.batch;
             let players =
                 (turn..turn + self.batch).map(|it| &self.players[it % self.players.len()]);
-            let event = |player: &String| {
-                event::custom(&self.hunts[first], player, TYPE, self.filler.clone())
+            let event = |(player, payload): (&String, _)| {
+                event::custom(&self.hunts[first], player, TYPE, payload)
             };
-            return players.map(event).collect();
+            return players.zip(self.payloads()).map(event).collect();
         }
         // Over time every player of every hunt has a turn.
         let turn = session as u64 + request / count;
@@ -99,13 +115,14 @@ impl Payloads {
         let hunts = self.hunts.iter().cycle().skip(first);
         let mut events: Vec<_> = hunts
             .take(self.batch)
-            .map(|hunt| event::custom(hunt, player, TYPE, self.filler.clone()))
+            .zip(self.payloads())
+            .map(|(hunt, payload)| event::custom(hunt, player, TYPE, payload))
             .collect();
         if let Some(run) = self.run {
-            let mut payload = BytesMut::with_capacity(self.filler.len());
+            let mut payload = BytesMut::with_capacity(self.event_bytes);
             payload.put_u64_le(run);
             payload.put_u64_le(u64::try_from(due.as_nanos()).unwrap_or(u64::MAX));
-            payload.put_slice(&self.filler[STAMP_BYTES..]);
+            payload.put_slice(&NOISE[STAMP_BYTES..self.event_bytes]);
             events[0] = event::custom(&self.hunts[first], player, TYPE, payload);
         }
         events
@@ -154,6 +171,20 @@ mod tests {
         assert_eq!(stamps(8), [None, None, None]);
         let plain = payloads(None).batch(0, 0, due).remove(0);
         assert_eq!(due_of(7, &committed(plain)), None);
+    }
+
+    #[test]
+    fn payloads_do_not_compress() {
+        use std::io::Write as _;
+        let payloads = Payloads::new(vec!["a".to_owned()], 0, 1_000, 256, None);
+        let mut compressed = flate2::write::DeflateEncoder::new(Vec::new(), Default::default());
+        for event in payloads.batch(0, 0, Duration::ZERO) {
+            let Some(proto::event::Kind::Custom(custom)) = event.kind else {
+                panic!("{event:?}");
+            };
+            compressed.write_all(&custom.payload).expect("written");
+        }
+        assert!(compressed.finish().expect("finished").len() >= 256_000);
     }
 
     #[test]

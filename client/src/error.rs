@@ -75,8 +75,12 @@ pub struct Refusal {
     pub code: Code,
     /// The stable reason.
     pub reason: Reason,
-    /// The node's message.
+    /// The node's message. For a write it is only the cause, and `Display` adds the rest.
     pub message: String,
+    /// What to do about a failed write; empty if there is no advice.
+    pub advice: String,
+    /// Whether `Display` says if the write was applied. It does not for reads.
+    pub shows_disposition: bool,
     /// Whether the write was applied, by any of the call's attempts. Means nothing for reads.
     pub disposition: Disposition,
     /// The time to wait before a retry, if retrying can help.
@@ -117,15 +121,29 @@ impl Refusal {
         })
     }
 
-    /// Makes one attempt's refusal that of the whole write, in its words and its metadata too.
+    /// Returns the disposition that `Display` states.
+    #[must_use]
+    pub fn shown_disposition(&self) -> v1::Disposition {
+        match (self.shows_disposition, self.disposition) {
+            (false, _) => v1::Disposition::Unspecified,
+            (true, Disposition::NotApplied) => v1::Disposition::NotApplied,
+            (true, Disposition::Unknown) => v1::Disposition::Unknown,
+        }
+    }
+
+    /// Returns the refusal for a text that states the outcome in its own words.
+    #[must_use]
+    pub fn without_disposition(&self) -> Self {
+        Self {
+            shows_disposition: false,
+            ..self.clone()
+        }
+    }
+
+    /// Makes one attempt's refusal that of the whole write.
     fn set_disposition(&mut self, whole: Disposition) {
-        let on_wire = match whole {
-            Disposition::NotApplied => v1::Disposition::NotApplied,
-            Disposition::Unknown => v1::Disposition::Unknown,
-        };
-        self.disposition = whole;
-        self.message = disposition::reworded(&self.message, on_wire);
-        let name = disposition::name(on_wire).to_owned();
+        (self.disposition, self.shows_disposition) = (whole, true);
+        let name = disposition::name(self.shown_disposition()).to_owned();
         self.metadata.insert(disposition::KEY.to_owned(), name);
     }
 
@@ -137,10 +155,11 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let sentence = disposition::sentence(&self.message, self.shown_disposition(), &self.advice);
         if self.has_reason() {
-            write!(f, "{}: {}", self.reason, self.message)?;
+            write!(f, "{}: {sentence}", self.reason)?;
         } else {
-            write!(f, "{:?}: {}", self.code, self.message)?;
+            write!(f, "{:?}: {sentence}", self.code)?;
         }
         // The message already contains the first few violations.
         let told = |fault: &str| self.message.contains(fault);
@@ -157,7 +176,7 @@ impl std::error::Error for Refusal {}
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
     /// A node or this client refused the batch, and trying again cannot help.
-    #[error("{0}")]
+    #[error("{}", .0.without_disposition())]
     Refused(Arc<Refusal>),
     /// The batch's deadline passed.
     #[error("the deadline passed{}", last_refusal(.last))]
@@ -209,7 +228,7 @@ pub enum Cause {
 fn last_refusal(last: &Option<Arc<Refusal>>) -> String {
     last.as_ref().map_or_else(
         || " without a response".to_owned(),
-        |refusal| format!("; last refusal: {refusal}"),
+        |refusal| format!("; last refusal: {}", refusal.without_disposition()),
     )
 }
 
@@ -406,13 +425,32 @@ mod tests {
     }
 
     #[test]
+    fn an_error_states_the_outcome_of_the_whole_write_once() {
+        let refusal = Arc::new(Refusal {
+            advice: "use another identity".to_owned(),
+            shows_disposition: true,
+            ..crate::status::own_refusal(Code::PermissionDenied, ErrorReason::Forbidden, "no right")
+        });
+        let call = |is_in_doubt| CallError::Refused(refusal.clone()).with_doubt(is_in_doubt);
+        let words = |outcome| format!("FORBIDDEN: no right; {outcome}; use another identity");
+        assert_eq!(call(false).to_string(), words("nothing was applied"));
+        assert_eq!(
+            call(true).to_string(),
+            words("it may or may not be applied")
+        );
+        let append = AppendError::new(Disposition::NotApplied, Cause::Refused(refusal));
+        let wanted = "not applied: FORBIDDEN: no right; use another identity";
+        assert_eq!(append.to_string(), wanted);
+    }
+
+    #[test]
     fn an_error_mentions_each_fault_once() {
         let refusal = Refusal {
             code: Code::InvalidArgument,
             reason: ErrorReason::Invalid.into(),
-            message:
-                "the request is not valid: a: an id is needed; and 1 more; nothing was applied"
-                    .to_owned(),
+            message: "the request is not valid: a: an id is needed; and 1 more".to_owned(),
+            advice: "correct the request".to_owned(),
+            shows_disposition: true,
             disposition: Disposition::NotApplied,
             retry_after: None,
             metadata: BTreeMap::new(),

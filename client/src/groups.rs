@@ -3,21 +3,21 @@
 
 use huntlog_proto::v1;
 
-use crate::Client;
 use crate::cluster::Repeat;
 use crate::error::CallError;
+use crate::{Client, Written};
 
 macro_rules! calls {
-    ($($(#[$doc:meta])* $repeat:ident $name:ident($request:ident $(, $consistency:ident)?) -> $response:ident;)*) => {
+    ($($(#[$doc:meta])* $send:ident($repeat:ident) $name:ident($request:ident $(, $consistency:ident)?) -> $response:ty;)*) => {
         impl Client {$(
             $(#[$doc])*
             ///
             /// # Errors
             /// Refused, or no response in time.
-            pub async fn $name(&self, request: v1::$request) -> Result<v1::$response, CallError> {
+            pub async fn $name(&self, request: v1::$request) -> Result<$response, CallError> {
                 $(let mut request = request;
                 self.fill_consistency(&mut request.$consistency);)?
-                self.ask(Repeat::$repeat, request, rpc!(groups.$name))
+                self.$send(Repeat::$repeat, request, rpc!(groups.$name))
                 .await
             }
         )*}
@@ -26,19 +26,19 @@ macro_rules! calls {
 
 calls! {
     /// Creates a group, unless it exists with this policy.
-    Idempotent create_group(CreateGroupRequest) -> CreateGroupResponse;
+    write(Idempotent) create_group(CreateGroupRequest) -> Written<v1::CreateGroupResponse>;
     /// Replaces a group's policy. The filter and the ordering have to stay.
-    Idempotent update_group(UpdateGroupRequest) -> UpdateGroupResponse;
+    write(Idempotent) update_group(UpdateGroupRequest) -> Written<v1::UpdateGroupResponse>;
     /// Deletes a group, if it exists.
-    Idempotent delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
+    write(Idempotent) delete_group(DeleteGroupRequest) -> Written<v1::DeleteGroupResponse>;
     /// Returns a group's state and lag in each partition.
-    Read get_group(GetGroupRequest, consistency) -> GetGroupResponse;
+    ask(Read) get_group(GetGroupRequest, consistency) -> v1::GetGroupResponse;
     /// Returns the names of all groups.
-    Read list_groups(ListGroupsRequest, consistency) -> ListGroupsResponse;
+    ask(Read) list_groups(ListGroupsRequest, consistency) -> v1::ListGroupsResponse;
     /// Returns one page of a group's unfinished keys in one partition.
-    Read list_keys(ListKeysRequest, consistency) -> ListKeysResponse;
+    ask(Read) list_keys(ListKeysRequest, consistency) -> v1::ListKeysResponse;
     /// Returns one page of a group's parked events in one partition.
-    Read list_parked(ListParkedRequest, consistency) -> ListParkedResponse;
+    ask(Read) list_parked(ListParkedRequest, consistency) -> v1::ListParkedResponse;
 }
 
 impl Client {
@@ -50,7 +50,7 @@ impl Client {
     pub async fn control_group(
         &self,
         mut request: v1::ControlGroupRequest,
-    ) -> Result<v1::ControlGroupResponse, CallError> {
+    ) -> Result<Written<v1::ControlGroupResponse>, CallError> {
         if request.request_id == 0 {
             request.request_id = self.cluster().next_seed();
         }
@@ -59,6 +59,7 @@ impl Client {
         } else {
             Repeat::Idempotent
         };
-        self.ask(repeat, request, rpc!(groups.control_group)).await
+        self.write(repeat, request, rpc!(groups.control_group))
+            .await
     }
 }

@@ -70,7 +70,7 @@ mod track;
 mod worker;
 
 pub use append::{Appended, EventAppended, Producer, Ticket};
-pub use client::{Client, ErasureError};
+pub use client::{Client, ErasureError, Written};
 pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};
 pub use error::{

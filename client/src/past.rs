@@ -2,7 +2,6 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use futures::TryFutureExt as _;
 use huntlog_proto::v1;
@@ -12,7 +11,7 @@ use tonic::Streaming;
 use crate::cluster::{Attempt, Repeat};
 use crate::error::{CallError, Disposition, Refusal};
 use crate::status::{is_transient, refusal_of_status, transport_refusal};
-use crate::{Client, limits};
+use crate::{Client, Written, limits};
 
 /// The number of times that a stream of a replay begins again after it has broken.
 const RESTARTS_MAX: u32 = 8;
@@ -94,7 +93,7 @@ impl Client {
         &self,
         mut request: v1::AmendRequest,
         mut observe: impl FnMut(&v1::AmendResponse),
-    ) -> Result<v1::AmendResponse, CallError> {
+    ) -> Result<Written<v1::AmendResponse>, CallError> {
         let what_if = request.what_if.get_or_insert_default();
         if what_if.feature_level == 0 {
             what_if.feature_level = EVENTS_LEVEL;
@@ -131,7 +130,12 @@ impl Client {
                 ControlFlow::Continue(())
             };
             let refusal = match self.read_all(partition, replay, receive).await {
-                Ok(()) if last.what_if.is_some() => return Ok(last),
+                Ok(()) if last.what_if.is_some() => {
+                    return Ok(Written {
+                        response: last,
+                        was_repeated: is_in_doubt,
+                    });
+                }
                 Ok(()) => transport_refusal("the leader has stopped"),
                 Err(refusal) => refusal,
             };
@@ -140,9 +144,6 @@ impl Client {
             }
             let is_unknown = refusal.disposition == Disposition::Unknown;
             is_in_doubt |= repeat != Repeat::Read && is_unknown;
-            self.cluster
-                .has_unknown_attempt
-                .fetch_or(is_in_doubt, Relaxed);
             let waited = self.before_restart(refusal, &mut restarts).await;
             waited.map_err(|error| error.with_doubt(is_in_doubt))?;
         }

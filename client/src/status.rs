@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::time::Duration;
 
+use huntlog_proto::disposition::{ADVICE, CAUSE};
 use huntlog_proto::resolver::LookupError;
 use huntlog_proto::v1::{self, ErrorReason};
 use huntlog_tls::TlsRefused;
@@ -117,7 +118,7 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
         return refusal;
     }
     let details = status.get_error_details();
-    let (reason, metadata) = details.error_info().map_or_else(
+    let (reason, mut metadata) = details.error_info().map_or_else(
         || (Reason::Other(String::new()), BTreeMap::new()),
         |info| {
             let metadata: BTreeMap<_, _> = info
@@ -136,10 +137,13 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
         }
         _ => Disposition::Unknown,
     };
+    let cause = metadata.remove(CAUSE);
     Refusal {
         code: status.code(),
         reason,
-        message: with_causes(status.message().to_owned(), status),
+        shows_disposition: cause.is_some(),
+        message: cause.unwrap_or_else(|| with_causes(status.message().to_owned(), status)),
+        advice: metadata.remove(ADVICE).unwrap_or_default(),
         disposition,
         retry_after: details.retry_info().and_then(|info| info.retry_delay),
         metadata,
@@ -155,15 +159,18 @@ pub(crate) fn refusal_of_status(status: &Status) -> Refusal {
 /// Converts a failure that a node reported in band. A missing or unrecognised disposition
 /// counts as UNKNOWN.
 #[must_use]
-pub(crate) fn refusal_of_failure(failure: v1::Failure) -> Refusal {
+pub(crate) fn refusal_of_failure(mut failure: v1::Failure) -> Refusal {
     let disposition = match failure.disposition() {
         v1::Disposition::NotApplied => Disposition::NotApplied,
         v1::Disposition::Unknown | v1::Disposition::Unspecified => Disposition::Unknown,
     };
+    let cause = failure.metadata.remove(CAUSE);
     Refusal {
         code: Code::from_i32(failure.code),
         reason: Reason::parse(&failure.reason),
-        message: failure.message,
+        shows_disposition: cause.is_some(),
+        message: cause.unwrap_or(failure.message),
+        advice: failure.metadata.remove(ADVICE).unwrap_or_default(),
         disposition,
         retry_after: failure
             .retry_after
@@ -199,6 +206,8 @@ pub(crate) fn transport_refusal(message: impl Into<String>) -> Refusal {
         code: Code::Unavailable,
         reason: Reason::Other(String::new()),
         message: message.into(),
+        advice: String::new(),
+        shows_disposition: false,
         disposition: Disposition::Unknown,
         retry_after: None,
         metadata: BTreeMap::new(),

@@ -137,7 +137,7 @@ pub(crate) async fn amend_by_leader(
         ..Default::default()
     };
     for _ in 0..AMENDMENT_CALLS_MAX {
-        let response = client.amend(request.clone(), |_| {}).await?;
+        let response = client.amend(request.clone(), |_| {}).await?.response;
         let what_if = response.what_if.unwrap_or_default();
         if response.complete || !what_if.refusals.is_empty() {
             return Ok(what_if);

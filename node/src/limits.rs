@@ -700,6 +700,8 @@ pub(crate) const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
 pub(crate) const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
 /// Maximum size of an error's message, as encoded in a header.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 * KIB;
+/// Maximum size of an error's message and details together, as encoded in headers.
+pub(crate) const STATUS_BYTES_MAX: usize = 7 * KIB + KIB / 2;
 /// Retry delay on a node that is starting or stopping. Another node can be tried at once.
 pub(crate) const RETRY_DELAY_UNAVAILABLE: Duration = Duration::from_millis(200);
 

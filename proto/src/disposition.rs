@@ -1,23 +1,19 @@
-//! The rule for a write that took several attempts: an attempt of unknown outcome outweighs every
-//! later refusal (I10). The nodes and the Rust client share it.
+//! The outcome of a failed write, as the nodes and the Rust client state it.
+//!
+//! An attempt of unknown outcome outweighs every later refusal (I10), so the outcome of a whole write
+//! can differ from that of its last attempt. An error therefore carries its cause and its advice
+//! apart from the outcome, and [`sentence`] joins them.
 
 use crate::v1::{Disposition, ErrorReason};
 
 /// The metadata key of an error's disposition.
 pub const KEY: &str = "disposition";
 
-/// The words that a node adds to the error of a write that it did not apply.
-pub const NOT_APPLIED_WORDS: &str = "; nothing was applied";
+/// The metadata key of the cause of a write's error, in words.
+pub const CAUSE: &str = "cause";
 
-/// The words that a node adds to the error of a write of unknown outcome.
-pub const UNKNOWN_WORDS: &str = "; it may or may not be applied";
-
-/// The other words by which nodes of any release rule a write out, each with its replacement.
-const DENIALS: [(&str, &str); 3] = [
-    ("; nothing was changed", ""),
-    ("; retry, here or on another node", ""),
-    (" was not applied", " was refused"),
-];
+/// The metadata key of the advice for a write's error. It holds for either disposition.
+pub const ADVICE: &str = "advice";
 
 /// Returns the disposition's value under [`KEY`].
 #[must_use]
@@ -36,15 +32,14 @@ pub fn covers_earlier_attempts(reason: ErrorReason) -> bool {
     )
 }
 
-/// Rewrites the message of one attempt, so that it agrees with the disposition of the whole write.
+/// Returns an error's message for people. An unspecified disposition and empty advice are left out.
 #[must_use]
-pub fn reworded(message: &str, disposition: Disposition) -> String {
-    let mut message = message.replace(UNKNOWN_WORDS, "");
-    if disposition == Disposition::NotApplied {
-        return message;
-    }
-    for (denial, replacement) in DENIALS {
-        message = message.replace(denial, replacement);
-    }
-    message.replace(NOT_APPLIED_WORDS, "") + UNKNOWN_WORDS
+pub fn sentence(cause: &str, disposition: Disposition, advice: &str) -> String {
+    let outcome = match disposition {
+        Disposition::Unspecified => "",
+        Disposition::NotApplied => "nothing was applied",
+        Disposition::Unknown => "it may or may not be applied",
+    };
+    let parts = [cause, outcome, advice].into_iter();
+    Vec::from_iter(parts.filter(|part| !part.is_empty())).join("; ")
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
+use std::sync::Arc;
 
 use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
 use huntlog_json::time::format_time;
-use huntlog_proto::disposition::UNKNOWN_WORDS;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -81,8 +81,11 @@ pub(crate) async fn open(
 }
 
 /// Converts the error of opening a session.
-pub(crate) fn not_opened(error: CallError) -> Failure {
-    let context = "not applied (NOT_APPLIED): the session was not opened";
+pub(crate) fn not_opened(mut error: CallError) -> Failure {
+    // The session may have been opened after all, but the words are about the events.
+    if let CallError::Refused(refusal) | CallError::Unavailable { last: refusal, .. } = &mut error {
+        Arc::make_mut(refusal).shows_disposition = false;
+    }
     let failure = match error {
         CallError::Refused(refusal)
             if refusal
@@ -96,8 +99,7 @@ pub(crate) fn not_opened(error: CallError) -> Failure {
         }
         other => other.into(),
     };
-    // The session may have been opened after all, but the words are about the events.
-    failure.reworded(|why| format!("{context}: {}", why.replace(UNKNOWN_WORDS, "")))
+    failure.during("not applied (NOT_APPLIED): the session was not opened")
 }
 
 /// Prints the outcome of each event, and returns the number of rejected ones.

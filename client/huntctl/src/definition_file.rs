@@ -67,7 +67,7 @@ impl DefinitionFile {
     /// Replaces a node's refusal of the definition with the faults and their lines.
     pub(crate) fn with_lines(&self, failure: Failure) -> Failure {
         match (failure, self.faults()) {
-            (Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _), faults)
+            (Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), ..), faults)
                 if !faults.is_empty() =>
             {
                 let faults = faults.join("\n");
@@ -81,7 +81,7 @@ impl DefinitionFile {
     pub(crate) fn with_what_if_limit(&self, failure: Failure) -> Failure {
         let (name, bytes) = (&self.name, self.definition().encoded_len());
         match failure {
-            Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), _)
+            Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), ..)
                 if bytes > WHAT_IF_BYTES_MAX =>
             {
                 Failure::Refused(format!(

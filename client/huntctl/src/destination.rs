@@ -22,7 +22,7 @@ use crate::output;
 /// The maximum number of bytes to read from a token file, which could be an endless device.
 const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 
-const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
+pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
 
 /// A context whose files have been read. It has at least one endpoint.
 pub(crate) struct Destination {
@@ -34,6 +34,8 @@ pub(crate) struct Destination {
     /// authenticate other nodes.
     endpoints_only: bool,
     pub(crate) is_stale: bool,
+    /// Whether neither the flags nor a context has named an endpoint.
+    pub(crate) is_default: bool,
 }
 
 impl Destination {
@@ -64,7 +66,8 @@ impl Destination {
 
     /// Reads the files of `context`, and adds them to `options`.
     pub(crate) fn read(mut context: Context, mut options: ClientOptions) -> Result<Self, Failure> {
-        if context.endpoints.is_empty() {
+        let is_default = context.endpoints.is_empty();
+        if is_default {
             context.endpoints.push(DEFAULT_ENDPOINT.to_owned());
         }
         let own = context.own_files()?;
@@ -81,6 +84,7 @@ impl Destination {
             token,
             endpoints_only: false,
             is_stale: false,
+            is_default,
         })
     }
 

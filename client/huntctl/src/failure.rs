@@ -6,11 +6,12 @@ use std::process::ExitCode;
 
 use huntlog_client::{
     AppendError, CallError, Cause, ConfigError, Disposition, ErasureError, Reason, Refusal,
-    TimelineError, proto::ErrorReason,
+    TimelineError,
+    proto::{self, ErrorReason},
 };
 use huntlog_json::ParseError;
 use huntlog_json::path::absolute;
-use huntlog_proto::disposition::{self, NOT_APPLIED_WORDS};
+use huntlog_proto::disposition;
 use huntlog_tls::{FileError, issue::IssueError};
 
 /// The exit codes, as `--help` documents them.
@@ -36,9 +37,10 @@ pub(crate) enum Failure {
     /// A check found a fault, or the command cannot be carried out.
     #[error("{0}")]
     Refused(String),
-    /// A node refused a request for this reason.
-    #[error("{1}")]
-    NodeRefused(Reason, String),
+    /// A node refused a request for this reason. The disposition is that of the whole command; it is
+    /// unspecified if the text states the outcome, or if there is nothing to state.
+    #[error("{}", disposition::sentence(.1, *.2, ""))]
+    NodeRefused(Reason, String, proto::Disposition),
     /// The rules of the hunt rejected an event.
     #[error("{0}")]
     Rejected(String),
@@ -102,14 +104,17 @@ impl Failure {
     }
 
     /// Says that an earlier step of the command is `done`, although this one has failed.
-    pub(crate) fn after(self, done: &str) -> Self {
-        self.reworded(|why| format!("{done}, but: {}", why.replace(NOT_APPLIED_WORDS, "")))
+    pub(crate) fn after(mut self, done: &str) -> Self {
+        if let Self::NodeRefused(_, _, disposition) = &mut self {
+            *disposition = proto::Disposition::Unspecified;
+        }
+        self.reworded(|why| format!("{done}, but: {why}"))
     }
 
     pub(crate) fn reworded(mut self, reword: impl FnOnce(&str) -> String) -> Self {
         let (Self::Usage(why)
         | Self::Refused(why)
-        | Self::NodeRefused(_, why)
+        | Self::NodeRefused(_, why, _)
         | Self::Rejected(why)
         | Self::Conflict(why)
         | Self::Unavailable(why)
@@ -141,7 +146,10 @@ impl From<CallError> for Failure {
         let words = error.to_string();
         match error {
             CallError::Refused(refusal) if is_unknown_write(&refusal) => Self::Unavailable(words),
-            CallError::Refused(refusal) => Self::NodeRefused(refusal.reason.clone(), words),
+            CallError::Refused(refusal) => {
+                let words = refusal.without_disposition().to_string();
+                Self::NodeRefused(refusal.reason.clone(), words, refusal.shown_disposition())
+            }
             CallError::Unavailable { .. } => Self::Unavailable(words),
             CallError::Protocol { .. } | CallError::AlreadyOpen(_) | CallError::Closed => {
                 Self::Other(words)
@@ -160,7 +168,11 @@ impl From<AppendError> for Failure {
             (_, Cause::Refused(refusal)) if refusal.reason == ErrorReason::RevisionMismatch => {
                 Self::Conflict(words)
             }
-            (_, Cause::Refused(refusal)) => Self::NodeRefused(refusal.reason.clone(), words),
+            (_, Cause::Refused(refusal)) => Self::NodeRefused(
+                refusal.reason.clone(),
+                words,
+                proto::Disposition::Unspecified,
+            ),
             (_, Cause::Invalid(_)) => Self::Usage(words),
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),

@@ -29,7 +29,9 @@ mod scoreboard;
 mod security;
 mod stderr;
 
+use std::cell::Cell;
 use std::io::IsTerminal;
+use std::net::TcpStream;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -41,7 +43,7 @@ use command::args::HuntCommand;
 use command::{
     backup, cluster, event, hunt, leader, member, node, placement, player, pool, session, snapshot,
 };
-use destination::Destination;
+use destination::{DEFAULT_ENDPOINT, Destination};
 use diagnose::{Sampler, debug, doctor, top};
 use failure::{Failure, usage};
 use interrupt::interruptible;
@@ -71,7 +73,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).enable_all().build();
     let runtime = runtime.context("starting the runtime")?;
-    let result = runtime.block_on(run(arguments, endpoints_given));
+    let used_default = Cell::new(false);
+    let result = runtime.block_on(run(arguments, endpoints_given, &used_default));
     // Tasks that still run in the background no longer matter.
     runtime.shutdown_background();
     let exit_code = match result {
@@ -80,7 +83,10 @@ fn main() -> anyhow::Result<ExitCode> {
             if !failure.is_silent() {
                 output::print_message(&failure.to_string());
             }
-            if !endpoints_given && failure.to_string().contains("Connection refused") {
+            if matches!(failure, Failure::Unavailable(_))
+                && used_default.get()
+                && TcpStream::connect(DEFAULT_ENDPOINT).is_err()
+            {
                 output::print_message("if you have no cluster, `huntctl cluster up` starts one");
             }
             failure.exit_code()
@@ -103,13 +109,19 @@ fn log_to_stderr() {
     }
 }
 
-async fn run(arguments: Arguments, endpoints_given: bool) -> Result<(), Failure> {
+/// Runs the command. Sets `used_default` if it calls the default endpoint for want of any other.
+async fn run(
+    arguments: Arguments,
+    endpoints_given: bool,
+    used_default: &Cell<bool>,
+) -> Result<(), Failure> {
     let (format, yes, options) = (arguments.output, arguments.yes, arguments.client_options());
     let (flags, context) = (&arguments.flags, arguments.context.as_deref());
     // Only commands that call a node read the context, so the others work even if it is broken.
     let destination = || {
         let mut destination = Destination::resolve(flags, context, options.clone())?;
         destination.is_stale = arguments.is_stale;
+        used_default.set(destination.is_default);
         destination.warn_of_expiry();
         Ok::<_, Failure>(destination)
     };

@@ -1,23 +1,23 @@
 //! The report of a write that the client library had to repeat.
 
-use std::sync::Once;
-
-use huntlog_client::Client;
+use huntlog_client::Written;
 
 use crate::output;
 
-/// Returns whether the result of a write may leave out what an earlier attempt changed, and tells the
-/// user so.
-pub(crate) fn was_repeated(client: &Client) -> bool {
-    static NOTE: Once = Once::new();
-    let note = "the request was repeated after an attempt of unknown outcome; the result leaves out what that attempt changed";
-    if client.has_unknown_attempt() {
-        NOTE.call_once(|| output::print_message(note));
-    }
-    client.has_unknown_attempt()
+/// Tells the user that a result leaves out what an earlier attempt may have changed.
+pub(crate) fn note() {
+    output::print_message(
+        "the request was repeated after an attempt of unknown outcome; the result leaves out what that attempt changed",
+    );
 }
 
-/// Returns whether the command has changed nothing, given whether its response says so.
-pub(crate) fn changed_nothing(client: &Client, is_reported: bool) -> bool {
-    !was_repeated(client) && is_reported
+/// Returns a write's response. If the write was repeated, tells the user so, and clears the flag by
+/// which the response says that nothing changed.
+pub(crate) fn response_of<T>(written: Written<T>, already_done: fn(&mut T) -> &mut bool) -> T {
+    let mut response = written.response;
+    if written.was_repeated {
+        note();
+        *already_done(&mut response) = false;
+    }
+    response
 }

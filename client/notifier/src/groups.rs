@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use huntlog_client::proto::log_position::Position;
 use huntlog_client::proto::{self, ErrorReason};
-use huntlog_client::{CallError, Client};
+use huntlog_client::{CallError, Client, Written};
 use ring::digest::{SHA256, digest};
 
 use crate::config::{Config, Endpoint, Identity};
@@ -66,11 +66,12 @@ pub(crate) async fn init(
                 "{name} has several earlier groups, {earlier:?}; delete all but the one to continue"
             )));
         }
-        let is_created = create(client, endpoint, earlier.first().copied(), beginning).await?;
+        let Written {
+            response: is_created,
+            was_repeated,
+        } = create(client, endpoint, earlier.first().copied(), beginning).await?;
         let done = match is_created {
-            false if client.has_unknown_attempt() => {
-                "exists; a repeated request may have created it"
-            }
+            false if was_repeated => "exists; a repeated request may have created it",
             false => "exists, and keeps its position",
             true if !earlier.is_empty() => "is created, and continues where the earlier one stands",
             true if beginning => "is created, and starts at the beginning of the log",
@@ -102,7 +103,7 @@ async fn create(
     endpoint: &Endpoint,
     earlier: Option<&String>,
     beginning: bool,
-) -> Result<bool, Failure> {
+) -> Result<Written<bool>, Failure> {
     let mut settled = BTreeMap::new();
     if let Some(group) = earlier {
         let request = proto::GetGroupRequest {
@@ -118,7 +119,7 @@ async fn create(
             settled.insert(partition, state.settled_offset);
         }
     }
-    let mut is_created = false;
+    let (mut is_created, mut was_repeated) = (false, false);
     for partition in 0.. {
         // A pool that is added after partition 0 has the group copies it from there.
         if partition == client.layout().await?.total() {
@@ -146,7 +147,9 @@ async fn create(
         let created = client.create_group(request).await;
         // An operator may have changed the group's lease.
         if !is_refused_as(&created, ErrorReason::GroupExists) {
-            let changes = created?.partitions;
+            let created = created?;
+            let changes = created.response.partitions;
+            was_repeated |= created.was_repeated;
             is_created |= changes.iter().any(|change| change.changed > 0);
             if changes.iter().any(|change| change.estimated) {
                 print_message(&format!(
@@ -156,7 +159,10 @@ async fn create(
             }
         }
     }
-    Ok(is_created)
+    Ok(Written {
+        response: is_created,
+        was_repeated,
+    })
 }
 
 async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {

@@ -68,8 +68,8 @@ def test_words_and_metadata_agree_with_the_outcome(client, hunt, intercept, meth
         if attempt == 1 and is_lost:
             await send()
             raise LOST
-        message = "no right; nothing was applied; use another identity"
-        raise NotApplied(message, "FORBIDDEN", {"disposition": "NOT_APPLIED"})
+        parts = {"cause": "no right", "disposition": "NOT_APPLIED", "advice": "ask for it"}
+        raise NotApplied("no right; this attempt has failed; ask for it", "FORBIDDEN", parts)
 
     intercept(refuse, method)
     with pytest.raises(OutcomeUnknown if is_lost else NotApplied, match="FORBIDDEN") as caught:
@@ -77,8 +77,8 @@ def test_words_and_metadata_agree_with_the_outcome(client, hunt, intercept, meth
             client.append(events.custom(hunt, "note"), key=hunt)
         else:
             client.create_group(f"of-{hunt}", hunts=[hunt])
-    assert ("nothing was applied" in str(caught.value)) != is_lost
-    assert ("may or may not be applied" in str(caught.value)) == is_lost
+    outcome = "it may or may not be applied" if is_lost else "nothing was applied"
+    assert str(caught.value) == f"FORBIDDEN: no right; {outcome}; ask for it"
     assert caught.value.metadata["disposition"] == ("UNKNOWN" if is_lost else "NOT_APPLIED")
 
 

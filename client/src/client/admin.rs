@@ -2,7 +2,7 @@
 
 use huntlog_proto::v1;
 
-use super::Client;
+use super::{Client, Written};
 use crate::cluster::{MEMBERS_PARTITION, Repeat};
 use crate::error::CallError;
 
@@ -115,9 +115,9 @@ impl Client {
     pub async fn init_cluster(
         &self,
         members: Vec<v1::NodeAddress>,
-    ) -> Result<v1::InitClusterResponse, CallError> {
+    ) -> Result<Written<v1::InitClusterResponse>, CallError> {
         let message = v1::InitClusterRequest { members };
-        self.ask(Repeat::AfterFailure, message, rpc!(admin.init_cluster))
+        self.write(Repeat::AfterFailure, message, rpc!(admin.init_cluster))
             .await
     }
 
@@ -144,7 +144,7 @@ impl Client {
         &self,
         node: v1::NodeAddress,
         force: bool,
-    ) -> Result<v1::AddMemberResponse, CallError> {
+    ) -> Result<Written<v1::AddMemberResponse>, CallError> {
         self.replace_member(0, node, force).await
     }
 
@@ -160,7 +160,7 @@ impl Client {
         old_node_id: u64,
         node: v1::NodeAddress,
         force: bool,
-    ) -> Result<v1::AddMemberResponse, CallError> {
+    ) -> Result<Written<v1::AddMemberResponse>, CallError> {
         let message = v1::AddMemberRequest {
             partition: MEMBERS_PARTITION,
             node: Some(node),
@@ -168,7 +168,7 @@ impl Client {
             replaces_node_id: old_node_id,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::AfterFailure, message, rpc!(admin.add_member))
+            .write(Repeat::AfterFailure, message, rpc!(admin.add_member))
             .await
     }
 
@@ -181,14 +181,14 @@ impl Client {
         &self,
         node_id: u64,
         force: bool,
-    ) -> Result<v1::PromoteMemberResponse, CallError> {
+    ) -> Result<Written<v1::PromoteMemberResponse>, CallError> {
         let message = v1::PromoteMemberRequest {
             partition: MEMBERS_PARTITION,
             node_id,
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::AfterFailure, message, rpc!(admin.promote_member))
+            .write(Repeat::AfterFailure, message, rpc!(admin.promote_member))
             .await
     }
 
@@ -201,14 +201,14 @@ impl Client {
         &self,
         node_id: u64,
         force: bool,
-    ) -> Result<v1::RemoveMemberResponse, CallError> {
+    ) -> Result<Written<v1::RemoveMemberResponse>, CallError> {
         let message = v1::RemoveMemberRequest {
             partition: MEMBERS_PARTITION,
             node_id,
             force,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::AfterFailure, message, rpc!(admin.remove_member))
+            .write(Repeat::AfterFailure, message, rpc!(admin.remove_member))
             .await
     }
 
@@ -220,10 +220,10 @@ impl Client {
     pub async fn cancel_removal(
         &self,
         node_id: u64,
-    ) -> Result<v1::CancelRemovalResponse, CallError> {
+    ) -> Result<Written<v1::CancelRemovalResponse>, CallError> {
         let message = v1::CancelRemovalRequest { node_id };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.cancel_removal))
+            .write(Repeat::Idempotent, message, rpc!(admin.cancel_removal))
             .await
     }
 
@@ -245,12 +245,14 @@ impl Client {
     /// # Errors
     /// Refused, naming the members that do not respond or do not support the level; or no response
     /// in time.
-    pub async fn finalize_upgrade(&self) -> Result<v1::FinalizeUpgradeResponse, CallError> {
+    pub async fn finalize_upgrade(
+        &self,
+    ) -> Result<Written<v1::FinalizeUpgradeResponse>, CallError> {
         let message = v1::FinalizeUpgradeRequest {
             partition: MEMBERS_PARTITION,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::AfterFailure, message, rpc!(admin.finalize_upgrade))
+            .write(Repeat::AfterFailure, message, rpc!(admin.finalize_upgrade))
             .await
     }
 
@@ -263,12 +265,12 @@ impl Client {
     pub async fn accept_time(
         &self,
         until: prost_types::Timestamp,
-    ) -> Result<v1::AcceptTimeResponse, CallError> {
+    ) -> Result<Written<v1::AcceptTimeResponse>, CallError> {
         let message = v1::AcceptTimeRequest {
             partition: self.partition(),
             until: Some(until),
         };
-        self.ask(Repeat::Idempotent, message, rpc!(admin.accept_time))
+        self.write(Repeat::Idempotent, message, rpc!(admin.accept_time))
             .await
     }
 

@@ -8,7 +8,6 @@ mod placement;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use huntlog_ids::Layout;
@@ -22,6 +21,16 @@ use crate::options::{ClientOptions, SessionOptions};
 use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
 
 pub use erasure::ErasureError;
+
+/// The result of a call that changes the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Written<T> {
+    /// The response to the last attempt.
+    pub response: T,
+    /// Whether an earlier attempt has an unknown outcome. The response then leaves out what that
+    /// attempt changed, and may say that the work was already done.
+    pub was_repeated: bool,
+}
 
 /// A client of one cluster. Cloning it is cheap and shares its connections.
 #[derive(Debug, Clone)]
@@ -295,14 +304,6 @@ impl Client {
         self.cluster.options.timeout
     }
 
-    /// Returns whether this client or a clone has ever tried a write, other than an append, without
-    /// learning the outcome. A command that reports no change may then have found its own work done.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_unknown_attempt(&self) -> bool {
-        self.cluster.has_unknown_attempt.load(Relaxed)
-    }
-
     /// Sends `message` until a node responds, within the client's time-out.
     pub(crate) async fn ask<Q, A, F>(
         &self,
@@ -314,12 +315,30 @@ impl Client {
         Q: Clone,
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let timeout = self.cluster.options.timeout;
-        self.cluster
-            .call(self.partition(), timeout, repeat, |attempt| {
-                let request = attempt.request(message.clone());
-                send(attempt, request)
-            })
-            .await
+        Ok(self.write(repeat, message, send).await?.response)
+    }
+
+    /// Does the same as [`Self::ask`], for a call whose response says what it has changed.
+    pub(crate) async fn write<Q, A, F>(
+        &self,
+        repeat: Repeat,
+        message: Q,
+        send: impl Fn(Attempt, Request<Q>) -> F,
+    ) -> Result<Written<A>, CallError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let (cluster, mut was_repeated) = (&self.cluster, false);
+        let make = |attempt: Attempt| {
+            let request = attempt.request(message.clone());
+            send(attempt, request)
+        };
+        let (partition, timeout) = (self.partition(), self.timeout());
+        let call = cluster.continue_call(partition, timeout, repeat, &mut was_repeated, make);
+        Ok(Written {
+            response: call.await?,
+            was_repeated,
+        })
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use huntlog_proto::v1;
 
-use super::Client;
+use super::{Client, Written};
 use crate::cluster::{MEMBERS_PARTITION, Repeat};
 use crate::error::CallError;
 
@@ -19,7 +19,7 @@ impl Client {
         &self,
         replicas: u32,
         heal_after: Option<Duration>,
-    ) -> Result<v1::SetPlacementResponse, CallError> {
+    ) -> Result<Written<v1::SetPlacementResponse>, CallError> {
         // The node refuses a delay that is too long, and names the limit.
         let too_long = prost_types::Duration {
             seconds: i64::from(u32::MAX),
@@ -31,7 +31,7 @@ impl Client {
             heal_after,
         };
         self.at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.set_placement))
+            .write(Repeat::Idempotent, message, rpc!(admin.set_placement))
             .await
     }
 
@@ -57,7 +57,7 @@ impl Client {
         name: &str,
         partitions: u32,
         force: bool,
-    ) -> Result<v1::AddPoolResponse, CallError> {
+    ) -> Result<Written<v1::AddPoolResponse>, CallError> {
         let message = v1::AddPoolRequest {
             name: name.to_owned(),
             partitions,
@@ -65,9 +65,9 @@ impl Client {
         };
         let added = self
             .at(MEMBERS_PARTITION)
-            .ask(Repeat::Idempotent, message, rpc!(admin.add_pool))
+            .write(Repeat::Idempotent, message, rpc!(admin.add_pool))
             .await?;
-        self.cluster.learn_pools(added.pool.as_slice());
+        self.cluster.learn_pools(added.response.pool.as_slice());
         Ok(added)
     }
 }

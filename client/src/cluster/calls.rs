@@ -2,7 +2,6 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
@@ -148,10 +147,7 @@ impl Cluster {
             }
             *is_in_doubt &= !planted!(CallForgetsUnknown);
             let was_in_doubt = *is_in_doubt;
-            if repeat != Repeat::Read && refusal.disposition == Disposition::Unknown {
-                *is_in_doubt = true;
-                self.has_unknown_attempt.store(true, Relaxed);
-            }
+            *is_in_doubt |= repeat != Repeat::Read && refusal.disposition == Disposition::Unknown;
             self.judge_failure(partition, &address, &refusal);
             let repeatable = repeat != Repeat::OnlyIfNotApplied
                 || refusal.disposition == Disposition::NotApplied;
@@ -250,7 +246,7 @@ impl EarlierFailures {
             None => ("failed", self.transport),
         };
         quoted.retain(|earlier| earlier.message != last.message);
-        for earlier in quoted {
+        for earlier in quoted.iter().map(Refusal::without_disposition) {
             last.message = format!("{}; an earlier attempt {verb}: {earlier}", last.message);
         }
         last

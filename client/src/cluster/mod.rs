@@ -74,8 +74,6 @@ pub(crate) struct Cluster {
     /// it.
     better_informed: watch::Sender<Arc<str>>,
     pub(crate) replay_observer: OnceLock<fn(u64)>,
-    /// Whether a call that writes has had an attempt of unknown outcome.
-    pub(crate) has_unknown_attempt: AtomicBool,
     producers: AtomicU64,
     seed: AtomicU64,
 }
@@ -114,7 +112,6 @@ impl Cluster {
             leaders_reported: watch::Sender::new(()),
             better_informed: watch::Sender::new("".into()),
             replay_observer: OnceLock::new(),
-            has_unknown_attempt: AtomicBool::new(false),
             producers: AtomicU64::new(0),
             id: OnceLock::new(),
             introduced: OnceCell::new(),

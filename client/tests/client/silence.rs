@@ -75,6 +75,8 @@ async fn amendments_and_histories_leave_a_leader_that_hangs_after_their_first_me
         ),
     );
     let amended = amended.expect("moved").expect("repeated");
+    assert!(amended.was_repeated);
+    let amended = amended.response;
     assert!(amended.complete);
     assert_eq!(amended.appended, 2, "one event at each leader");
     assert_eq!(frames.expect("moved").expect("repeated").len(), 2);

@@ -54,7 +54,7 @@ impl Fork {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
-    "the epoch is from before the cluster was restored, and batches after log index {} of partition {partition} are lost; nothing was applied; open the session without an epoch, and resubmit the batches after its last sequence", .cut.log_index
+    "the epoch is from before the cluster was restored, and batches after log index {} of partition {partition} are lost", .cut.log_index
 )]
 pub struct Forked {
     pub partition: PartitionId,

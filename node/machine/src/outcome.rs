@@ -83,23 +83,17 @@ pub enum BatchResult {
 /// The reason why a session could not be opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum SessionRefusal {
-    #[error(
-        "all {max_sessions} sessions are in use; nothing was changed; open it again later, when one has become idle"
-    )]
+    #[error("all {max_sessions} sessions are in use")]
     TableFull { max_sessions: u32 },
     /// Another opening of the same session was applied at the same log index. The epoch is
     /// the log index of the opening, so both would have the same epoch.
-    #[error(
-        "the session was opened concurrently by another producer; nothing was changed; open it again"
-    )]
+    #[error("the session was opened concurrently by another producer")]
     Contended,
     /// The request tries to resume a fenced epoch: the session has since been reopened with a
     /// newer one.
-    #[error(
-        "epoch {epoch} of the session was fenced by epoch {current}; nothing was changed; another program owns the session now: stop, or open it as a new owner, without an epoch"
-    )]
+    #[error("epoch {epoch} of the session was fenced by epoch {current}")]
     Fenced { epoch: u64, current: u64 },
-    #[error("the session was opened for other content; nothing was changed; use another name")]
+    #[error("the session was opened for other content")]
     OtherFingerprint,
     #[error(transparent)]
     Forked(Forked),
@@ -109,37 +103,25 @@ pub enum SessionRefusal {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// An earlier batch is missing. The sequence is not used up.
-    #[error(
-        "sequence {actual} was not applied: the session's next is {expected}; resend from that sequence"
-    )]
+    #[error("sequence {actual} is out of order: the session's next is {expected}")]
     SequenceGap { expected: u64, actual: u64 },
-    #[error(
-        "sequence {sequence} was applied before with different content; this content was not applied; use a new sequence for a new batch"
-    )]
+    #[error("sequence {sequence} was used before with different content")]
     PayloadMismatch { sequence: u64 },
-    #[error(
-        "the idempotency key was used before with different content; this content was not applied; use a new key for a new batch"
-    )]
+    #[error("the idempotency key was used before with different content")]
     KeyReused,
-    #[error(
-        "the partition holds {limit} idempotency keys, its limit for one identity or for all; the batch was not applied; retry later, when old keys have expired"
-    )]
+    #[error("the partition holds {limit} idempotency keys, its limit for one identity or for all")]
     KeysFull { limit: u32 },
-    #[error(
-        "epoch {actual} was not applied: the session has been opened again with epoch {epoch}; this producer must stop"
-    )]
+    #[error("epoch {actual} is fenced: the session has been opened again with epoch {epoch}")]
     Fenced { epoch: u64, actual: u64 },
     #[error(transparent)]
     Forked(Forked),
     /// The session, or this epoch of it, is not known: it was never opened here, or has
     /// been forgotten.
-    #[error("the session is not known, the batch was not applied; open the session again")]
+    #[error("the session is not known")]
     SessionUnknown,
     /// An expected revision does not hold. The sequence is used up: a retry gets the same
     /// answer.
-    #[error(
-        "hunt {hunt} is at {} {actual}, not at {} as expected; the batch was not applied; read the hunt and decide again, under the next sequence or a new key", .expected.counter(), .expected.revision()
-    )]
+    #[error("hunt {hunt} is at {} {actual}, not at {} as expected", .expected.counter(), .expected.revision())]
     RevisionMismatch {
         hunt: String,
         expected: ExpectedRevision,
@@ -148,8 +130,7 @@ pub enum Refusal {
     },
     /// An event or an expected revision names a hunt of another partition. The sequence is
     /// used up: a retry gets the same answer.
-    #[error(
-        "hunt {hunt} belongs to partition {}; the batch was not applied, and its sequence is used up; send the hunt's events in a session of that partition",
+    #[error("hunt {hunt} belongs to partition {}",
         partition_among(*partition, *partitions)
     )]
     NotHere {
@@ -160,9 +141,7 @@ pub enum Refusal {
         partitions: u32,
     },
     /// An acknowledgement is stale. The sequence is used up: a retry gets the same answer.
-    #[error(
-        "acknowledgement {position} is stale: {why}; the batch was not applied, and its sequence is used up; drop that delivery with its events, and send the rest under the next sequence"
-    )]
+    #[error("acknowledgement {position} is stale: {why}")]
     AckStale {
         /// The position of the first such acknowledgement in the batch, from 0.
         position: u32,

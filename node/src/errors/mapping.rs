@@ -65,7 +65,7 @@ impl ErrorMapping {
                 hunt,
                 partition,
                 partitions,
-            } => Self::not_here(hunt, *partition, *partitions),
+            } => Self::not_here(table::NOT_HERE, hunt, *partition, *partitions),
             ApiError::BackupOmitsPools => table::BACKUP_OMITS_POOLS.into(),
             ApiError::NotHosted { partition, host } => table::NOT_HOSTED
                 .with("partition", partition)
@@ -76,10 +76,7 @@ impl ErrorMapping {
                 hunt,
                 partition,
                 partitions,
-            } => Self {
-                row: table::POOL_RESERVED,
-                ..Self::not_here(hunt, *partition, *partitions)
-            },
+            } => Self::not_here(table::POOL_RESERVED, hunt, *partition, *partitions),
             ApiError::Invalid(_) => table::INVALID.into(),
             ApiError::NoLeader => table::NO_LEADER.into(),
             // Writes.
@@ -104,11 +101,11 @@ impl ErrorMapping {
                     table::SESSIONS_FULL.with("limit", max_sessions)
                 }
                 SessionRefusal::Forked(forked) => Self::old_epoch(forked),
-                SessionRefusal::OtherFingerprint => table::PAYLOAD_MISMATCH.into(),
+                SessionRefusal::OtherFingerprint => table::OTHER_CONTENT.into(),
                 SessionRefusal::Contended => table::SESSION_CONTENDED.into(),
-                SessionRefusal::Fenced { epoch, current } => {
-                    table::FENCED.with("epoch", epoch).with("actual", current)
-                }
+                SessionRefusal::Fenced { epoch, current } => table::OPENING_FENCED
+                    .with("epoch", epoch)
+                    .with("actual", current),
             },
             ApiError::Unreachable {
                 leader,
@@ -180,10 +177,7 @@ impl ErrorMapping {
                 hunt,
                 partition,
                 partitions,
-            } => Self {
-                row: table::MOMENT_NOT_HERE,
-                ..Self::not_here(hunt, *partition, *partitions)
-            },
+            } => Self::not_here(table::MOMENT_NOT_HERE, hunt, *partition, *partitions),
             ApiError::HolderLost { .. } | ApiError::Relayed(_) => table::HOLDER_LOST.into(),
             ApiError::ReplayUnfinished { progress_ppm } => {
                 table::REPLAY_UNFINISHED.with("progress_ppm", progress_ppm)
@@ -230,7 +224,7 @@ impl ErrorMapping {
             ApiError::WrongCluster { wanted, own, .. } => table::WRONG_CLUSTER
                 .with("expected", wanted)
                 .with("actual", own),
-            ApiError::Restored { cuts, .. } => Self::forked(cuts),
+            ApiError::Restored { cuts, .. } => Self::forked(table::HISTORY_FORKED, cuts),
             ApiError::LogNotRetained { asked, earliest } => table::LOG_NOT_RETAINED
                 .with("asked", asked)
                 .with("earliest", earliest),
@@ -248,21 +242,19 @@ impl ErrorMapping {
             .with_any("leader_address", address)
     }
 
-    fn not_here(hunt: &str, partition: PartitionId, partitions: u32) -> Self {
-        table::NOT_HERE
-            .with("hunt", hunt)
+    fn not_here(row: Row, hunt: &str, partition: PartitionId, partitions: u32) -> Self {
+        row.with("hunt", hunt)
             .with("partition", partition)
             .with("partitions", partitions)
     }
 
-    fn forked(cuts: &[(PartitionId, Cut)]) -> Self {
-        table::HISTORY_FORKED
-            .with("cut_log_index", by_partition(cuts, |cut| cut.log_index))
+    fn forked(row: Row, cuts: &[(PartitionId, Cut)]) -> Self {
+        row.with("cut_log_index", by_partition(cuts, |cut| cut.log_index))
             .with("cut_offset", by_partition(cuts, |cut| cut.offset))
     }
 
     fn old_epoch(forked: &Forked) -> Self {
-        Self::forked(&[(forked.partition, forked.cut)])
+        Self::forked(table::OLD_EPOCH, &[(forked.partition, forked.cut)])
     }
 
     fn time_jump(row: Row, jump: &TimeJump) -> Self {
@@ -311,7 +303,7 @@ impl ErrorMapping {
                 hunt,
                 partition,
                 partitions,
-            } => Self::not_here(hunt, *partition, *partitions),
+            } => Self::not_here(table::BATCH_NOT_HERE, hunt, *partition, *partitions),
             Refusal::AckStale { position, why } => {
                 let stale = table::ACK_STALE
                     .with("ack", position)
@@ -466,7 +458,7 @@ impl ErrorMapping {
             }
             MemberError::LevelUnconfirmed { have, need, cause } => {
                 let mut told = Self::read_index(cause);
-                told.row.next = "bring unreachable nodes back, then retry";
+                told.row.advice = "bring unreachable nodes back, then retry";
                 told.with("have", have).with("need", need)
             }
             MemberError::LevelSilent { have, need, silent } => {

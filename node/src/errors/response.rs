@@ -4,12 +4,14 @@
 //! A message says what happened, whether a write was applied, and what to do next. Programs
 //! read the stable reason and the metadata instead.
 
+use std::collections::HashMap;
+
 use huntlog_machine::past::PastError;
-use huntlog_proto::disposition::{self, KEY as DISPOSITION, NOT_APPLIED_WORDS, UNKNOWN_WORDS};
+use huntlog_proto::disposition::{self, ADVICE, CAUSE, KEY as DISPOSITION, sentence};
 use huntlog_proto::v1::{Disposition, ErrorReason};
 use huntlog_proto::{ERROR_DOMAIN, v1};
 use tonic::Status;
-use tonic_types::{ErrorDetails, FieldViolation, StatusExt as _};
+use tonic_types::{ErrorDetails, ErrorInfo, FieldViolation, StatusExt as _};
 
 use super::error::ApiError;
 use super::mapping::{ErrorMapping, precise_time};
@@ -39,17 +41,46 @@ pub(crate) fn is_not_applied(status: &Status) -> bool {
 /// Returns the status that replaces the refusal of a write, if an earlier attempt at the write has
 /// an unknown outcome (I10). Returns `None` if the status is right as it is.
 pub(crate) fn after_unknown_attempt(status: &Status) -> Option<Status> {
-    let mut details = status.get_error_details();
-    let mut info = details.error_info()?.clone();
+    let mut info = status.get_details_error_info()?;
     let reason = ErrorReason::named(&info.reason)?;
     if !is_not_applied(status) || disposition::covers_earlier_attempts(reason) {
         return None;
     }
-    info.metadata
-        .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
+    let (cause, advice) = words_of(status, &info.metadata);
+    let message = describe(&mut info.metadata, cause, Disposition::Unknown, &advice);
+    Some(restated(status, message, info))
+}
+
+/// Returns the cause and the advice of a write's error. A node of release 0.14 sends only a message.
+fn words_of(status: &Status, metadata: &HashMap<String, String>) -> (String, String) {
+    let cause = metadata.get(CAUSE).map_or(status.message(), String::as_str);
+    let advice = metadata.get(ADVICE).cloned();
+    (cause.to_owned(), advice.unwrap_or_default())
+}
+
+/// Stores the parts of a write's error in its metadata, and returns them as a message.
+fn describe(
+    metadata: &mut HashMap<String, String>,
+    cause: String,
+    outcome: Disposition,
+    advice: &str,
+) -> String {
+    let message = sentence(&cause, outcome, advice);
+    let outcome = disposition::name(outcome);
+    let parts = [
+        (CAUSE, cause),
+        (DISPOSITION, outcome.into()),
+        (ADVICE, advice.into()),
+    ];
+    metadata.extend(parts.map(|(key, value)| (key.to_owned(), value)));
+    message
+}
+
+/// Returns `status` with another message and other metadata.
+fn restated(status: &Status, message: String, info: ErrorInfo) -> Status {
+    let mut details = status.get_error_details();
     details.set_error_info(info.reason, info.domain, info.metadata);
-    let message = disposition::reworded(status.message(), Disposition::Unknown);
-    Some(Status::with_error_details(status.code(), message, details))
+    Status::with_error_details(status.code(), message, details)
 }
 
 /// The header with the retry delay that gRPC's built-in retries obey (gRFC A6).
@@ -70,11 +101,7 @@ impl ApiError {
             return with_pushback(status);
         }
         let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
-        let message = self.message(&row, operation);
-        if operation == Operation::Write {
-            let disposition = disposition::name(row.disposition);
-            metadata.insert(DISPOSITION.to_owned(), disposition.to_owned());
-        }
+        let message = self.message(&row, operation, &mut metadata);
         let mut details = ErrorDetails::new();
         details.set_error_info(row.reason.name(), ERROR_DOMAIN, metadata);
         if row.retry_after.is_some() {
@@ -89,10 +116,13 @@ impl ApiError {
 
     /// Converts the error to the failure of a write within a stream.
     pub(crate) fn into_failure(self) -> v1::Failure {
-        let ErrorMapping { row, metadata } = ErrorMapping::of(&self);
+        let ErrorMapping { row, mut metadata } = ErrorMapping::of(&self);
+        let message = self.message(&row, Operation::Write, &mut metadata);
+        // It has a field of its own.
+        metadata.remove(DISPOSITION);
         v1::Failure {
             code: row.code.into(),
-            message: self.message(&row, Operation::Write),
+            message,
             reason: row.reason.name().to_owned(),
             disposition: row.disposition.into(),
             retry_after: row.retry_after.map(|delay| {
@@ -113,8 +143,14 @@ impl ApiError {
         ErrorMapping::of(self).row.reason.name()
     }
 
-    fn message(&self, row: &Row, operation: Operation) -> String {
-        let mut message = self.to_string();
+    /// Returns the message. For a write, it also stores the message's parts in `metadata`.
+    fn message(
+        &self,
+        row: &Row,
+        operation: Operation,
+        metadata: &mut HashMap<String, String>,
+    ) -> String {
+        let mut cause = self.to_string();
         // The machine has no calendar.
         if let Self::Past(
             PastError::Future { present: point }
@@ -122,32 +158,25 @@ impl ApiError {
             | PastError::NotKept { earliest: point },
         ) = self
         {
-            message = format!("{message} ({})", precise_time(point.time_ms));
+            cause = format!("{cause} ({})", precise_time(point.time_ms));
         }
-        if self.is_self_contained() {
-            return message;
+        // The outcome of this transfer is known, but is neither of the two dispositions.
+        if let Self::Admin(AdminError::OtherLeads { .. }) = self {
+            let outcome = disposition::name(row.disposition);
+            metadata.insert(DISPOSITION.to_owned(), outcome.to_owned());
+            return cause;
         }
-        let (disposition, next) = match (operation, row.disposition) {
-            (Operation::Write, Disposition::NotApplied) => (NOT_APPLIED_WORDS, row.next),
-            (Operation::Write, _) => (UNKNOWN_WORDS, row.next),
-            (Operation::Read, Disposition::Unknown) if row.retry_after.is_some() => ("", "retry"),
-            (Operation::Read, _) => ("", row.next),
+        let message = match operation {
+            Operation::Read => sentence(&cause, Disposition::Unspecified, row.advice),
+            Operation::Write => describe(metadata, cause, row.disposition, row.advice),
         };
-        message.push_str(disposition);
-        if !next.is_empty() {
-            message.push_str("; ");
-            message.push_str(next);
+        match (operation, row.disposition) {
+            _ if row.retry_after.is_none() || !row.advice.is_empty() => message,
+            (Operation::Write, Disposition::Unknown) => {
+                message + "; resend the same sequence or key to find out, which is safe"
+            }
+            _ => message + "; retry, here or on another node",
         }
-        message
-    }
-
-    /// Returns whether the error's own message already says if anything was applied and
-    /// what to do next.
-    fn is_self_contained(&self) -> bool {
-        matches!(
-            self,
-            Self::Refused(_) | Self::SessionRefused(_) | Self::Admin(AdminError::OtherLeads { .. })
-        )
     }
 
     fn faults(self) -> Vec<FieldFault> {
@@ -184,37 +213,32 @@ pub(crate) fn partly_done<T>(
     let Some(first) = failures.first() else {
         return Ok(values);
     };
-    let mut details = first.get_error_details();
-    let Some(mut info) = details
-        .error_info()
-        .cloned()
-        .filter(|_| done.len() + not_done.len() > 1)
-    else {
+    let info = first.get_details_error_info();
+    let Some(mut info) = info.filter(|_| done.len() + not_done.len() > 1) else {
         return Err(first.clone());
     };
-    if !done.is_empty() || !failures.iter().all(is_not_applied) {
-        info.metadata
-            .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
-    }
-    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
-    let advice = match failures.iter().all(can_finish) {
-        true => "; repeat the request to finish the rest",
-        false => "",
+    let outcome = match done.is_empty() && failures.iter().all(is_not_applied) {
+        true => Disposition::NotApplied,
+        false => Disposition::Unknown,
     };
-    let message = format!(
-        "done in partitions [{}], not in [{}]{advice}. In partition {}: {}",
+    let (cause, mut advice) = words_of(first, &info.metadata);
+    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
+    if failures.iter().all(can_finish) {
+        let rest = "repeat the request to finish the rest";
+        advice = sentence(&advice, Disposition::Unspecified, rest);
+    }
+    let cause = format!(
+        "done in partitions [{}], not in [{}]. In partition {}: {cause}",
         done.join(","),
         not_done.join(","),
         not_done[0],
-        first.message()
     );
+    let message = describe(&mut info.metadata, cause, outcome, &advice);
     info.metadata
         .insert("partitions_done".to_owned(), done.join(","));
     info.metadata
         .insert("partitions_not_done".to_owned(), not_done.join(","));
-    details.set_error_info(info.reason, info.domain, info.metadata);
-    let joined = Status::with_error_details(first.code(), message, details);
-    Err(with_pushback(joined))
+    Err(with_pushback(restated(first, message, info)))
 }
 
 /// Returns the faults that fit into a response's headers. If some do not fit, the last item

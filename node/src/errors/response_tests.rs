@@ -147,13 +147,7 @@ fn errors_of_reads() -> Vec<ApiError> {
 }
 
 /// Returns the error's details, after checking its domain and its reason.
-fn details_of(
-    status: &Status,
-) -> (
-    tonic_types::ErrorInfo,
-    Option<Duration>,
-    Vec<FieldViolation>,
-) {
+fn details_of(status: &Status) -> (ErrorInfo, Option<Duration>, Vec<FieldViolation>) {
     let info = status.get_details_error_info().expect("it has a reason");
     assert_eq!(info.domain, "huntlog");
     assert!(ErrorReason::named(&info.reason).is_some(), "{info:?}");
@@ -175,7 +169,8 @@ fn each_error_has_its_code_reason_metadata_and_message() {
         .chain(reads.map(|it| it.into_status(Operation::Read)));
     let text = String::from_iter(statuses.map(|status| {
         let (info, retry, fields) = details_of(&status);
-        let (code, metadata) = (status.code(), BTreeMap::from_iter(info.metadata));
+        let (code, mut metadata) = (status.code(), BTreeMap::from_iter(info.metadata));
+        metadata.retain(|key, _| key != CAUSE && key != ADVICE);
         let fields = Vec::from_iter(fields.into_iter().map(|it| it.field));
         let (reason, message) = (info.reason, status.message());
         format!("{reason} {code:?} retry={retry:?} {metadata:?} {fields:?}\n  {message}\n")
@@ -217,6 +212,33 @@ fn a_write_is_reported_as_not_applied_only_if_that_is_certain() {
         let disposition = ApiError::Write(error).into_failure().disposition();
         assert_eq!(disposition == Disposition::NotApplied, not_applied);
     }
+}
+
+/// I10: the words must agree with the disposition of the whole write, whatever the last attempt met.
+#[test]
+fn no_message_denies_a_write_after_an_attempt_of_unknown_outcome() {
+    let mut restated = 0;
+    for error in errors_of_writes() {
+        let status = error.into_status(Operation::Write);
+        let Some(whole) = after_unknown_attempt(&status) else {
+            continue;
+        };
+        restated += 1;
+        let (message, metadata) = (whole.message(), details_of_metadata(&whole));
+        for denial in ["nothing was", "not applied", "here or on another node"] {
+            assert!(!message.contains(denial), "{message}");
+        }
+        assert!(status.message().starts_with(&metadata[CAUSE]), "{message}");
+        assert!(message.starts_with(&metadata[CAUSE]), "{message}");
+        assert!(message.ends_with(&metadata[ADVICE]), "{message}");
+        assert_eq!(message.matches("may or may not be applied").count(), 1);
+        assert_eq!(metadata[DISPOSITION], "UNKNOWN");
+    }
+    assert!(restated > 50, "{restated}");
+}
+
+fn details_of_metadata(status: &Status) -> HashMap<String, String> {
+    status.get_details_error_info().expect("details").metadata
 }
 
 #[test]

@@ -18,8 +18,8 @@ pub(super) struct Row {
     pub(super) disposition: Disposition,
     /// The delay before a retry; `None` if a retry cannot help.
     pub(super) retry_after: Option<Duration>,
-    /// The advice to the caller; empty if the error's own message has it.
-    pub(super) next: &'static str,
+    /// The advice to the caller. It must be right also if an earlier attempt may have been applied.
+    pub(super) advice: &'static str,
 }
 
 const NOT: Disposition = Disposition::NotApplied;
@@ -33,17 +33,17 @@ const OVERLOAD: Option<Duration> = Some(limits::RETRY_DELAY_OVERLOADED);
 const SESSIONS: Option<Duration> = Some(limits::RETRY_DELAY_SESSIONS_FULL);
 const NEVER: Option<Duration> = None;
 
-const RETRY: &str = "retry, here or on another node";
-const SEND_AGAIN: &str = "resend the same sequence or key to find out, which is safe";
+/// No advice beyond a retry. The words for that depend on the disposition, so `response.rs` adds them.
+const RETRY: &str = "";
 
 macro_rules! table {
-    ($($name:ident: $reason:ident, $code:ident, $disposition:ident, $retry:ident, $next:expr;)*) => {
+    ($($name:ident: $reason:ident, $code:ident, $disposition:ident, $retry:ident, $advice:expr;)*) => {
         $(pub(super) const $name: Row = Row {
             reason: Reason::$reason,
             code: Code::$code,
             disposition: $disposition,
             retry_after: $retry,
-            next: $next,
+            advice: $advice,
         };)*
     };
 }
@@ -55,10 +55,10 @@ table! {
     NO_LEADER: NoLeader, Unavailable, NOT, SOON, RETRY;
     NOT_LEADER: NotLeader, Unavailable, NOT, SOON, RETRY;
     NOT_REACHED: Unreachable, Unavailable, NOT, SOON, RETRY;
-    ANSWER_LOST: Unreachable, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
+    ANSWER_LOST: Unreachable, Unavailable, UNKNOWN, SOON, RETRY;
     FORWARDED_ELSEWHERE: WrongNode, Unavailable, NOT, LATER, "retry";
-    NODE_FAILED: NodeFailed, Unavailable, UNKNOWN, LATER, SEND_AGAIN;
-    DEADLINE: Deadline, DeadlineExceeded, UNKNOWN, SOON, SEND_AGAIN;
+    NODE_FAILED: NodeFailed, Unavailable, UNKNOWN, LATER, RETRY;
+    DEADLINE: Deadline, DeadlineExceeded, UNKNOWN, SOON, RETRY;
     OVERLOADED: Overloaded, ResourceExhausted, NOT, OVERLOAD, RETRY;
     INVALID: Invalid, InvalidArgument, NOT, NEVER, "correct the request";
     UNKNOWN_PARTITION: UnknownPartition, NotFound, NOT, NEVER, "AdminService.GetStatus lists the partitions";
@@ -75,22 +75,26 @@ table! {
     AUDIT_UNAVAILABLE: AuditUnavailable, FailedPrecondition, NOT, NEVER, "make that file writable, then retry";
 
     // Appends.
-    LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, SEND_AGAIN;
+    LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, RETRY;
     LEVEL_NOT_SERVED: NoLeader, Unavailable, NOT, SOON, "retry; if it persists, `huntctl cluster health` says what the cluster waits for";
     LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then activate the level with `huntctl cluster finalize`";
     TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
     CLOCKS_UNKNOWN: NoLeader, Unavailable, NOT, LATER, "retry; if it persists, correct the clocks or start the nodes that are down";
-    SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "";
-    KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "";
+    SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "open it again later, when one has become idle";
+    KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "retry later, when old keys have expired";
     DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys (in HTTP, `Idempotency-Window: short`)";
     SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
-    KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "";
-    SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "";
-    FENCED: Fenced, FailedPrecondition, NOT, NEVER, "";
-    SEQUENCE_GAP: SequenceGap, FailedPrecondition, NOT, NEVER, "";
-    PAYLOAD_MISMATCH: PayloadMismatch, FailedPrecondition, NOT, NEVER, "";
-    SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "";
-    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "";
+    KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key for a new batch";
+    SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "open it again";
+    FENCED: Fenced, FailedPrecondition, NOT, NEVER, "this producer must stop";
+    OPENING_FENCED: Fenced, FailedPrecondition, NOT, NEVER, "another program owns the session now: stop, or open it as a new owner, without an epoch";
+    OLD_EPOCH: HistoryForked, FailedPrecondition, NOT, NEVER, "open the session without an epoch, and resubmit the batches after its last sequence";
+    SEQUENCE_GAP: SequenceGap, FailedPrecondition, NOT, NEVER, "resend from that sequence";
+    PAYLOAD_MISMATCH: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use a new sequence for a new batch";
+    OTHER_CONTENT: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use another name";
+    SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "open the session again";
+    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "read the hunt and decide again, under the next sequence or a new key";
+    BATCH_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "the sequence is used up; send the hunt's events in a session of that partition";
 
     // Groups.
     GROUP_UNKNOWN: GroupUnknown, NotFound, NOT, NEVER, "create it, or check the list of groups";
@@ -98,7 +102,7 @@ table! {
     GROUPS_FULL: GroupsFull, FailedPrecondition, NOT, NEVER, "first delete a group, or release or skip the group's held keys";
     GROUP_FIXED: Invalid, InvalidArgument, NOT, NEVER, "create another group";
     GROUP_BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "name an offset of the log";
-    ACK_STALE: AckStale, FailedPrecondition, NOT, NEVER, "";
+    ACK_STALE: AckStale, FailedPrecondition, NOT, NEVER, "the sequence is used up; drop that delivery with its events, and send the rest under the next sequence";
     WORKER_FENCED: WorkerFenced, FailedPrecondition, NOT, NEVER, "stop this process, or give it another name";
     WORKER_DETACHED: WorkerDetached, Unavailable, UNKNOWN, SOON, "attach again, and send the in-flight deliveries and the unconfirmed acknowledgements";
 

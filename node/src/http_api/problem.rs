@@ -3,6 +3,7 @@
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
 use huntlog_ids::VectorCursor;
+use huntlog_proto::disposition;
 use huntlog_proto::v1::ErrorReason;
 use huntlog_validation::faults::Faults;
 use serde_json::{Value, json};
@@ -74,7 +75,9 @@ impl Problem {
         let info = details.error_info();
         let reason = info.map_or(ErrorReason::NodeFailed.name(), |it| &it.reason);
         let mut metadata = info.map(|it| it.metadata.clone()).unwrap_or_default();
-        let disposition = metadata.remove("disposition");
+        let disposition = metadata.remove(disposition::KEY);
+        // `detail` has these words.
+        metadata.retain(|key, _| key != disposition::CAUSE && key != disposition::ADVICE);
         let rewound = self.cursor.and_then(|cursor| {
             let partition = metadata.get("partition")?.parse().ok()?;
             cursor.back_to(partition, metadata.get("thawed_from")?.parse().ok()?)

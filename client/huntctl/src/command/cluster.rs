@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::nodes::{
     NodeReport, check_admitted, check_advertised, log_time_lead, meant_cluster, statuses, survey,
 };
-use crate::repeated::changed_nothing;
+use crate::repeated::response_of;
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
 use huntlog_json::time::{describe_lead, format_time_if};
@@ -65,8 +65,8 @@ async fn accept_time(
     until: prost_types::Timestamp,
 ) -> Result<(), Failure> {
     partitions::call_each(client, format, None, &[], async |client| {
-        let mut response = client.accept_time(until).await?;
-        response.already_done = changed_nothing(&client, response.already_done);
+        let written = client.accept_time(until).await?;
+        let response = response_of(written, |it| &mut it.already_done);
         let time = format_time_if(response.log_time.as_ref());
         let end = match response.already_done {
             true => "; nothing had to be accepted",
@@ -85,8 +85,8 @@ async fn init(
     format: Format,
     members: Vec<proto::NodeAddress>,
 ) -> Result<(), Failure> {
-    let mut response = client.init_cluster(members).await?;
-    response.already_formed = changed_nothing(client, response.already_formed);
+    let written = client.init_cluster(members).await?;
+    let response = response_of(written, |it| &mut it.already_formed);
     output::warn(&response.warnings);
     match format {
         Format::Json => output::json(&json!({

@@ -144,10 +144,14 @@ impl Sender<'_> {
         );
         let opened = self.client.at(partition).session_with(name, options).await;
         let producer = opened.map_err(|error| match not_opened(error) {
-            Failure::NodeRefused(reason @ Reason::Known(ErrorReason::PayloadMismatch), _) => {
+            Failure::NodeRefused(
+                reason @ Reason::Known(ErrorReason::PayloadMismatch),
+                _,
+                disposition,
+            ) => {
                 let why = "the name of --resume was used for other events (PAYLOAD_MISMATCH): \
                     give the same file; under another name, all lines are applied anew";
-                Failure::NodeRefused(reason, why.to_owned())
+                Failure::NodeRefused(reason, why.to_owned(), disposition)
             }
             failure => failure,
         })?;
@@ -262,7 +266,7 @@ impl Sender<'_> {
     /// Adds to `failure` how to go on.
     fn advise(&self, failure: Failure) -> Failure {
         let reason = match &failure {
-            Failure::NodeRefused(Reason::Known(reason), _) => Some(*reason),
+            Failure::NodeRefused(Reason::Known(reason), ..) => Some(*reason),
             _ => None,
         };
         let advice = match (self.session.is_resumable, reason) {

@@ -13,7 +13,7 @@ use super::placement::{LOOK_INTERVAL, follow_moves, has_running_move};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
-use crate::repeated::changed_nothing;
+use crate::repeated::response_of;
 
 /// Refusals that `--force` overrides.
 const FORCEABLE: [ErrorReason; 2] = [ErrorReason::QuorumAtRisk, ErrorReason::NodeSilent];
@@ -25,9 +25,7 @@ pub(crate) async fn run(
     command: MemberCommand,
     wait_timeout: Option<Duration>,
 ) -> Result<(), Failure> {
-    let done = |id, already, words: [&str; 2]| {
-        print_done(format, id, changed_nothing(client, already), words)
-    };
+    let done = |id, already, words: [&str; 2]| print_done(format, id, already, words);
     match command {
         MemberCommand::List => list(client, format).await,
         MemberCommand::Add { node, force } => {
@@ -51,7 +49,7 @@ pub(crate) async fn run(
         MemberCommand::Remove {
             id, cancel: true, ..
         } => {
-            let response = client.cancel_removal(id).await?;
+            let response = response_of(client.cancel_removal(id).await?, |it| &mut it.already_done);
             let (is, was) = ("stays; its removal is cancelled", "was not leaving");
             done(id, response.already_done, [is, was])
         }
@@ -114,7 +112,7 @@ async fn add(
     };
     let old = replaces.unwrap_or(0);
     let call = |force| client.replace_member(old, address.clone(), force);
-    let response = forceable(force, call).await?;
+    let response = response_of(forceable(force, call).await?, |it| &mut it.already_done);
     output::warn(&response.warnings);
     Ok(response)
 }
@@ -138,7 +136,7 @@ async fn promote(
     };
     let promoted = forceable(force, |force| client.promote_member(id, force));
     tokio::select! {
-        response = promoted => response,
+        written = promoted => Ok(response_of(written?, |it| &mut it.already_done)),
         () = watched => unreachable!("it goes on for as long as it is polled"),
     }
 }
@@ -168,7 +166,10 @@ async fn remove(
     };
     let call = || forceable(force, |force| client.remove_member(id, force));
     tokio::select! {
-        response = call() => return Ok(response?.already_done && !was_member.get()),
+        written = call() => {
+            let response = response_of(written?, |it| &mut it.already_done);
+            return Ok(response.already_done && !was_member.get());
+        }
         () = leaving => {}
     }
     output::print_message(&format!(

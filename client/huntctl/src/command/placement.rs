@@ -16,7 +16,7 @@ use super::pool::{pool_json, pool_of};
 use crate::failure::Failure;
 use crate::output::{self, Format};
 use crate::progress;
-use crate::repeated::changed_nothing;
+use crate::repeated::response_of;
 
 /// The interval between two looks at the moves.
 pub(super) const LOOK_INTERVAL: Duration = Duration::from_millis(200);
@@ -67,10 +67,10 @@ pub(crate) async fn run(
             replicas,
             heal_after,
         } => {
-            let mut response = client
+            let written = client
                 .set_placement(replicas.unwrap_or(0), heal_after)
                 .await?;
-            response.already_done = changed_nothing(client, response.already_done);
+            let response = response_of(written, |it| &mut it.already_done);
             output::warn(&response.warnings);
             let settings = describe_settings(response.replicas, response.heal_after);
             match format {

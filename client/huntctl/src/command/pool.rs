@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::failure::Failure;
 use crate::lookup;
 use crate::output::{self, Format};
-use crate::repeated::changed_nothing;
+use crate::repeated::response_of;
 
 /// The consequence of ending a shard, which cannot be undone.
 const SHARD_OVER: &str = "rejects its players' events";
@@ -95,8 +95,8 @@ pub(crate) async fn run(
         ];
         return output::rows(format, &columns, rows);
     };
-    let mut response = client.add_pool(&name, partitions, force).await?;
-    response.already_done = changed_nothing(client, response.already_done);
+    let written = client.add_pool(&name, partitions, force).await?;
+    let response = response_of(written, |it| &mut it.already_done);
     output::warn(&response.warnings);
     let pool = response.pool.unwrap_or_default();
     if format == Format::Json {

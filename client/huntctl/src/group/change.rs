@@ -16,7 +16,7 @@ use super::show;
 use crate::failure::Failure;
 use crate::flags::parse_filter;
 use crate::output::{self, Format};
-use crate::repeated::changed_nothing;
+use crate::repeated;
 
 /// The words for a change: what its number counts, which is partitions if that ends in "in", and
 /// why nothing may have changed.
@@ -68,11 +68,14 @@ impl Change<'_> {
             is_at_offset && homes.len() == 1 && count > 1 && chosen.is_none_or(|it| it == *home)
         });
         request.partitions = Vec::from_iter(home.or(chosen));
-        let mut changes = self.client.create_group(request.clone()).await?.partitions;
+        let created = self.client.create_group(request.clone()).await?;
+        let (mut changes, mut was_repeated) = (created.response.partitions, created.was_repeated);
         if home.is_some() {
             request.start = None;
             request.partitions = Vec::from_iter((0..count).filter(|it| Some(*it) != home));
-            changes.extend(self.client.create_group(request).await?.partitions);
+            let created = self.client.create_group(request).await?;
+            changes.extend(created.response.partitions);
+            was_repeated |= created.was_repeated;
         }
         for change in changes.iter().filter(|change| change.estimated) {
             output::warn(&[format!(
@@ -81,7 +84,12 @@ impl Change<'_> {
             )]);
         }
         let unchanged = "the group exists, and keeps its position; `group reset` moves that";
-        print_changes(self, Report("created in", unchanged), &changes)
+        print_changes(
+            self,
+            Report("created in", unchanged),
+            &changes,
+            was_repeated,
+        )
     }
 
     pub(super) async fn update(
@@ -95,11 +103,13 @@ impl Change<'_> {
             policy: Some(policy.over(base.unwrap_or_default())),
             partitions: Vec::new(),
         };
-        let changes = self.client.update_group(request).await?.partitions;
+        let written = self.client.update_group(request).await?;
+        let report = Report("updated in", "the group has these settings");
         print_changes(
             self,
-            Report("updated in", "the group has these settings"),
-            &changes,
+            report,
+            &written.response.partitions,
+            written.was_repeated,
         )
     }
 
@@ -108,11 +118,13 @@ impl Change<'_> {
             group,
             partitions: Vec::new(),
         };
-        let changes = self.client.delete_group(request).await?.partitions;
+        let written = self.client.delete_group(request).await?;
+        let report = Report("deleted in", "there is no such group");
         print_changes(
             self,
-            Report("deleted in", "there is no such group"),
-            &changes,
+            report,
+            &written.response.partitions,
+            written.was_repeated,
         )
     }
 
@@ -155,7 +167,7 @@ impl Change<'_> {
         )
         .await?;
         if let Some((before, after)) = before.zip(after) {
-            let after: u64 = after.partitions.iter().map(|it| it.changed).sum();
+            let after: u64 = after.response.partitions.iter().map(|it| it.changed).sum();
             output::print_message(&format!(
                 "events to deliver: about {before} before, and {after} now"
             ));
@@ -177,17 +189,21 @@ impl Change<'_> {
 
     /// Resumes every group. A failure with one does not keep the others paused.
     pub(super) async fn resume_all(self) -> Result<(), Failure> {
-        let (mut resumed, mut result) = (Vec::new(), Ok(()));
+        let (mut resumed, mut result, mut was_repeated) = (Vec::new(), Ok(()), false);
         for group in self.client.list_groups(Default::default()).await?.groups {
             let request = control_request(group.clone(), Action::Resume(()), String::new());
             match self.client.control_group(request).await {
-                Ok(done) if done.partitions.iter().any(|it| it.changed > 0) => resumed.push(group),
-                Ok(_) => {}
+                Ok(done) if done.response.partitions.iter().any(|it| it.changed > 0) => {
+                    resumed.push(group)
+                }
+                Ok(done) => was_repeated |= done.was_repeated,
                 Err(error) if result.is_ok() => result = Err(Failure::from(error).during(&group)),
                 Err(error) => output::print_message(&format!("{group}: {error}")),
             }
         }
-        if result.is_ok() && changed_nothing(self.client, resumed.is_empty()) {
+        if was_repeated {
+            repeated::note();
+        } else if result.is_ok() && resumed.is_empty() {
             output::print_message("nothing changed: no group is paused");
         }
         result.and(match self.format {
@@ -284,8 +300,13 @@ impl Change<'_> {
                         "this may be partly applied; to finish it safely, repeat the command with --request-id {id}"
                     ));
                 }
-            });
-        print_changes(self, report, &changed?.partitions)
+            })?;
+        print_changes(
+            self,
+            report,
+            &changed.response.partitions,
+            changed.was_repeated,
+        )
     }
 }
 
@@ -340,13 +361,16 @@ async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
 }
 
 fn print_changes(
-    Change { client, format }: Change<'_>,
+    Change { format, .. }: Change<'_>,
     Report(what, unchanged): Report,
     changes: &[proto::PartitionChange],
+    was_repeated: bool,
 ) -> Result<(), Failure> {
     let total: u64 = changes.iter().map(|change| change.changed).sum();
     let estimated = changes.iter().any(|change| change.estimated);
-    if changed_nothing(client, total == 0) && !unchanged.is_empty() {
+    if was_repeated {
+        repeated::note();
+    } else if total == 0 && !unchanged.is_empty() {
         output::print_message(&format!("nothing changed: {unchanged}"));
     }
     if format == Format::Json {

@@ -12,7 +12,7 @@ use crate::append::{check_none_rejected, count_rejected, open};
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::repeated::was_repeated;
+use crate::repeated;
 use crate::{confirm, lookup, progress};
 
 /// The most times in a row that an amendment is computed again because the hunt has moved on.
@@ -87,10 +87,17 @@ pub(super) async fn judge_again(
         is_quiet: true,
         first_definition: None,
     };
-    let mut appended = 0;
+    let mut appended = Appended::default();
     amendment.append_all(&mut appended).await?;
-    was_repeated(client);
-    Ok(appended)
+    Ok(appended.events)
+}
+
+/// The progress of an amendment, over all of its requests.
+#[derive(Default)]
+struct Appended {
+    events: u64,
+    /// Whether an attempt of unknown outcome may have appended more.
+    is_lower_bound: bool,
 }
 
 struct Amendment<'a> {
@@ -109,21 +116,24 @@ struct Amendment<'a> {
 impl Amendment<'_> {
     /// Shows the what-if, and appends its events once they are confirmed.
     async fn correct(&self) -> Result<(), Failure> {
-        let mut appended = 0;
+        let mut appended = Appended::default();
         let response = self.append_all(&mut appended).await;
         let response = response.map_err(|failure| {
-            if appended == 0 {
+            if appended.events == 0 {
                 return failure;
             }
             failure.after("the amendment has begun, and the cluster finishes it by itself")
         })?;
-        let (hunt, mut events) = (&self.request.hunt, output::counted(appended, "event"));
-        if was_repeated(self.client) {
+        let (hunt, mut events) = (
+            &self.request.hunt,
+            output::counted(appended.events, "event"),
+        );
+        if appended.is_lower_bound {
             events = format!("at least {events}");
         }
         match self.format {
             Format::Json => {
-                output::json(&json!({"appended": appended, "what_if": to_json(&response)}))
+                output::json(&json!({"appended": appended.events, "what_if": to_json(&response)}))
             }
             Format::Table => output::line(&format!("{hunt}: {events} appended")),
         }
@@ -143,7 +153,7 @@ impl Amendment<'_> {
         let observe =
             |report: &proto::AmendResponse| progress::show_replay(report.progress_ppm / 10_000);
         let request = self.leader_request(Vec::new());
-        let response = self.client.amend(request, observe).await?;
+        let response = self.client.amend(request, observe).await?.response;
         let what_if = response.what_if.unwrap_or_default();
         Ok((what_if, response.confirmation.into()))
     }
@@ -153,12 +163,12 @@ impl Amendment<'_> {
         &self,
         confirmation: Vec<u8>,
         event_count: u64,
-        appended: &mut u64,
+        appended: &mut Appended,
     ) -> Result<Option<proto::WhatIfResponse>, Failure> {
         let request = self.leader_request(confirmation);
-        let before = *appended;
+        let before = appended.events;
         let observe = |report: &proto::AmendResponse| {
-            *appended = before + report.appended;
+            appended.events = before + report.appended;
             progress::show_replay(report.progress_ppm / 10_000);
             if (1..event_count).contains(&report.appended) {
                 progress::show(&format!(
@@ -167,13 +177,18 @@ impl Amendment<'_> {
                 ));
             }
         };
-        let response = self.client.amend(request, observe).await?;
+        let written = self.client.amend(request, observe).await?;
+        if written.was_repeated {
+            repeated::note();
+            appended.is_lower_bound = true;
+        }
+        let response = written.response;
         Ok(response.what_if.filter(|_| response.complete))
     }
 
     /// Returns the last what-if. If the hunt has moved on meanwhile, the events are computed again, and
     /// confirmed again unless they and the definition are the same.
-    async fn append_all(&self, appended: &mut u64) -> Result<proto::WhatIfResponse, Failure> {
+    async fn append_all(&self, appended: &mut Appended) -> Result<proto::WhatIfResponse, Failure> {
         let (request, hunt) = (&self.request, &self.request.hunt);
         let mut confirmed = None;
         for conflicts in 0..TRIES_MAX {

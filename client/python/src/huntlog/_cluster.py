@@ -350,6 +350,7 @@ class Cluster:
         except Error as error:
             if error.transient and (problem := node.name.problem()):
                 error.message += f"; {problem}"
+                error._cause += f"; {problem}"
             failure = NotApplied._from(error)
             # Only the first connection fails fast on TLS: later, a certificate may be in renewal.
             advice = [it for text, it in _TLS_FAILURES.items() if text in error.message]

@@ -22,15 +22,7 @@ _TRANSIENT_CODES = {
     "UNKNOWN",
 }
 
-_UNKNOWN_WORDS = "; it may or may not be applied"
-# The words by which a node says whether one attempt was applied, each with its replacement.
-_VERDICTS = {
-    _UNKNOWN_WORDS: "",
-    "; nothing was applied": "",
-    "; nothing was changed": "",
-    "; retry, here or on another node": "",
-    " was not applied": " was refused",
-}
+_OUTCOMES = {"NOT_APPLIED": "nothing was applied", "UNKNOWN": "it may or may not be applied"}
 
 
 class Cut(NamedTuple):
@@ -64,6 +56,9 @@ class Error(Exception):
         self.metadata = dict(metadata or {})
         self.transient = transient
         self.retry_after = retry_after
+        # The message without the words on one attempt's outcome, which `_from` puts in between.
+        self._cause = self.metadata.pop("cause", message)
+        self._advice = self.metadata.pop("advice", "")
 
     def __str__(self) -> str:
         return f"{self.reason}: {self.message}" if self.reason else self.message
@@ -77,16 +72,18 @@ class Error(Exception):
         )
         return {partition: Cut(indexes[partition], offsets[partition]) for partition in offsets}
 
+    def _sentence(self, outcome: str = "") -> str:
+        return "; ".join(filter(None, [self._cause, outcome, self._advice]))
+
     @classmethod
     def _from(cls, cause: "Error") -> Self:
         """Converts the error of one attempt. The words and the metadata agree with the class."""
-        message, metadata = cause.message, cause.metadata
-        if issubclass(cls, OutcomeUnknown):
-            message = _without_verdict(message) + _UNKNOWN_WORDS
-            metadata = metadata | {"disposition": "UNKNOWN"}
-        elif issubclass(cls, NotApplied):
-            message = message.replace(_UNKNOWN_WORDS, "")
-            metadata = metadata | {"disposition": "NOT_APPLIED"}
+        message = cause.message
+        metadata = cause.metadata | {"cause": cause._cause, "advice": cause._advice}
+        if issubclass(cls, OutcomeUnknown | NotApplied):
+            outcome = "UNKNOWN" if issubclass(cls, OutcomeUnknown) else "NOT_APPLIED"
+            metadata["disposition"] = outcome
+            message = cause._sentence(_OUTCOMES[outcome])
         return cls(
             message,
             cause.reason,
@@ -141,12 +138,6 @@ def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:
     return kind(message, info.reason, info.metadata, transient=transient, retry_after=delay)
 
 
-def _without_verdict(message: str) -> str:
-    for words, replacement in _VERDICTS.items():
-        message = message.replace(words, replacement)
-    return message
-
-
 def timed_out(timeout: float, last: Error | None) -> Error:
-    cause = _without_verdict(f"; the last attempt failed with {last}") if last else ""
+    cause = f"; the last attempt failed with {Error(last._sentence(), last.reason)}" if last else ""
     return Error(f"no result within {round(timeout, 3):g} s{cause}", "DEADLINE", transient=True)

@@ -35,6 +35,8 @@ pub(super) fn refusal(
         code: Code::Unavailable,
         reason: reason.into(),
         message: String::new(),
+        advice: String::new(),
+        shows_disposition: false,
         disposition,
         retry_after: None,
         metadata: expected.map_or_else(BTreeMap::new, |expected| {

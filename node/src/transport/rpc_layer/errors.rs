@@ -87,7 +87,9 @@ pub(super) fn fault_of(code: Code, message: &str) -> Option<FieldFault> {
 /// Shortens a status message. It can quote the request at any length, but clients accept
 /// only 8 KiB of headers.
 pub(super) fn shorten_message(headers: &mut HeaderMap) {
-    let max = limits::MESSAGE_BYTES_MAX;
+    let details_bytes = headers.get(GRPC_DETAILS).map_or(0, HeaderValue::len);
+    let room = limits::STATUS_BYTES_MAX.saturating_sub(details_bytes);
+    let max = limits::MESSAGE_BYTES_MAX.min(room);
     if let Some(message) = headers.get_mut(GRPC_MESSAGE).filter(|it| it.len() > max) {
         // The text is percent-encoded, so a cut at an encoded space does not split a
         // character.

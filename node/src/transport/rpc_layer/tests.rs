@@ -216,6 +216,26 @@ fn an_oversized_status_message_is_truncated() {
     );
 }
 
+/// The details repeat a write's cause, so the longest faults leave little room for the message.
+#[test]
+fn an_error_with_the_longest_faults_fits_the_header_limit() {
+    let (mut faults, long) = (
+        huntlog_validation::faults::Faults::default(),
+        "ä".repeat(1_000),
+    );
+    (0..3).for_each(|_| faults.add(&long, &*long));
+    (0..1_000).for_each(|_| faults.add("batch.events[100].hunt", "an id is needed"));
+    let error = ApiError::from(faults.finish(()).expect_err("it has faults"));
+    let mut response = error.into_status(Operation::Write).into_http::<()>();
+    shorten_message(response.headers_mut());
+    let sizes = response.headers().iter();
+    let bytes: usize = sizes
+        .map(|(name, it)| name.as_str().len() + it.len() + 32)
+        .sum();
+    // The rest is for the HTTP status, the date and the cluster's id.
+    assert!(bytes < 8 * 1024 - 220, "{bytes} bytes of headers");
+}
+
 #[test]
 fn transport_decode_errors_are_reported_as_invalid_requests() {
     for (code, message, field) in [

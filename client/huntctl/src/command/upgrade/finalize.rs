@@ -5,12 +5,12 @@ use serde_json::json;
 
 use crate::failure::Failure;
 use crate::output::{self, Format};
-use crate::repeated::changed_nothing;
+use crate::repeated::response_of;
 
 /// Activates the highest feature level that any member supports.
 pub(crate) async fn finalize(client: &Client, format: Format) -> Result<(), Failure> {
-    let mut response = client.finalize_upgrade().await?;
-    response.already_done = changed_nothing(client, response.already_done);
+    let written = client.finalize_upgrade().await?;
+    let response = response_of(written, |it| &mut it.already_done);
     let behind = &response.behind_node_ids;
     match format {
         Format::Json => output::json(&json!({

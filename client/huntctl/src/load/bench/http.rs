@@ -131,6 +131,8 @@ fn failure(reason: &str, disposition: Option<&str>) -> AppendError {
             code: tonic::Code::Unknown,
             reason: Reason::parse(reason),
             message: String::new(),
+            advice: String::new(),
+            shows_disposition: false,
             disposition,
             retry_after: None,
             metadata: Default::default(),

@@ -19,7 +19,7 @@ pub use restore::RestoreArgs;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{Arg, ArgMatches, Args, Command as Clap, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use huntlog_json::path::destination;
+use huntlog_util::path::destination;
 
 use crate::auth::Policy;
 use crate::cluster::FormationError;

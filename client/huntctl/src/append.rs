@@ -7,7 +7,7 @@ use std::sync::Arc;
 use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
 use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
-use huntlog_json::time::format_time;
+use huntlog_util::time::format_time;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;

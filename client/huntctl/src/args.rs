@@ -8,8 +8,8 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use huntlog_client::ClientOptions;
-use huntlog_json::environment::is_service_link;
-use huntlog_json::time::parse_duration;
+use huntlog_util::environment::is_service_link;
+use huntlog_util::time::parse_duration;
 
 use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,

@@ -10,8 +10,8 @@ use crate::load::bench::{CleanUp, Cluster};
 use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
-use huntlog_json::input;
-use huntlog_json::path::absolute;
+use huntlog_util::input;
+use huntlog_util::path::absolute;
 use huntlog_tls::{Authorities, Chain, in_utc};
 
 use crate::context::{Context, find_context};

@@ -10,7 +10,7 @@ use huntlog_client::{
     proto::{self, ErrorReason},
 };
 use huntlog_json::ParseError;
-use huntlog_json::path::absolute;
+use huntlog_util::path::absolute;
 use huntlog_proto::disposition;
 use huntlog_tls::{FileError, issue::IssueError};
 

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use bytesize::ByteSize;
 use comfy_table::{Cell, CellAlignment, ContentArrangement, Table, presets};
-use huntlog_json::text::printable;
+use huntlog_util::text::printable;
 use serde_json::Value;
 
 use crate::failure::Failure;

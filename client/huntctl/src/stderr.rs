@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use huntlog_json::output::OutputQueue;
+use huntlog_util::output::OutputQueue;
 
 /// The most bytes that wait for the thread. Further ones are dropped, and counted.
 const WAITING_BYTES_MAX: usize = 16 << 20;

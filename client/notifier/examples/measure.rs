@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use http_body_util::BodyExt as _;
-use huntlog_json::time::wall_ns;
+use huntlog_util::time::wall_ns;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

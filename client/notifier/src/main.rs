@@ -25,7 +25,7 @@ use std::process::ExitCode;
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::{CommandFactory as _, Parser, Subcommand};
-use huntlog_json::path::destination;
+use huntlog_util::path::destination;
 
 use config::{Config, Identity};
 use failure::{EXIT_CODES, Failure};

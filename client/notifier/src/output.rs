@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal as _, Write};
 use std::time::Duration;
 
-use huntlog_json::output::OutputQueue;
-use huntlog_json::text::printable;
+use huntlog_util::output::OutputQueue;
+use huntlog_util::text::printable;
 use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::EnvFilter;
 

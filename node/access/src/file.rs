@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use huntlog_ids::ID_BYTES_MAX;
-use huntlog_json::diagnostics::describe_toml_error;
-use huntlog_json::input::LineColumn;
-use huntlog_json::path::absolute;
+use huntlog_util::diagnostics::describe_toml_error;
+use huntlog_util::input::LineColumn;
+use huntlog_util::path::absolute;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use toml::Spanned;

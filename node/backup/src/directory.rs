@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use huntlog_json::path::{create_dir, inherit_owner};
+use huntlog_util::path::{create_dir, inherit_owner};
 
 use crate::manifest::SPARE;
 use crate::{BackupStore, FileError, MANIFEST, generations};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
-use huntlog_json::path::{create_dir, destination, inherit_owner};
+use huntlog_util::path::{create_dir, destination, inherit_owner};
 use serde_json::Value;
 
 use super::{RunArgs, SettingArgs};

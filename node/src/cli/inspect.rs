@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
-use huntlog_json::path::absolute;
+use huntlog_util::path::absolute;
 use huntlog_machine::{LATEST_LEVEL, LevelRange, Limits};
 use huntlog_proto::peer::AdoptRequest;
 use huntlog_raft::MachineRules;

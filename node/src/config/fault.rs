@@ -1,7 +1,7 @@
 //! Errors and warnings about a configuration, each with its location and how to fix it.
 
 use derive_more::Display;
-use huntlog_json::diagnostics::most_similar;
+use huntlog_util::diagnostics::most_similar;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
 #[display(rename_all = "lowercase")]

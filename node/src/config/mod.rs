@@ -81,14 +81,14 @@ impl Config {
         let mut findings = findings.0;
         // Errors are kept before warnings, since they decide whether the node starts.
         findings.sort_by_key(|(place, severity, _)| (*severity == Severity::Warning, *place));
-        findings.truncate(huntlog_json::input::FAULTS_MAX);
+        findings.truncate(huntlog_util::input::FAULTS_MAX);
         findings.sort_by_key(|(place, ..)| *place);
         let faults: Vec<_> = findings
             .into_iter()
             .map(|(place, severity, what)| Fault {
                 origin: sources.origin(&text, place),
                 severity,
-                text: huntlog_json::text::shortened(&what),
+                text: huntlog_util::text::shortened(&what),
             })
             .collect();
         let sound = faults

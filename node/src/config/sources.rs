@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::io::{ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use huntlog_json::diagnostics::offset_of;
-use huntlog_json::environment::is_service_link;
-use huntlog_json::input::LineColumn;
-use huntlog_json::path::absolute;
+use huntlog_util::diagnostics::offset_of;
+use huntlog_util::environment::is_service_link;
+use huntlog_util::input::LineColumn;
+use huntlog_util::path::absolute;
 use toml::de::{DeTable, DeValue};
 
 use super::fault::{Findings, Location, hint};

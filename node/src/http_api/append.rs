@@ -3,7 +3,7 @@
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use huntlog_json::time::format_time_if;
+use huntlog_util::time::format_time_if;
 use huntlog_json::{ParseError, parse_events};
 use huntlog_proto::v1;
 use prost::Message as _;

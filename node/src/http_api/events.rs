@@ -2,7 +2,7 @@
 
 use huntlog_ids::{PartitionId, VectorCursor};
 use huntlog_json::events_response;
-use huntlog_json::time::ns_of;
+use huntlog_util::time::ns_of;
 use huntlog_proto::v1;
 use prost::Message as _;
 use tokio::time::Instant;

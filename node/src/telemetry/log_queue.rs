@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use huntlog_json::output::OutputQueue;
+use huntlog_util::output::OutputQueue;
 use prometheus_client::metrics::counter::Counter;
 use tracing_subscriber::fmt::MakeWriter;
 

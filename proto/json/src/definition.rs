@@ -1,11 +1,11 @@
 //! A hunt's definition as TOML or JSON.
 
+use huntlog_util::time::format_time_if;
 use huntlog_proto::v1 as proto;
 use serde::{Deserialize, Serialize};
 
 use crate::error::FieldError;
 use crate::field::{bytes, duration, format_duration, is_default, mirror, time};
-use crate::time::format_time_if;
 
 /// The JSON or TOML form of a hunt's definition.
 #[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]

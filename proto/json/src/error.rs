@@ -2,8 +2,9 @@
 
 use std::convert::Infallible;
 
-use crate::input::{LineColumn, TextError};
-use crate::text::shortened;
+
+use huntlog_util::input::{LineColumn, TextError};
+use huntlog_util::text::shortened;
 
 /// Text that is not a valid list of events, or not a valid definition.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

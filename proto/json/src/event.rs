@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use huntlog_util::time::format_time_if;
 use huntlog_proto::v1::{self as proto, event::Kind};
 use schemars::transform::RecursiveTransform;
 use serde::{Deserialize, Serialize};
@@ -10,7 +11,6 @@ use serde_json::json;
 use crate::error::FieldError;
 use crate::field::time;
 use crate::payload;
-use crate::time::format_time_if;
 
 /// Defines [`Event`] with one field for each kind, whose type is the one of that name in
 /// [`payload`], and the conversions from and to protobuf.

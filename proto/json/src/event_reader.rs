@@ -2,11 +2,11 @@
 
 use std::io::{self, Read};
 
+use huntlog_util::input::{self, DATA_BYTES_MAX, DOCUMENT_BYTES_MAX, LineColumn, check_size, line_ends};
 use huntlog_proto::v1 as proto;
 use serde_json::value::RawValue;
 
 use crate::error::ParseError;
-use crate::input::{self, DATA_BYTES_MAX, DOCUMENT_BYTES_MAX, LineColumn, check_size, line_ends};
 use crate::source::{json_error, parse_event, syntax_error};
 
 /// The size of the parts in which a source is read, unless one event is larger.

@@ -1,7 +1,8 @@
 //! Conversions of single fields.
 
+use huntlog_util::time::{parse_signed_duration, parse_time};
+
 use crate::error::FieldError;
-use crate::time::{parse_signed_duration, parse_time};
 
 pub(crate) fn time(
     field: &str,

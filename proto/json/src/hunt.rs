@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use huntlog_util::time::{Time, format_time_if};
 use huntlog_proto::v1 as proto;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -10,7 +11,6 @@ use crate::definition::Definition;
 use crate::names::{hunt_state, short_name};
 use crate::scoreboard::{as_of, as_of_shape, clue_stats, points};
 use crate::shape::{Array, object};
-use crate::time::{Time, format_time_if};
 
 /// Converts a hunt, and the log position that it reflects, to JSON.
 pub fn hunt(hunt: &proto::Hunt, position: Option<&proto::AsOf>) -> Value {

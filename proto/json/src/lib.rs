@@ -7,28 +7,19 @@
 
 #![warn(missing_docs)]
 
-pub mod csv;
 mod definition;
-pub mod diagnostics;
-pub mod environment;
 mod error;
 mod event;
 mod event_reader;
 mod field;
 mod hunt;
-pub mod input;
 mod moment;
 mod names;
 mod outcome;
-pub mod output;
-pub mod path;
 mod payload;
 mod scoreboard;
 mod shape;
 mod source;
-pub mod table;
-pub mod text;
-pub mod time;
 
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};

@@ -1,5 +1,6 @@
 //! Outcomes, effects and committed events as JSON.
 
+use huntlog_util::time::{Time, format_time_if};
 use huntlog_proto::v1 as proto;
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -7,7 +8,6 @@ use serde_json::{Value, json};
 use crate::event::Event;
 use crate::names::{hunt_state, reject_reason};
 use crate::shape::{Array, object};
-use crate::time::{Time, format_time_if};
 
 /// Converts an effect of an event to JSON.
 pub fn effect(effect: &proto::Effect) -> Value {

@@ -1,12 +1,12 @@
 //! The fields of each kind of event, as JSON.
 
+use huntlog_util::time::format_time_if;
 use huntlog_proto::v1 as proto;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
 use crate::error::FieldError;
 use crate::field::{bytes, duration, format_duration, is_default, mirror, time};
-use crate::time::format_time_if;
 
 // Fields without an attribute are required, and always printed.
 mirror! {

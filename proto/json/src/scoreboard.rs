@@ -1,12 +1,12 @@
 //! Scoreboards as JSON.
 
+use huntlog_util::time::Time;
 use huntlog_proto::v1 as proto;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::names::short_name;
 use crate::shape::{Array, object};
-use crate::time::Time;
 
 /// Converts the scoreboard of `hunt` to JSON.
 pub fn scoreboard(hunt: &str, scoreboard: &proto::GetScoreboardResponse) -> Value {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use huntlog_util::diagnostics::{explain_syntax, offset_of, wrong_value};
+use huntlog_util::input::{self, LineColumn};
 use huntlog_proto::v1 as proto;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -13,10 +15,8 @@ use serde_json::{Map, Value};
 use toml::de::{DeTable, DeValue};
 
 use crate::definition::Definition;
-use crate::diagnostics::{offset_of, wrong_value};
 use crate::error::{FieldError, ParseError};
 use crate::event::Event;
-use crate::input::{self, LineColumn};
 
 /// Parses the JSON of one event, which begins at `start` in `text`.
 pub(crate) fn parse_event(
@@ -162,19 +162,9 @@ pub(crate) fn json_error(text: &str, start: usize, error: &serde_json::Error) ->
     )
 }
 
-/// Describes an error at `offset`, and names a character there that a word processor has put in.
 pub(crate) fn syntax_error(text: &str, offset: usize, message: &str) -> ParseError {
-    let offset = text.floor_char_boundary(offset);
-    let line = text[..offset].rfind('\n').map_or(0, |end| end + 1);
-    let mut line = text[line..].chars().take_while(|c| *c != '\n');
-    let cause = line.find_map(|c| match c {
-        '‘' | '’' | '“' | '”' | '„' => Some((c, "a typographic quotation mark")),
-        _ if c.is_whitespace() && !c.is_ascii() => Some((c, "which only looks like a space")),
-        _ => None,
-    });
-    let cause = cause.map(|(c, what)| format!("; the line has U+{:04X}, {what}", u32::from(c)));
-    let place = LineColumn::of(text, offset);
-    ParseError::Syntax(place, format!("{message}{}", cause.unwrap_or_default()))
+    let message = explain_syntax(text, offset, message);
+    ParseError::Syntax(LineColumn::of(text, offset), message)
 }
 
 fn json_of_toml(value: toml::Value) -> Value {

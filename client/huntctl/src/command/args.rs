@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use huntlog_client::VectorCursor;
 use huntlog_client::proto::NodeAddress;
-use huntlog_json::time::{parse_duration, parse_time};
+use huntlog_util::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, NodeArgument, stale};
 use crate::past::args::{AmendArguments, ChangeArguments, HistoryArguments};
@@ -100,7 +100,7 @@ pub(crate) enum EventCommand {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct StartArguments {
     /// Only events that were logged at this time or later, such as 2027-05-01T14:05+02:00.
-    #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+    #[arg(long, value_parser = huntlog_util::time::parse_time, value_name = "TIME")]
     pub from_time: Option<prost_types::Timestamp>,
     /// Start with the newest N events of all partitions, oldest first; at most 10,000.
     #[arg(long, value_name = "N", conflicts_with = "from", value_parser = clap::value_parser!(u32).range(1..))]
@@ -112,7 +112,7 @@ pub(crate) struct RangeArguments {
     #[command(flatten)]
     pub start: StartArguments,
     /// Only events that were logged before this time.
-    #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+    #[arg(long, value_parser = huntlog_util::time::parse_time, value_name = "TIME")]
     pub until_time: Option<prost_types::Timestamp>,
 }
 
@@ -219,7 +219,7 @@ pub(crate) enum HuntCommand {
     Reopen {
         hunt: String,
         /// The new end, in the future.
-        #[arg(long, value_parser = huntlog_json::time::parse_time, value_name = "TIME")]
+        #[arg(long, value_parser = huntlog_util::time::parse_time, value_name = "TIME")]
         ends_at: prost_types::Timestamp,
         /// The reason to record.
         #[arg(long, default_value = "")]

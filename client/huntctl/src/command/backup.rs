@@ -13,7 +13,7 @@ use huntlog_backup::copy::{
 use huntlog_backup::{FileError, name_partitions};
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{CallError, Client};
-use huntlog_json::time::{TimeError, parse_duration};
+use huntlog_util::time::{TimeError, parse_duration};
 use serde_json::json;
 
 use crate::destination::Destination;
@@ -27,7 +27,7 @@ const FROM_DIRECTORY: &str =
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
     /// A new directory, or one with an earlier backup of this cluster, which is then extended.
-    #[arg(required_unless_present = "forget", value_parser = PathBufValueParser::new().try_map(huntlog_json::path::destination))]
+    #[arg(required_unless_present = "forget", value_parser = PathBufValueParser::new().try_map(huntlog_util::path::destination))]
     dir: Option<PathBuf>,
     /// The most bytes per second, such as 100MB; 0 means no limit.
     #[arg(long, default_value = "32MiB", value_parser = parse_rate, value_name = "BYTES")]

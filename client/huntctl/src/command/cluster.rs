@@ -8,7 +8,7 @@ use crate::nodes::{
 use crate::repeated::response_of;
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
-use huntlog_json::time::{describe_lead, format_time_if};
+use huntlog_util::time::{describe_lead, format_time_if};
 use huntlog_proto::resolver;
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! Appending, reading and following events.
 
 use huntlog_client::{Client, Start, StartAll, proto};
-use huntlog_json::time::format_time;
+use huntlog_util::time::format_time;
 use serde_json::json;
 
 use super::args::{EventCommand, Position, RangeArguments};

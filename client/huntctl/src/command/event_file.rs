@@ -11,7 +11,7 @@ use huntlog_client::proto::{ErrorReason, RejectReason};
 use huntlog_client::{
     AppendError, Appended, Cause, Client, Disposition, Producer, Reason, SessionOptions, Ticket,
 };
-use huntlog_json::text::printable;
+use huntlog_util::text::printable;
 
 use super::event_rounds::{Round, Rounds};
 use super::event_spool::{Place, Spool};

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
 use huntlog_client::{CallError, Client, proto};
-use huntlog_json::csv::Text;
-use huntlog_json::text::printable;
+use huntlog_util::csv::Text;
+use huntlog_util::text::printable;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 

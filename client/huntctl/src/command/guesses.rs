@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, EventType, effect::Effect, event::Kind};
-use huntlog_json::csv::Text;
-use huntlog_json::time::{format_time, ns_of};
+use huntlog_util::csv::Text;
+use huntlog_util::time::{format_time, ns_of};
 use prost_types::Timestamp;
 
 use super::export::ExportFile;

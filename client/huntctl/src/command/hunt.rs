@@ -5,7 +5,7 @@ use std::path::Path;
 use huntlog_client::proto::event::Kind;
 use huntlog_client::{Client, event, proto};
 use huntlog_json::further_winners;
-use huntlog_json::time::{describe_lead, format_time_if, ns_of, wall_ns};
+use huntlog_util::time::{describe_lead, format_time_if, ns_of, wall_ns};
 use serde_json::json;
 
 use super::args::HuntCommand;

@@ -2,7 +2,7 @@
 
 use crate::nodes::only;
 use huntlog_client::Client;
-use huntlog_json::time::format_time_if;
+use huntlog_util::time::format_time_if;
 use serde_json::json;
 
 use super::args::NodeCommand;

@@ -8,7 +8,7 @@ use huntlog_client::proto::{
     GetPlacementResponse as Placement, NodePlacement, PartitionPlacement, PlacementState,
 };
 use huntlog_json::short_name;
-use huntlog_json::time::parse_duration;
+use huntlog_util::time::parse_duration;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

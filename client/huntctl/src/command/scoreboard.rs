@@ -2,10 +2,10 @@
 
 use crate::scoreboard::fetch;
 use huntlog_client::{Client, proto};
-use huntlog_json::csv::Text;
+use huntlog_util::csv::Text;
 use huntlog_json::points;
-use huntlog_json::text::fitted;
-use huntlog_json::time::{format_time, format_time_if};
+use huntlog_util::text::fitted;
+use huntlog_util::time::{format_time, format_time_if};
 
 use super::export::ExportFile;
 use crate::failure::Failure;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use huntlog_backup::name_partitions;
 use huntlog_client::{Client, Reader, VectorCursor, proto};
 use huntlog_ids::pool_named_by;
-use huntlog_json::time::ns_of;
+use huntlog_util::time::ns_of;
 
 use super::args::{Position, RangeArguments};
 use super::partitions;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use huntlog_json::text::printable;
+use huntlog_util::text::printable;
 
 use crate::context::{Context, find_context};
 use crate::diagnose::shell_word;

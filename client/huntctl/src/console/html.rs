@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use huntlog_json::text::printable;
-use huntlog_json::time::format_time;
+use huntlog_util::text::printable;
+use huntlog_util::time::format_time;
 use maud::{Markup, Render, html};
 use prost_types::Timestamp;
 

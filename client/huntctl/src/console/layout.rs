@@ -1,6 +1,6 @@
 //! The frame around every view: navigation, the age of the data, and the cluster's troubles.
 
-use huntlog_json::text::printable;
+use huntlog_util::text::printable;
 use maud::{DOCTYPE, Markup, html};
 
 use super::html::{tab, text};

@@ -8,7 +8,7 @@ use crate::load::args::destination_parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use huntlog_conditions::{Condition, Severity};
-use huntlog_json::time::parse_duration;
+use huntlog_util::time::parse_duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArguments {

@@ -10,8 +10,8 @@ use std::time::Duration;
 use flate2::{Compression, write::GzEncoder};
 use futures::future::{OptionFuture, join_all};
 use huntlog_client::{CallError, Client, proto};
-use huntlog_json::path::inherit_owner;
-use huntlog_json::time::wall_ns;
+use huntlog_util::path::inherit_owner;
+use huntlog_util::time::wall_ns;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use huntlog_client::proto::{self, control_group_request::Action};
-use huntlog_json::time::{parse_duration, parse_time};
+use huntlog_util::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, stale};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use huntlog_client::{CallError, Client, Warning, proto};
 use huntlog_conditions::thresholds::GROUP_LAG_SECONDS;
-use huntlog_json::time::format_time_if;
+use huntlog_util::time::format_time_if;
 use huntlog_json::{as_of, short_name};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use huntlog_json::path::destination;
+use huntlog_util::path::destination;
 use unicode_normalization::UnicodeNormalization as _;
 
 use super::recording::Layout;

@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader, Read as _, Write};
 use std::path::Path;
 
 use huntlog_client::proto::{self, event_outcome::Outcome};
-use huntlog_json::input::DOCUMENT_BYTES_MAX;
-use huntlog_json::path::absolute;
+use huntlog_util::input::DOCUMENT_BYTES_MAX;
+use huntlog_util::path::absolute;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

@@ -5,8 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
-use huntlog_json::path::destination;
-use huntlog_json::time::{parse_duration, parse_time};
+use huntlog_util::path::destination;
+use huntlog_util::time::{parse_duration, parse_time};
 
 use super::moment::{At, Clock};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use huntlog_client::Timeline;
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::{ScoreboardFrame, ScoreboardRow};
-use huntlog_json::time::{ns_of, timestamp_of_ns};
+use huntlog_util::time::{ns_of, timestamp_of_ns};
 use prost_types::Timestamp;
 
 use crate::failure::Failure;

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, Timeline, proto};
 use huntlog_json::parse_moment;
-use huntlog_json::time::{ns_of, parse_signed_duration, timestamp_of_ns};
+use huntlog_util::time::{ns_of, parse_signed_duration, timestamp_of_ns};
 use prost_types::Timestamp;
 
 use crate::failure::Failure;

@@ -2,8 +2,8 @@
 
 use huntlog_client::proto::ScoreboardFrame;
 use huntlog_json::player_name;
-use huntlog_json::text::fitted;
-use huntlog_json::time::format_time;
+use huntlog_util::text::fitted;
+use huntlog_util::time::format_time;
 use plotters::prelude::*;
 use unicode_width::UnicodeWidthStr as _;
 

@@ -3,7 +3,7 @@
 use huntlog_client::proto::EventType::{ClueAttempted, HintTaken, TreasureClaimed};
 use huntlog_client::proto::{self, event::Kind, moment::Moment};
 use huntlog_client::{CallError, Client, event};
-use huntlog_json::time::{ns_of, timestamp_of_ns};
+use huntlog_util::time::{ns_of, timestamp_of_ns};
 
 use super::amend::judge_again;
 use crate::append::append_one;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use huntlog_json::input;
-use huntlog_json::path::inherit_owner;
+use huntlog_util::input;
+use huntlog_util::path::inherit_owner;
 use serde_json::json;
 use tempfile::NamedTempFile;
 

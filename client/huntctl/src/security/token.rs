@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 use huntlog_access::{TOKEN_PREFIX, TokenHash, add_token, hash_token, token_lines};
-use huntlog_json::path::inherit_owner;
+use huntlog_util::path::inherit_owner;
 use serde_json::json;
 use tempfile::NamedTempFile;
 

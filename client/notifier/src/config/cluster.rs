@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use huntlog_client::{Client, ClientOptions, ConfigError, Tls, Token};
-use huntlog_json::table::Table;
+use huntlog_util::table::Table;
 
 use super::read_text;
 use crate::limits;

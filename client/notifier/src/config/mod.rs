@@ -11,9 +11,9 @@ use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use huntlog_json::input;
-use huntlog_json::path::absolute;
-use huntlog_json::table::{self, Table};
+use huntlog_util::input;
+use huntlog_util::path::absolute;
+use huntlog_util::table::{self, Table};
 
 pub(crate) use cluster::{Cluster, Identity};
 pub(crate) use endpoint::{Endpoint, Format, RetryPolicy};

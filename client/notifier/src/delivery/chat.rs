@@ -2,8 +2,8 @@
 
 use huntlog_client::proto::{self, ErrorReason, effect::Effect, event::Kind};
 use huntlog_client::{CallError, Client};
-use huntlog_json::text::printable;
-use huntlog_json::time::format_time_if;
+use huntlog_util::text::printable;
+use huntlog_util::time::format_time_if;
 use serde_json::{Value, json};
 use unicode_segmentation::UnicodeSegmentation as _;
 
@@ -277,7 +277,7 @@ mod tests {
             display_name: "Rude".to_owned(),
         });
         let reopened = Kind::HuntReopened(proto::HuntReopened {
-            ends_at: huntlog_json::time::parse_time("2024-05-04T10:00:00Z").ok(),
+            ends_at: huntlog_util::time::parse_time("2024-05-04T10:00:00Z").ok(),
             reason: "fog".to_owned(),
         });
         let changed = Kind::ClueChanged(proto::ClueChanged {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use huntlog_client::proto::{self, event::Kind};
-use huntlog_json::time::{format_time_if, ns_of};
+use huntlog_util::time::{format_time_if, ns_of};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 

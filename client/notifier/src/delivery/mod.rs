@@ -21,7 +21,7 @@ mod worker;
 
 use huntlog_client::event;
 use huntlog_client::proto::{self, effect::Effect};
-use huntlog_json::time::{timestamp_of_ns, wall_ns};
+use huntlog_util::time::{timestamp_of_ns, wall_ns};
 use huntlog_proto::resolver;
 use hyper::StatusCode;
 

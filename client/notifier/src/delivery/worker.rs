@@ -10,7 +10,7 @@ use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{
     CallError, Client, Delivery, Done, HandlerError, NotDone, Notice, Warning, WorkerOptions,
 };
-use huntlog_json::time::{ns_of, wall_ns};
+use huntlog_util::time::{ns_of, wall_ns};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};

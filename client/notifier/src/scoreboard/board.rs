@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::Stream;
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_client::{CallError, Client};
-use huntlog_json::time::wall_ns;
+use huntlog_util::time::wall_ns;
 use hyper::body::Frame;
 use parking_lot::Mutex;
 use serde_json::Value;

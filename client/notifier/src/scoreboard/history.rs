@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, get_scoreboard_history_request::Frames};
-use huntlog_json::time::format_time_if;
+use huntlog_util::time::format_time_if;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 

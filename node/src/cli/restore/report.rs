@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use comfy_table::{Table, presets};
 use huntlog_backup::generations::Generation;
 use huntlog_backup::name_partitions;
-use huntlog_json::text::printable;
+use huntlog_util::text::printable;
 use indicatif::BinaryBytes;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_json::time::describe_lead;
+use huntlog_util::time::describe_lead;
 use huntlog_raft::blocking::spawn_blocking;
 
 use crate::limits;

@@ -1,7 +1,7 @@
 //! The players of a hunt: the search for them, and one player's progress at any moment.
 
 use huntlog_client::proto;
-use huntlog_json::text::{fitted, searchable};
+use huntlog_util::text::{fitted, searchable};
 use huntlog_json::{player_points, points};
 use maud::{Markup, html};
 

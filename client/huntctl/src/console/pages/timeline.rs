@@ -5,8 +5,8 @@ use std::sync::Arc;
 use clap::ValueEnum as _;
 use huntlog_client::proto::{self, moment::Moment};
 use huntlog_json::player_name;
-use huntlog_json::text::fitted;
-use huntlog_json::time::{format_time, ns_of};
+use huntlog_util::text::fitted;
+use huntlog_util::time::{format_time, ns_of};
 use maud::{Markup, html};
 use prost_types::Timestamp;
 

@@ -3,7 +3,7 @@
 use futures::future::try_join_all;
 use huntlog_client::proto::{self, what_if_request::Change};
 use huntlog_json::points;
-use huntlog_json::text::fitted;
+use huntlog_util::text::fitted;
 use maud::{Markup, html};
 
 use super::hunt::{self, clues_of};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::builder::RangedU64ValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use huntlog_client::limits;
-use huntlog_json::time::parse_duration;
+use huntlog_util::time::parse_duration;
 
 use super::assertion::{Assertion, parse_assertions};
 use super::figures::{self, Kind};

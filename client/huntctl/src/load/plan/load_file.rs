@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use huntlog_client::limits;
-use huntlog_json::input::{self, LineColumn};
-use huntlog_json::table::{self, Fault, Problem, Table};
-use huntlog_json::text::{fitted, is_deceptive};
-use huntlog_json::time::parse_duration;
+use huntlog_util::input::{self, LineColumn};
+use huntlog_util::table::{self, Fault, Problem, Table};
+use huntlog_util::text::{fitted, is_deceptive};
+use huntlog_util::time::parse_duration;
 use toml::de::DeValue;
 
 use super::load::{EventKind, Group, HuntLoad, Machine, partitions_max};

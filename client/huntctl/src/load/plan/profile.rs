@@ -1,6 +1,6 @@
 //! The profile of some hardware: what each unit of work costs there.
 
-use huntlog_json::input;
+use huntlog_util::input;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;

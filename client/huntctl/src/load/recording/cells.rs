@@ -1,6 +1,6 @@
 //! Times and verdicts as guess logs write them.
 
-use huntlog_json::time::{TimeError, parse_time, timestamp_of_ns};
+use huntlog_util::time::{TimeError, parse_time, timestamp_of_ns};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};

@@ -17,8 +17,8 @@ use std::path::Path;
 
 use clap::Args;
 use huntlog_client::limits;
-use huntlog_json::input;
-use huntlog_json::time::ns_of;
+use huntlog_util::input;
+use huntlog_util::time::ns_of;
 use huntlog_machine::AnswerRule;
 use jiff::tz::TimeZone;
 use prost_types::Timestamp;

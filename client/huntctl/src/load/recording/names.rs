@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use huntlog_client::limits;
-use huntlog_json::text::is_deceptive;
+use huntlog_util::text::is_deceptive;
 use huntlog_machine::is_unseen;
 use unicode_normalization::{UnicodeNormalization as _, is_nfc};
 

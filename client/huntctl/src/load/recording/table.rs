@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_json::csv;
-use huntlog_json::input::{LineColumn, line_ends};
-use huntlog_json::text::fitted;
+use huntlog_util::csv;
+use huntlog_util::input::{LineColumn, line_ends};
+use huntlog_util::text::fitted;
 
 const COLUMNS: [&str; 6] = ["time", "team", "puzzle", "guess", "verdict", "points"];
 /// The number of [`COLUMNS`] that every file has. The last is read only if `--columns` names it.

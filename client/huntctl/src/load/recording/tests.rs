@@ -26,7 +26,7 @@ fn sent(recording: &Recording) -> Vec<String> {
             &recording.teams[it.team],
             &recording.puzzles[it.puzzle].named,
         );
-        let time = huntlog_json::time::format_time(&it.time);
+        let time = huntlog_util::time::format_time(&it.time);
         format!("{time} {} {} {} {}", team.id, puzzle.id, it.text, it.right)
     };
     recording.guesses.iter().map(line).collect()

@@ -100,7 +100,7 @@ pub fn format_time(time: &prost_types::Timestamp) -> String {
 }
 
 /// A time that is formatted straight into the output.
-pub(crate) struct Time(pub(crate) prost_types::Timestamp);
+pub struct Time(pub prost_types::Timestamp);
 
 impl fmt::Display for Time {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,9 +6,8 @@ use std::ops::{Range, RangeInclusive};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::diagnostics::most_similar;
+use crate::diagnostics::{explain_syntax, most_similar};
 use crate::input::{LineColumn, first_faults};
-use crate::source::syntax_error;
 use crate::text::shortened;
 
 type Value<'a> = Spanned<DeValue<'a>>;
@@ -88,7 +87,7 @@ pub fn describe(text: &str, mut faults: Vec<Fault>) -> Vec<String> {
             || gap.is_none_or(|it| it.contains(['\n', '\r']))
     });
     let describe = |fault: &Fault| match &fault.problem {
-        Problem::Syntax(why) => syntax_error(text, fault.span.start, why).to_string(),
+        Problem::Syntax(why) => format!("{}: {}", place(fault), explain_syntax(text, fault.span.start, why)),
         Problem::Value(why) => format!("{}: {}: {why}", place(fault), fault.key),
         Problem::UnknownKey(known) => {
             let hint = match most_similar(&fault.key, known.iter().copied()) {

@@ -38,7 +38,8 @@ pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     check_size("it", bytes.len() as u64, bytes_max).map(|()| bytes)
 }
 
-pub(crate) fn check_size(what: &str, bytes: u64, bytes_max: u64) -> io::Result<()> {
+/// Fails if `what`, such as "it", has more than `bytes_max`.
+pub fn check_size(what: &str, bytes: u64, bytes_max: u64) -> io::Result<()> {
     if bytes > bytes_max {
         let why = format!("{what} is larger than the limit of {} MiB", bytes_max >> 20);
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, why));
@@ -100,7 +101,7 @@ impl LineColumn {
     }
 
     /// Returns this place in a part of a text that begins at `start`, as a place in the whole text.
-    pub(crate) fn after(self, start: Self) -> Self {
+    pub fn after(self, start: Self) -> Self {
         Self {
             line: self.line + start.line - 1,
             column: self.column + if self.line == 1 { start.column - 1 } else { 0 },

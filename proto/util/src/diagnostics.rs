@@ -31,9 +31,23 @@ pub fn describe_toml_error(text: &str, error: &toml::de::Error) -> String {
     format!("{key}invalid {found}, expected {expected}")
 }
 
+/// Describes an error at `offset`, and names a character there that a word processor has put in.
+pub fn explain_syntax(text: &str, offset: usize, message: &str) -> String {
+    let offset = text.floor_char_boundary(offset);
+    let line = text[..offset].rfind('\n').map_or(0, |end| end + 1);
+    let mut line = text[line..].chars().take_while(|c| *c != '\n');
+    let cause = line.find_map(|c| match c {
+        '‘' | '’' | '“' | '”' | '„' => Some((c, "a typographic quotation mark")),
+        _ if c.is_whitespace() && !c.is_ascii() => Some((c, "which only looks like a space")),
+        _ => None,
+    });
+    let cause = cause.map(|(c, what)| format!("; the line has U+{:04X}, {what}", u32::from(c)));
+    format!("{message}{}", cause.unwrap_or_default())
+}
+
 /// Splits serde's message about a wrong value into what was found and, in plain words, what is
 /// expected. `map` is the format's term for a value with named fields.
-pub(crate) fn wrong_value<'m>(message: &'m str, map: &'m str) -> Option<(&'m str, &'m str)> {
+pub fn wrong_value<'m>(message: &'m str, map: &'m str) -> Option<(&'m str, &'m str)> {
     let (found, expected) = message
         .strip_prefix("invalid ")?
         .rsplit_once(", expected ")?;

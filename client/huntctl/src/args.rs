@@ -11,6 +11,7 @@ use huntlog_client::ClientOptions;
 use huntlog_util::environment::is_service_link;
 use huntlog_util::time::parse_duration;
 
+use crate::bench::args::{BenchCommand, ClusterCommand::Connect};
 use crate::command::args::{
     ClusterCommand, EventCommand, HuntCommand, LeaderCommand, MemberCommand, NodeCommand,
     PlayerCommand, SessionCommand,
@@ -22,14 +23,14 @@ use crate::console::ConsoleArguments;
 use crate::context::Context;
 use crate::diagnose::args::{DebugCommand, DoctorArguments, TopArguments};
 use crate::failure::EXIT_CODES;
-use crate::flags::NodeArgument;
+use crate::flags::{NodeArgument, destination_parser};
 use crate::group::args::GroupCommand;
 use crate::group::handler::VARIABLES;
-use crate::load::args::{PlayArguments, ReplayArguments, destination_parser};
-use crate::load::bench::args::{BenchCommand, ClusterCommand::Connect};
 use crate::local::args::LocalCommand;
 use crate::output::Format;
 use crate::plan::{PlanArguments, ProfileArguments};
+use crate::play::args::PlayArguments;
+use crate::replay::args::ReplayArguments;
 use crate::security::args::{
     AccessCommand, AuditCommand, CertCommand, ContextCommand, TokenCommand,
 };

@@ -6,10 +6,10 @@ use std::env;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
+use huntlog_tls::{Authorities, Connector, Keys};
 use huntlog_util::diagnostics::{describe_toml_error, offset_of};
 use huntlog_util::input::{self, LineColumn};
 use huntlog_util::path::{create_dir, inherit_owner};
-use huntlog_tls::{Authorities, Connector, Keys};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use huntlog_client::Reason;
 use huntlog_client::proto::{self, ErrorReason};
+use huntlog_json::DefinitionSource;
+use huntlog_util::input;
 use huntlog_util::time::{format_time, ns_of, wall_ns};
-use huntlog_json::{DefinitionSource};
-use huntlog_util::{input};
 use huntlog_validation::settle::check_definition;
 use prost::Message as _;
 

@@ -5,14 +5,14 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 
+use crate::bench::{CleanUp, Cluster};
 use crate::exposition::Scraper;
-use crate::load::bench::{CleanUp, Cluster};
 use huntlog_access::TOKEN_PREFIX;
 use huntlog_client::{Client, ClientOptions, Tls, Token};
 use huntlog_conditions::thresholds::CERTIFICATE_WARNING;
+use huntlog_tls::{Authorities, Chain, in_utc};
 use huntlog_util::input;
 use huntlog_util::path::absolute;
-use huntlog_tls::{Authorities, Chain, in_utc};
 
 use crate::context::{Context, find_context};
 use crate::failure::Failure;

@@ -10,9 +10,9 @@ use huntlog_client::{
     proto::{self, ErrorReason},
 };
 use huntlog_json::ParseError;
-use huntlog_util::path::absolute;
 use huntlog_proto::disposition;
 use huntlog_tls::{FileError, issue::IssueError};
+use huntlog_util::path::absolute;
 
 /// The exit codes, as `--help` documents them.
 pub(crate) const EXIT_CODES: &str = "\

@@ -1,8 +1,12 @@
 //! Options that several commands share.
 
+use std::path::PathBuf;
+
 use clap::Args;
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use huntlog_client::proto;
 use huntlog_json::{parse_effect_type, parse_event_type};
+use huntlog_util::path::destination;
 
 use crate::failure::Failure;
 
@@ -64,4 +68,17 @@ pub(crate) fn parse_filter(arguments: FilterArguments) -> Result<proto::Filter, 
         players: arguments.player,
         custom_types: arguments.custom_type,
     })
+}
+
+/// Returns the parser of an argument that names a file or a directory to write. See [`destination`].
+pub(crate) fn destination_parser() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(destination)
+}
+
+/// Parses the size of a cluster to start on this machine.
+pub(crate) fn parse_nodes(text: &str) -> Result<u16, String> {
+    match text.parse() {
+        Ok(nodes @ (1 | 3 | 5)) => Ok(nodes),
+        _ => Err("a cluster of 1, 3 or 5 nodes can be spawned".to_owned()),
+    }
 }

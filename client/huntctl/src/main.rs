@@ -2,6 +2,8 @@
 
 mod append;
 mod args;
+mod bench;
+mod capacity;
 mod command;
 mod confirm;
 mod console;
@@ -15,7 +17,6 @@ mod flags;
 mod group;
 mod interrupt;
 mod launch;
-mod load;
 mod local;
 mod lookup;
 mod nodes;
@@ -23,8 +24,11 @@ mod output;
 mod past;
 mod plan;
 mod platform;
+mod play;
 mod progress;
 mod repeated;
+mod replay;
+mod run;
 mod scoreboard;
 mod security;
 mod stderr;
@@ -39,6 +43,7 @@ use clap::CommandFactory as _;
 use tracing_subscriber::EnvFilter;
 
 use args::{AnyBenchCommand, AnyClusterCommand, Arguments, Command};
+use bench::{CleanUp, Cluster};
 use command::args::HuntCommand;
 use command::{
     backup, cluster, event, hunt, leader, member, node, placement, player, pool, session, snapshot,
@@ -47,7 +52,6 @@ use destination::{DEFAULT_ENDPOINT, Destination};
 use diagnose::{Sampler, debug, doctor, top};
 use failure::{Failure, usage};
 use interrupt::interruptible;
-use load::bench::{CleanUp, Cluster};
 use security::{access, audit, cert, contexts, token};
 
 /// The allocator that nodes use. It suits huntctl as well, because a load of many sessions
@@ -184,10 +188,8 @@ async fn run(
         Command::Debug(command) => {
             interruptible(debug::run(&destination()?, format, command)).await
         }
-        Command::Replay(replay) => {
-            interruptible(load::replay::run(&client()?, format, replay)).await
-        }
-        Command::Play(play) => interruptible(load::play::run(&client()?, format, play)).await,
+        Command::Replay(replay) => interruptible(replay::run(&client()?, format, replay)).await,
+        Command::Play(play) => interruptible(play::run(&client()?, format, play)).await,
         Command::Plan(plan) => {
             let run = plan::run(cluster, endpoints_given, format, plan);
             clean_up.after(run).await
@@ -197,12 +199,12 @@ async fn run(
             clean_up.after(run).await
         }
         Command::Bench(AnyBenchCommand::Figures(bench)) => {
-            let run = load::bench::run(cluster, endpoints_given, format, bench);
+            let run = bench::run(cluster, endpoints_given, format, bench);
             clean_up.after(run).await
         }
         Command::Verify { ledger } => {
             let destination = destination()?;
-            load::verify::run(
+            run::verify::run(
                 &destination.client()?,
                 &destination.options,
                 format,

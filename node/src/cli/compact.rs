@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use huntlog_util::path::absolute;
-use huntlog_util::text::printable;
 use huntlog_machine::{LATEST_LEVEL, LevelRange};
 use huntlog_raft::{MachineRules, NodeId, PartitionId, Peers};
 use huntlog_storage::{Identity, Options, Storage, Vote};
+use huntlog_util::path::absolute;
+use huntlog_util::text::printable;
 use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 
 use super::{ExitStatus, RunArgs};

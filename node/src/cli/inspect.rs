@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use clap::{Args, ValueEnum};
 use comfy_table::{Table, presets};
-use huntlog_util::path::absolute;
 use huntlog_machine::{LATEST_LEVEL, LevelRange, Limits};
 use huntlog_proto::peer::AdoptRequest;
 use huntlog_raft::MachineRules;
@@ -16,6 +15,7 @@ use huntlog_storage::{
     FrameCounts, IndexInspection, InspectError, InspectOptions, Inspection, PartitionInspection,
     SegmentInspection, Severity, SnapshotInspection, Vote, inspect,
 };
+use huntlog_util::path::absolute;
 use indicatif::{ProgressBar, ProgressStyle};
 use prost::Message as _;
 

@@ -3,9 +3,9 @@
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use huntlog_util::time::format_time_if;
 use huntlog_json::{ParseError, parse_events};
 use huntlog_proto::v1;
+use huntlog_util::time::format_time_if;
 use prost::Message as _;
 use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};

@@ -2,8 +2,8 @@
 
 use huntlog_ids::{PartitionId, VectorCursor};
 use huntlog_json::events_response;
-use huntlog_util::time::ns_of;
 use huntlog_proto::v1;
+use huntlog_util::time::ns_of;
 use prost::Message as _;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};

@@ -1,7 +1,7 @@
 //! A hunt's definition as TOML or JSON.
 
-use huntlog_util::time::format_time_if;
 use huntlog_proto::v1 as proto;
+use huntlog_util::time::format_time_if;
 use serde::{Deserialize, Serialize};
 
 use crate::error::FieldError;

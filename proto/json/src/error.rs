@@ -2,7 +2,6 @@
 
 use std::convert::Infallible;
 
-
 use huntlog_util::input::{LineColumn, TextError};
 use huntlog_util::text::shortened;
 

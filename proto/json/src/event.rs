@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_util::time::format_time_if;
 use huntlog_proto::v1::{self as proto, event::Kind};
+use huntlog_util::time::format_time_if;
 use schemars::transform::RecursiveTransform;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

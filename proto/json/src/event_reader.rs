@@ -2,8 +2,10 @@
 
 use std::io::{self, Read};
 
-use huntlog_util::input::{self, DATA_BYTES_MAX, DOCUMENT_BYTES_MAX, LineColumn, check_size, line_ends};
 use huntlog_proto::v1 as proto;
+use huntlog_util::input::{
+    self, DATA_BYTES_MAX, DOCUMENT_BYTES_MAX, LineColumn, check_size, line_ends,
+};
 use serde_json::value::RawValue;
 
 use crate::error::ParseError;

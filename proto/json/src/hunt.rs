@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use huntlog_util::time::{Time, format_time_if};
 use huntlog_proto::v1 as proto;
+use huntlog_util::time::{Time, format_time_if};
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -1,8 +1,7 @@
 //! Moments of a hunt in text.
 
-use huntlog_util::time::parse_time;
 use huntlog_proto::v1::{self as proto, moment::Moment};
-
+use huntlog_util::time::parse_time;
 
 /// Parses a time, a date (its start in UTC), `offset:N`, `offset:PARTITION:N` or `rev:N`. The error
 /// for any other text suggests `other_forms`.

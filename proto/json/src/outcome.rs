@@ -1,7 +1,7 @@
 //! Outcomes, effects and committed events as JSON.
 
-use huntlog_util::time::{Time, format_time_if};
 use huntlog_proto::v1 as proto;
+use huntlog_util::time::{Time, format_time_if};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 

@@ -1,7 +1,7 @@
 //! The fields of each kind of event, as JSON.
 
-use huntlog_util::time::format_time_if;
 use huntlog_proto::v1 as proto;
+use huntlog_util::time::format_time_if;
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;

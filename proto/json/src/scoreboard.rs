@@ -1,7 +1,7 @@
 //! Scoreboards as JSON.
 
-use huntlog_util::time::Time;
 use huntlog_proto::v1 as proto;
+use huntlog_util::time::Time;
 use serde::Serialize;
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use huntlog_proto::v1 as proto;
 use huntlog_util::diagnostics::{explain_syntax, offset_of, wrong_value};
 use huntlog_util::input::{self, LineColumn};
-use huntlog_proto::v1 as proto;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::map::Entry;

@@ -87,7 +87,11 @@ pub fn describe(text: &str, mut faults: Vec<Fault>) -> Vec<String> {
             || gap.is_none_or(|it| it.contains(['\n', '\r']))
     });
     let describe = |fault: &Fault| match &fault.problem {
-        Problem::Syntax(why) => format!("{}: {}", place(fault), explain_syntax(text, fault.span.start, why)),
+        Problem::Syntax(why) => format!(
+            "{}: {}",
+            place(fault),
+            explain_syntax(text, fault.span.start, why)
+        ),
         Problem::Value(why) => format!("{}: {}: {why}", place(fault), fault.key),
         Problem::UnknownKey(known) => {
             let hint = match most_similar(&fault.key, known.iter().copied()) {

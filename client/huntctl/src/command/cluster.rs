@@ -8,8 +8,8 @@ use crate::nodes::{
 use crate::repeated::response_of;
 use huntlog_client::{Client, proto};
 use huntlog_json::short_name;
-use huntlog_util::time::{describe_lead, format_time_if};
 use huntlog_proto::resolver;
+use huntlog_util::time::{describe_lead, format_time_if};
 use serde_json::{Value, json};
 
 use super::args::ClusterCommand;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use huntlog_client::limits::BATCH_EVENTS;
 use huntlog_client::proto;
-use huntlog_json::{EventReader};
-use huntlog_util::{input};
+use huntlog_json::EventReader;
+use huntlog_util::input;
 use huntlog_validation::event::check_event;
 use prost::Message as _;
 use tempfile::SpooledTempFile;

@@ -10,9 +10,9 @@ use prost_types::Timestamp;
 
 use super::export::ExportFile;
 use crate::failure::Failure;
-use crate::load::EXPORT_HEADER;
 use crate::output::{self, counted};
 use crate::past::moment::Clock;
+use crate::replay::recording::EXPORT_HEADER;
 use crate::scoreboard;
 
 /// The events that make the file, and the others that change scores. The node leaves out the rest,

@@ -2,8 +2,8 @@
 
 use crate::scoreboard::fetch;
 use huntlog_client::{Client, proto};
-use huntlog_util::csv::Text;
 use huntlog_json::points;
+use huntlog_util::csv::Text;
 use huntlog_util::text::fitted;
 use huntlog_util::time::{format_time, format_time_if};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::flags::NodeArgument;
-use crate::load::args::destination_parser;
+use crate::flags::destination_parser;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use huntlog_conditions::{Condition, Severity};

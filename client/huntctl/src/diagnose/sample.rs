@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use huntlog_client::{CallError, Client, ClientOptions, Reason, proto};
 use huntlog_conditions::Condition;
-use huntlog_util::time::wall_ns;
 use huntlog_proto::resolver::LOOKUP_TIMEOUT;
+use huntlog_util::time::wall_ns;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 

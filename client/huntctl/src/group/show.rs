@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use huntlog_client::{CallError, Client, Warning, proto};
 use huntlog_conditions::thresholds::GROUP_LAG_SECONDS;
-use huntlog_util::time::format_time_if;
 use huntlog_json::{as_of, short_name};
+use huntlog_util::time::format_time_if;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;

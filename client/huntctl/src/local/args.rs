@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use crate::failure::Failure;
-use crate::load::bench::args::parse_nodes;
+use crate::flags::parse_nodes;
 
 const DEFAULT_NAME: &str = "dev";
 

@@ -6,9 +6,9 @@ use crate::{lookup, scoreboard};
 use huntlog_client::proto::get_scoreboard_history_request::Frames;
 use huntlog_client::proto::moment::Moment;
 use huntlog_client::{Client, Timeline, proto};
+use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
 use huntlog_util::text::fitted;
 use huntlog_util::time::{format_time_if, ns_of};
-use huntlog_json::{as_of, event_type, player_name, points, scoreboard_row};
 use serde_json::json;
 use unicode_width::UnicodeWidthStr as _;
 

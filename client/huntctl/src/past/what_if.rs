@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use huntlog_client::Client;
 use huntlog_client::proto::{self, event::Kind, what_if_request::Change};
-use huntlog_util::time::{format_time, format_time_if, ns_of, wall_ns};
 use huntlog_json::{as_of, event_type, kind_name, points, reject_reason, short_name};
+use huntlog_util::time::{format_time, format_time_if, ns_of, wall_ns};
 use serde_json::{Value, json};
 
 use super::args::ChangeArguments;

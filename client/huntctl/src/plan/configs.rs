@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::load::plan::{Deployment, Plan, TRACK_POOL};
+use crate::capacity::{Deployment, Plan, TRACK_POOL};
 
 use crate::failure::Failure;
 

@@ -14,11 +14,11 @@ use huntlog_util::path::inherit_owner;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
+use crate::bench::args::{TargetArguments, TrialArguments, duration_from};
+use crate::bench::{self, Cluster};
+use crate::capacity::{HuntLoad, Plan, Profile};
 use crate::failure::{Failure, usage};
-use crate::load::args::destination_parser;
-use crate::load::bench::args::{TargetArguments, TrialArguments, duration_from};
-use crate::load::bench::{self, Cluster};
-use crate::load::plan::{HuntLoad, Plan, Profile};
+use crate::flags::destination_parser;
 use crate::output::{self, Format};
 
 #[derive(Debug, Args)]

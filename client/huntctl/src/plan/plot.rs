@@ -1,6 +1,6 @@
 //! The plot of each resource's use against the load.
 
-use crate::load::plan::Plan;
+use crate::capacity::Plan;
 use plotters::prelude::*;
 
 const STEPS: u32 = 100;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::bench::args::TrialArguments;
+use crate::bench::{Compared, Trial};
+use crate::capacity::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use crate::failure::Failure;
-use crate::load::bench::args::TrialArguments;
-use crate::load::bench::{Compared, Trial};
-use crate::load::plan::{Deployment, Limit, Plan, Profile, Resource, Terms, Use};
 use crate::output::{self, bytes, counted};
 
 const DAY_SECONDS: f64 = 86_400.0;

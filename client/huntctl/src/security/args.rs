@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::load::args::destination_parser;
+use crate::flags::destination_parser;
 use clap::builder::RangedI64ValueParser;
 use clap::{Args, Subcommand};
 use huntlog_access::{METHODS, Rule, TOKEN_PREFIX, check_identity_name, check_name};

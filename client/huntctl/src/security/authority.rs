@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use crate::launch::{FIRST_ACCESS, tls_configuration};
-use huntlog_util::path::{create_dir, inherit_owner};
 use huntlog_tls::issue::{Authority, Issued, valid_for};
 use huntlog_tls::{Authorities, Certificate, Chain, Holder, in_utc};
+use huntlog_util::path::{create_dir, inherit_owner};
 use rustix::fs::{Mode, OFlags};
 use serde_json::{Value, json};
 

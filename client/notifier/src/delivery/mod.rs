@@ -21,8 +21,8 @@ mod worker;
 
 use huntlog_client::event;
 use huntlog_client::proto::{self, effect::Effect};
-use huntlog_util::time::{timestamp_of_ns, wall_ns};
 use huntlog_proto::resolver;
+use huntlog_util::time::{timestamp_of_ns, wall_ns};
 use hyper::StatusCode;
 
 use message::Message;

@@ -1,9 +1,9 @@
 //! The copy of a hunt's standings from which all pages, searches and links are served.
 
 use huntlog_client::proto::{self, GetScoreboardResponse};
+use huntlog_json::{hunt_state, player_name, points};
 use huntlog_util::text::{is_deceptive, searchable};
 use huntlog_util::time::format_time_if;
-use huntlog_json::{hunt_state, player_name, points};
 use memchr::memmem::Finder;
 use serde_json::{Value, json};
 

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use huntlog_backup::{FileError, Manifest};
+use huntlog_storage::{OpenError, ReadOnlyError};
 use huntlog_util::path::{absolute, destination, inherit_owner};
 use huntlog_util::text::printable;
 use huntlog_util::time::{ns_of, parse_time};
-use huntlog_storage::{OpenError, ReadOnlyError};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use super::inspect::Output;

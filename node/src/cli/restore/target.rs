@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use huntlog_util::path::{absolute, create_dir, inherit_owner};
 use huntlog_machine::LATEST_LEVEL;
 use huntlog_storage::{Options, Storage};
+use huntlog_util::path::{absolute, create_dir, inherit_owner};
 
 use super::{RestoreArgs, RestoreFailure};
 use crate::config::Config;

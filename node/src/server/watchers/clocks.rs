@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_util::time::describe_lead;
 use huntlog_raft::blocking::spawn_blocking;
+use huntlog_util::time::describe_lead;
 
 use crate::limits;
 use crate::partition::{ClockRecord, LogClock, Partitions};

@@ -1,9 +1,9 @@
 //! One hunt: its scoreboard and its clues, now or at a past moment.
 
 use huntlog_client::proto;
+use huntlog_json::{player_name, points};
 use huntlog_util::text::fitted;
 use huntlog_util::time::ns_of;
-use huntlog_json::{player_name, points};
 use maud::{Markup, html};
 use tokio::time::timeout;
 

@@ -1,8 +1,8 @@
 //! The players of a hunt: the search for them, and one player's progress at any moment.
 
 use huntlog_client::proto;
-use huntlog_util::text::{fitted, searchable};
 use huntlog_json::{player_points, points};
+use huntlog_util::text::{fitted, searchable};
 use maud::{Markup, html};
 
 use super::hunt::{self, clues_of, named, page_of_clues};

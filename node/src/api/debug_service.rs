@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
-use super::reading::duration_to_proto;
+use super::read::duration_to_proto;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation};
 use crate::limits;

@@ -9,21 +9,16 @@ use huntlog_raft::PartitionId;
 use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::append::{
-    admit_append, batch_response, batch_to_propose, begin_trace, committed, count_overload,
-};
-use super::append_stream::AppendStream;
-use super::definitions::DefinitionOrder;
-use super::forward_read::client;
-use super::reading::{start_read, start_subscribe};
+use super::append::stream::AppendStream;
+use super::append::{committed, unary};
+use super::read::relay::client;
+use super::read::{start_read, start_subscribe};
 use crate::admission::PageStream;
-use crate::errors::{ApiError, Operation, is_not_applied, refused};
+use crate::errors::{ApiError, Operation, refused};
 use crate::limits;
 use crate::partition::Partition;
-use crate::routing::{
-    Call, FailoverWait, Hop, LEADER, NodeContext, Route, add_header, is_failover,
-};
-use crate::telemetry::{AppendTrace, Method, OldConsumer};
+use crate::routing::{Call, Hop, LEADER, NodeContext, Route, add_header};
+use crate::telemetry::OldConsumer;
 use crate::transport::{ConnectionInfo, NoPages, RequestStream, attach_pages, handlers};
 use crate::wire::{Visibility, open_session_command, open_session_response};
 
@@ -106,33 +101,13 @@ impl EventApi {
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let call = Call::of(&request);
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
-        let request = request.into_inner();
-        let trace = begin_trace(&self.context, Method::APPEND, &request, call.forwarded);
-        let id = trace.partition;
-        let refused = |error: ApiError| {
-            count_overload(&self.context, id, &error);
-            refused(error)
-        };
-        let (context, connection) = (&self.context, connection.as_ref());
-        let admitted = admit_append(
-            context,
-            &call.caller,
-            connection,
-            request.batch,
-            &trace,
-            true,
+        unary::append(
+            &self.context,
+            &call,
+            connection.as_ref(),
+            request.into_inner(),
         )
-        .map_err(refused)?;
-        let (partition, batch) = (&admitted.partition, admitted.batch);
-        let appended = match Route::of(partition, call.forwarded) {
-            Ok(Route::Local) if call.forwarded || !partition.lead().is_term_new() => {
-                append_here(context, partition, &call, batch, Some(trace)).await
-            }
-            // Only the node that the client has called repeats a batch.
-            Err(error) if call.forwarded => Err(error),
-            _ => return append_at_leader(context, partition, &call, batch, trace).await,
-        };
-        appended.map(Response::new).map_err(refused)
+        .await
     }
 
     async fn append_stream(
@@ -224,72 +199,4 @@ async fn open_session_here(
             unreachable!("an opening is answered as an opening")
         }
     }
-}
-
-/// Forwards a batch, and repeats it during a failover. Its key or sequence number makes that safe.
-async fn append_at_leader(
-    context: &NodeContext,
-    partition: &Arc<Partition>,
-    call: &Call,
-    mut batch: v1::Batch,
-    mut trace: Box<AppendTrace>,
-) -> Result<Response<v1::AppendResponse>, Status> {
-    // The reservation covers only the encoded size, so the batch is kept in that form.
-    let mut room = Some(partition.reserve_append(trace.bytes).map_err(refused)?);
-    let encoded = bytes::Bytes::from(batch.encode_to_vec());
-    let (mut wait, mut unknown) = (FailoverWait::default(), None);
-    loop {
-        let result = match Route::of(partition, false) {
-            Ok(Route::Forward(leader)) => {
-                trace.forward_to(leader.id);
-                let hop = Hop::to_leader(context.peers(), partition, leader);
-                let (partition, batch) = (partition.id().0, Some(batch));
-                let request = v1::AppendRequest { partition, batch };
-                let send = async |channel, request| client(channel).append(request).await;
-                hop.forward(call, request, send).await
-            }
-            Ok(Route::Local) => {
-                // The proposer makes its own reservation.
-                room = None;
-                let appended = append_here(context, partition, call, batch, None).await;
-                appended.map(Response::new).map_err(refused)
-            }
-            Err(error) => {
-                drop(batch);
-                Err(refused(error))
-            }
-        };
-        trace.note_answer(result.is_ok());
-        let Err(status) = result else { return result };
-        // A refusal says nothing about an earlier attempt, which may still be applied (I10).
-        if !is_not_applied(&status) && !planted!(RefusalHidesUnknown) {
-            unknown = Some(status.clone());
-        }
-        room = room.or_else(|| partition.reserve_append(trace.bytes).ok());
-        if room.is_none() || !is_failover(&status) || !wait.pause(partition, call).await {
-            return Err(unknown.unwrap_or(status));
-        }
-        batch = v1::Batch::decode(encoded.clone()).expect("it was encoded here");
-    }
-}
-
-async fn append_here(
-    context: &NodeContext,
-    partition: &Partition,
-    call: &Call,
-    batch: v1::Batch,
-    trace: Option<Box<AppendTrace>>,
-) -> Result<v1::AppendResponse, ApiError> {
-    let bytes = batch.encoded_len();
-    let order = DefinitionOrder::of(partition, &batch)?;
-    let named = batch_to_propose(context, partition, &call.caller, batch, bytes)?;
-    let receiver = order.submitted(partition.submit_traced(named.command, trace)?);
-    let committed = committed(receiver, call.deadline).await?;
-    batch_response(
-        context,
-        partition.id(),
-        named.session,
-        named.sequence,
-        committed,
-    )
 }

@@ -27,11 +27,11 @@ use crate::server::tests::Nodes;
 use crate::telemetry::RpcPort;
 use crate::transport::{Acceptor, AccessLayer, RequestsLayer, connections};
 
-#[path = "amendment/tests.rs"]
+#[path = "hunts/amendment/tests.rs"]
 mod amendments;
-#[path = "read_budget_tests.rs"]
+#[path = "read/budget_tests.rs"]
 mod read_budget;
-#[path = "read_pool_tests.rs"]
+#[path = "read/pool_tests.rs"]
 mod read_pool;
 #[path = "sight_tests.rs"]
 mod sight;

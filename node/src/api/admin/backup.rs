@@ -12,7 +12,7 @@ use tonic::{Response, Status};
 use super::AdminApi;
 use super::members::{RpcResult, forward};
 use crate::api::append::committed;
-use crate::api::reading::read_mark;
+use crate::api::read::read_mark;
 use crate::errors::{ApiError, Operation, refused};
 use crate::partition::{LogCopy, LogPart, Partition};
 use crate::routing::{Call, Route};

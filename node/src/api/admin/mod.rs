@@ -17,7 +17,7 @@ use huntlog_proto::v1::admin_service_server::AdminService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
-use super::reading::respond;
+use super::read::respond;
 use crate::cluster::MemberChanger;
 use crate::errors::{ApiError, refused};
 use crate::routing::{Call, NodeContext};

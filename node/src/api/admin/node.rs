@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 
 use super::AdminApi;
 use super::members::{forward, within};
-use crate::api::reading::read_mark;
+use crate::api::read::read_mark;
 use crate::cluster::{drain_partitions, transfer_leader};
 use crate::errors::{ApiError, refused};
 use crate::routing::{Call, NodeContext, Route, not_hosted};

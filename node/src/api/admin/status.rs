@@ -5,7 +5,7 @@ use huntlog_machine::KeyWindow;
 use huntlog_proto::v1;
 use huntlog_raft::{MemberNode, NodeId, PartitionId, Role};
 
-use crate::api::reading::duration_to_proto;
+use crate::api::read::duration_to_proto;
 use crate::partition::Partition;
 use crate::telemetry::HealthState;
 use crate::wire::timestamp_of_ms;

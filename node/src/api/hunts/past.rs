@@ -16,7 +16,7 @@ use huntlog_raft::{PartitionId, Peers};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::DropGuard;
 
-use super::reading::{check_not_pooled, read_view};
+use crate::api::read::{check_not_pooled, read_view};
 use crate::consumer::unreachable_offsets;
 use crate::errors::{ApiError, Resource};
 use crate::partition::{

@@ -5,8 +5,10 @@
 //! entries, and is [unfinished] until the last.
 
 mod entry;
+mod service;
 mod unfinished;
 
+pub(crate) use service::AmendmentApi;
 pub(crate) use unfinished::finish_amendments;
 
 use std::pin::pin;
@@ -40,21 +42,21 @@ const TRIES_MAX: usize = 3;
 /// More corrections than a line of the audit log has room for.
 const AUDITED_EVENTS_MAX: usize = 256;
 
-pub(super) struct Amendment {
-    pub(super) context: Arc<NodeContext>,
-    pub(super) partition: Arc<Partition>,
-    pub(super) call: Call,
-    pub(super) request: v1::AmendRequest,
-    pub(super) what_if: v1::WhatIfRequest,
+pub(in crate::api) struct Amendment {
+    pub(in crate::api) context: Arc<NodeContext>,
+    pub(in crate::api) partition: Arc<Partition>,
+    pub(in crate::api) call: Call,
+    pub(in crate::api) request: v1::AmendRequest,
+    pub(in crate::api) what_if: v1::WhatIfRequest,
     /// The longest time for which the computing of the entry holds other appends.
-    pub(super) hold_max: Duration,
+    pub(in crate::api) hold_max: Duration,
     /// Whether an entry may be in the log.
-    pub(super) has_proposed: AtomicBool,
-    pub(super) reports: watch::Sender<Result<v1::AmendResponse, Status>>,
+    pub(in crate::api) has_proposed: AtomicBool,
+    pub(in crate::api) reports: watch::Sender<Result<v1::AmendResponse, Status>>,
 }
 
 impl Amendment {
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(in crate::api) async fn run(self: Arc<Self>) {
         let ended = tokio::select! {
             biased;
             ended = self.preview_and_append() => ended,

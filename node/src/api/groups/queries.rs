@@ -10,7 +10,7 @@ use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
 use tonic::transport::Channel;
 
-use super::reading::read_view;
+use crate::api::read::read_view;
 use crate::consumer::{earliest_for_parked, measure_stats};
 use crate::errors::ApiError;
 use crate::limits;

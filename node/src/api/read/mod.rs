@@ -1,5 +1,11 @@
 //! `Read` and `Subscribe`: where they begin, which events they may see, and when they end.
 
+pub(super) mod open_stream;
+mod page_sender;
+mod public_cursor;
+mod range;
+pub(super) mod relay;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +17,6 @@ use huntlog_raft::PartitionId;
 use tokio::time::timeout_at;
 use tonic::{Response, Status};
 
-use super::forward_read::{holder, relay_read, relay_subscription};
-use super::open_stream::OpenStream;
-use super::page_sender::PageSender;
-use super::read_range::Search;
 use crate::admission::{PageStream, page_queue};
 use crate::errors::{ApiError, Operation};
 use crate::partition::{AppliedMark, EventReader, Partition, ReadIndexError};
@@ -23,6 +25,10 @@ use crate::wire::{
     Bounds, InvalidRequest, ReadLevel, Visibility, consistency_from_proto, filter_from_proto,
     settle_filter, timestamp_of_ms,
 };
+use open_stream::OpenStream;
+use page_sender::PageSender;
+use range::Search;
+use relay::{holder, relay_read, relay_subscription};
 
 /// Converts the result of a read to a response or a status.
 pub(super) fn respond<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
@@ -181,7 +187,7 @@ pub(super) async fn start_read(
         staleness,
         ..PageHead::default()
     };
-    let mut follower = PageSender::new(
+    let mut sender = PageSender::new(
         call.caller.identity.clone(),
         reader,
         wanted,
@@ -191,9 +197,9 @@ pub(super) async fn start_read(
         head,
     );
     if !request.passed_freezes.is_empty() {
-        follower.resume(&request.passed_freezes);
+        sender.resume(&request.passed_freezes);
     }
-    let send = async move { follower.read_to(end).await };
+    let send = async move { sender.read_to(end).await };
     slot.spawn(call, Some(partition), watch, send);
     Ok(stream)
 }
@@ -246,7 +252,7 @@ pub(super) async fn start_subscribe(
         partition: request.partition,
         ..PageHead::default()
     };
-    let mut follower = PageSender::new(
+    let mut sender = PageSender::new(
         call.caller.identity.clone(),
         reader,
         wanted,
@@ -255,12 +261,12 @@ pub(super) async fn start_subscribe(
         slot.budget(),
         head,
     );
-    follower.skip_before(bounds.from_ms.unwrap_or(0));
+    sender.skip_before(bounds.from_ms.unwrap_or(0));
     if matches!(start, Start::FromOffset(_)) {
-        follower.resume(&request.passed_freezes);
+        sender.resume(&request.passed_freezes);
     }
     let followed = partition.clone();
-    let send = async move { follower.follow(&followed).await };
+    let send = async move { sender.follow(&followed).await };
     slot.spawn(call, Some(partition), watch, send);
     Ok(stream)
 }

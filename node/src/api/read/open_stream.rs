@@ -14,7 +14,7 @@ use crate::partition::Partition;
 use crate::routing::{Call, NodeContext};
 
 /// A stream that counts against the node's limit for its kind.
-pub(super) struct OpenStream {
+pub(in crate::api) struct OpenStream {
     context: Arc<NodeContext>,
     is_subscription: bool,
     is_lookup: bool,
@@ -23,7 +23,7 @@ pub(super) struct OpenStream {
 
 impl OpenStream {
     /// Waits for a permit. A lookup is a read that the index of players' events serves.
-    pub(super) async fn read(
+    pub(in crate::api) async fn read(
         context: &Arc<NodeContext>,
         is_lookup: bool,
         call: &Call,

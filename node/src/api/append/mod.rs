@@ -1,5 +1,9 @@
-//! The admission of a batch, its conversion to a command, and that of the command's result to the
-//! response.
+//! The steps of an append, which [`unary`] and [`stream`] share: a batch is routed, admitted and
+//! converted to a command, and the command's result is converted to the response.
+
+mod definitions;
+pub(super) mod stream;
+pub(super) mod unary;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,57 +29,89 @@ use crate::wire::{
     is_settled, key_window, settled_batch_command,
 };
 
-pub(super) fn begin_trace(
-    context: &NodeContext,
-    method: Method,
-    request: &v1::AppendRequest,
-    forwarded: bool,
-) -> Box<AppendTrace> {
-    let mut trace = context.metrics().slow.trace_append(method);
-    trace.partition = PartitionId(request.partition);
-    trace.forwarded = forwarded;
-    if let Some(batch) = &request.batch {
-        // Truncate an overlong session id. The batch is refused, but the id still appears in
-        // the response and in log messages.
-        let end = batch.session.floor_char_boundary(limits::ID_BYTES_MAX);
-        batch.session[..end].clone_into(&mut trace.session);
-        trace.sequence = batch.sequence;
-        trace.bytes = batch.encoded_len();
-        if !batch.idempotency_key.is_empty() {
-            let hunt = batch.events.first().map_or("", |it| &it.hunt);
-            let hunt = &hunt[..hunt.floor_char_boundary(limits::ID_BYTES_MAX)];
-            trace.partition = context.partitions().layout().partition_of(hunt);
+/// A request's batch, with the partition that it goes to.
+struct Routed {
+    partition: PartitionId,
+    batch: Option<v1::Batch>,
+    /// The batch's encoded size.
+    bytes: usize,
+}
+
+impl Routed {
+    /// A keyed batch goes to the partition of its first hunt, and any other to the one that is named.
+    fn new(
+        context: &NodeContext,
+        v1::AppendRequest { partition, batch }: v1::AppendRequest,
+    ) -> Self {
+        let partition = match &batch {
+            Some(batch) if !batch.idempotency_key.is_empty() => {
+                let hunt = batch.events.first().map_or("", |it| &it.hunt);
+                context.partitions().layout().partition_of(cut_to_id(hunt))
+            }
+            _ => PartitionId(partition),
+        };
+        Self {
+            partition,
+            bytes: batch.as_ref().map_or(0, v1::Batch::encoded_len),
+            batch,
         }
     }
-    trace
+
+    /// Returns the batch's session and sequence, for its response and for log messages.
+    fn identity(&self) -> (&str, u64) {
+        let batch = self.batch.as_ref();
+        batch.map_or(("", 0), |it| (cut_to_id(&it.session), it.sequence))
+    }
+
+    fn begin_trace(
+        &self,
+        context: &NodeContext,
+        method: Method,
+        forwarded: bool,
+    ) -> Box<AppendTrace> {
+        let mut trace = context.metrics().slow.trace_append(method);
+        let (session, sequence) = self.identity();
+        session.clone_into(&mut trace.session);
+        (trace.partition, trace.sequence) = (self.partition, sequence);
+        (trace.bytes, trace.forwarded) = (self.bytes, forwarded);
+        trace
+    }
+}
+
+/// Truncates an overlong id. Its batch is refused later.
+fn cut_to_id(id: &str) -> &str {
+    &id[..id.floor_char_boundary(limits::ID_BYTES_MAX)]
 }
 
 /// A batch that may be proposed or forwarded.
-pub(super) struct Admitted {
-    pub(super) partition: Arc<Partition>,
-    pub(super) batch: v1::Batch,
+struct Admitted {
+    partition: Arc<Partition>,
+    batch: v1::Batch,
     /// A guard that counts the batch against the connection's in-flight limit.
-    pub(super) counted: Option<CountedAppend>,
+    counted: Option<CountedAppend>,
 }
 
-/// Checks the caller's rights and the limits for the request of `trace`. `has_share`
-/// is false if the partition has used up its share of the append stream.
-pub(super) fn admit_append(
+/// Checks the caller's rights and the limits for a batch. `has_share` is false
+/// if the partition has used up its share of the append stream.
+fn admit_append(
     context: &NodeContext,
     caller: &Caller,
     connection: Option<&ConnectionInfo>,
-    batch: Option<v1::Batch>,
-    trace: &AppendTrace,
+    Routed {
+        partition,
+        batch,
+        bytes,
+    }: Routed,
     has_share: bool,
 ) -> Result<Admitted, ApiError> {
     if let Some(batch) = &batch {
         caller.admit_batch(batch)?;
     }
     let counted = match connection {
-        Some(connection) => connection.count_append(context, trace.partition, trace.bytes)?,
+        Some(connection) => connection.count_append(context, partition, bytes)?,
         None => None,
     };
-    let partition = context.to_write(trace.partition)?;
+    let partition = context.to_write(partition)?;
     let batch = batch.ok_or_else(|| InvalidRequest::of_field("batch", "a batch is needed"))?;
     if !batch.idempotency_key.is_empty() || batch.idempotency_window != 0 {
         check_keyed(&batch, &context.partitions().layout())?;
@@ -94,7 +130,7 @@ pub(super) fn admit_append(
 
 /// Increments the overload metric if `error` says that a resource is exhausted. The proposer
 /// cannot count these batches, because they never reach it.
-pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, error: &ApiError) {
+fn count_overload(context: &NodeContext, partition: PartitionId, error: &ApiError) {
     if matches!(error, ApiError::TooMuch { .. })
         && let Ok(partition) = context.partitions().get(partition)
     {
@@ -106,7 +142,7 @@ pub(super) fn count_overload(context: &NodeContext, partition: PartitionId, erro
 }
 
 /// Builds the command that this node will propose for `batch`, whose encoded size is `bytes`.
-pub(super) fn batch_to_propose(
+fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
@@ -171,7 +207,7 @@ pub(super) async fn committed(
 
 /// Converts the proposer's response. If the proposer ended without responding, the outcome is
 /// unknown.
-pub(super) fn received_result(
+fn received_result(
     received: Result<WriteResult, oneshot::error::RecvError>,
 ) -> Result<Committed, ApiError> {
     received
@@ -180,7 +216,7 @@ pub(super) fn received_result(
 }
 
 /// Builds the response to a batch that the state machine has applied or refused.
-pub(super) fn batch_response(
+fn batch_response(
     context: &NodeContext,
     partition: PartitionId,
     session: String,

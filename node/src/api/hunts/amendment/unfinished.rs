@@ -8,7 +8,7 @@ use huntlog_raft::blocking::DropAside;
 use tokio::time::sleep;
 
 use super::entry::{Appended, Appender, Replayed, past_of};
-use crate::api::past::now;
+use crate::api::hunts::past::now;
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{

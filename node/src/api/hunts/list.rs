@@ -6,7 +6,7 @@ use huntlog_proto::v1::{self, hunt_service_client::HuntServiceClient};
 use huntlog_raft::PartitionId;
 use tonic::transport::Channel;
 
-use super::reading::read_view;
+use crate::api::read::read_view;
 use crate::errors::ApiError;
 use crate::limits;
 use crate::routing::{Call, NodeContext};

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use crate::api::forward_read::client;
+use crate::api::read::relay::client;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation, Resource};
 use crate::limits;

@@ -34,7 +34,7 @@ const WINDOW_BYTES: usize = limits::FORWARDED_READ_WINDOW_BYTES as usize;
 
 type Upstream = Peekable<Streaming<Page>>;
 
-pub(super) fn client(channel: Channel) -> EventServiceClient<Channel> {
+pub(in crate::api) fn client(channel: Channel) -> EventServiceClient<Channel> {
     EventServiceClient::new(channel)
         .max_encoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)
         .max_decoding_message_size(limits::CLIENT_MESSAGE_BYTES_MAX)

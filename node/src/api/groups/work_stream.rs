@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use super::reading::read_view;
+use crate::api::read::read_view;
 use crate::consumer::{Coordinator, Coordinators, StreamHandle};
 use crate::errors::{ApiError, refused};
 use crate::limits;

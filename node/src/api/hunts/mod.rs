@@ -1,5 +1,11 @@
 //! `HuntService`: the state of hunts.
 
+pub(super) mod amendment;
+mod kept_views;
+mod list;
+mod past;
+mod scoreboard_history;
+
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -8,11 +14,7 @@ use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
 use tonic::{Request, Response, Status};
 
-use super::hunt_list::{client, list_hunts};
-use super::kept_views::{KeptViews, is_pinned};
-use super::past::{self, Queried, Seen};
-use super::reading::respond;
-use super::scoreboard_history::{HistoryStream, start_history};
+use super::read::respond;
 use crate::errors::{ApiError, Operation};
 use crate::limits;
 use crate::routing::{Call, NodeContext};
@@ -21,6 +23,10 @@ use crate::wire::{
     Visibility, clue_stats_to_proto, fill_page, find_player, frozen_hunt_to_proto, hunt_id,
     hunt_to_proto, page, page_size_within, player_id, player_to_proto, rows_to_proto,
 };
+use kept_views::{KeptViews, is_pinned};
+use list::{client, list_hunts};
+use past::{Queried, Seen};
+use scoreboard_history::{HistoryStream, start_history};
 
 pub(crate) struct HuntApi {
     context: Arc<NodeContext>,

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::api::append::committed;
-use crate::api::past::{await_records, now};
+use crate::api::hunts::past::{await_records, now};
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{LogArchive, Partition, Reservation, in_fold_arena, purge_fold_arena};

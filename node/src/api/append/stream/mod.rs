@@ -27,10 +27,10 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_stream::wrappers::WatchStream;
 use tonic::Status;
 
-use super::append::{
-    admit_append, batch_response, batch_to_propose, begin_trace, count_overload, received_result,
-};
 use super::definitions::DefinitionOrder;
+use super::{
+    Routed, admit_append, batch_response, batch_to_propose, count_overload, received_result,
+};
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Operation};
@@ -128,7 +128,7 @@ where
 {
     /// Creates the stream of responses to `requests`. Batches for another leader are
     /// forwarded, unless the stream itself was `forwarded`.
-    pub(super) fn new(
+    pub(in crate::api) fn new(
         context: Arc<NodeContext>,
         caller: Caller,
         requests: S,
@@ -205,20 +205,16 @@ where
     }
 
     fn take_request(&mut self, request: v1::AppendRequest) {
-        let trace = begin_trace(
-            &self.context,
-            Method::APPEND_STREAM,
-            &request,
-            self.forwarded,
-        );
+        let routed = Routed::new(&self.context, request);
+        let trace = routed.begin_trace(&self.context, Method::APPEND_STREAM, self.forwarded);
         self.add_queues();
-        let batch = request.batch;
+        let batch = &routed.batch;
         let key = batch.as_ref().map_or("", |batch| &batch.idempotency_key);
         let key = key[..key.floor_char_boundary(limits::IDEMPOTENCY_KEY_BYTES_MAX)].to_owned();
         let epoch = batch.as_ref().map_or(0, |batch| batch.epoch);
-        let (partition, sequence) = (trace.partition, trace.sequence);
-        let (session, received) = (trace.session.clone(), Instant::now());
-        let (pending, bytes, counted) = self.propose(batch, trace).unwrap_or_else(|error| {
+        let (partition, (session, sequence)) = (routed.partition, routed.identity());
+        let (session, received) = (session.to_owned(), Instant::now());
+        let (pending, bytes, counted) = self.propose(routed, trace).unwrap_or_else(|error| {
             count_overload(&self.context, partition, &error);
             (Pending::Failed(Box::new(error.into_failure())), 0, None)
         });
@@ -264,23 +260,23 @@ where
     /// Hands a batch to this node's proposer, or forwards it to the leader. Also returns its size.
     fn propose(
         &mut self,
-        batch: Option<v1::Batch>,
+        routed: Routed,
         mut trace: Box<AppendTrace>,
     ) -> Result<(Pending, usize, Option<CountedAppend>), ApiError> {
-        let partition = trace.partition;
+        let (partition, bytes) = (routed.partition, routed.bytes);
         let queued = self.queues[self.queue_of(partition)].len();
         let has_share = !self.is_shared()
             || queued + self.in_flight < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX;
         let (context, connection) = (&self.context, self.connection.as_ref());
-        let admitted = admit_append(context, &self.caller, connection, batch, &trace, has_share)?;
+        let admitted = admit_append(context, &self.caller, connection, routed, has_share)?;
         let (served, batch) = (admitted.partition, admitted.batch);
         match Route::of(&served, self.forwarded)? {
             Route::Local => {
                 let order = DefinitionOrder::of(&served, &batch)?;
-                let named = batch_to_propose(context, &served, &self.caller, batch, trace.bytes)?;
+                let named = batch_to_propose(context, &served, &self.caller, batch, bytes)?;
                 let bytes = match self.is_shared() {
                     // Use the request's size, as the connection's per-partition limit does.
-                    true => trace.bytes,
+                    true => bytes,
                     false => named.command.bytes().len(),
                 };
                 let receiver = order.submitted(served.submit_traced(named.command, Some(trace))?);
@@ -291,13 +287,13 @@ where
                 Ok((pending, bytes, admitted.counted))
             }
             Route::Forward(leader) => {
-                let room = served.reserve_append(trace.bytes)?;
+                let room = served.reserve_append(bytes)?;
                 session_id(&batch)?;
                 let request = v1::AppendRequest {
                     partition: partition.0,
                     batch: Some(batch),
                 };
-                let (id, bytes) = (leader.id, trace.bytes);
+                let id = leader.id;
                 let link = self.links.send(
                     &self.context,
                     served.metrics(),

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
-use super::amendment::Amendment;
+use super::Amendment;
 use crate::errors::{ApiError, refused};
 use crate::limits;
 use crate::routing::{Call, Hop, NodeContext, Route};

@@ -8,8 +8,8 @@ use tonic::metadata::MetadataMap;
 
 use super::*;
 use crate::admission::{PageStream, page_queue};
-use crate::api::open_stream::OpenStream;
-use crate::api::reading::start_read;
+use crate::api::read::open_stream::OpenStream;
+use crate::api::read::start_read;
 use crate::routing::Call;
 
 const EVENTS: usize = 8;

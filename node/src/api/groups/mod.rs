@@ -1,5 +1,8 @@
 //! `GroupService`: its handlers, and the changes of groups in all partitions.
 
+mod queries;
+mod work_stream;
+
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -14,9 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::committed;
-use super::group_queries::{self, client, group_at};
-use super::reading::{read_view, respond};
-use super::work_stream::{WorkStream, start_work};
+use super::read::{read_view, respond};
 use crate::consumer::{
     Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
     unreachable_offsets,
@@ -27,6 +28,8 @@ use crate::partition::Partition;
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
 use crate::transport::{RequestStream, handlers};
 use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, RequestedPolicy};
+use queries::{client, group_at};
+use work_stream::{WorkStream, start_work};
 
 pub(crate) struct GroupApi {
     context: Arc<NodeContext>,
@@ -353,7 +356,7 @@ macro_rules! group_service {
 
             $(async fn $query(&self, request: Request<v1::$question>) -> Result<Response<v1::$response>, Status> {
                 let call = Call::of(&request);
-                let served = group_queries::$query(&self.context, request.get_ref().clone(), call.clone()).await;
+                let served = queries::$query(&self.context, request.get_ref().clone(), call.clone()).await;
                 let ask = async |channel, request| client(channel).$query(request).await;
                 respond(self.context.or_relay(served, &call, request.into_inner(), ask).await)
             })*

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use tonic::metadata::MetadataMap;
 
 use super::*;
-use crate::api::amendment::Amendment;
+use crate::api::hunts::amendment::Amendment;
 use crate::auth::Caller;
 use crate::routing::Call;
 

@@ -113,7 +113,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
                 && (!is_public || *offset > first);
             // `find_last` has narrowed the reads to a page's count, so they reach their ends.
             let has_count = last.is_none() && page.events.len() >= size;
-            is_full = has_count || bytes >= limits::PAGE_BYTES_MAX || is_late;
+            is_full = has_count || bytes >= threshold!(PAGE_BYTES_MAX) || is_late;
         }
     }
     if last.is_some() {

@@ -49,14 +49,14 @@ pub(crate) fn with_read_pool(routes: Routes, context: Arc<NodeContext>) -> PortS
             request.extensions_mut().insert(QueuedSince(Instant::now()));
         }
         // Routes are always ready, and a handler does nothing before it is polled.
-        let response = routes.call(request);
+        let response = routes.call(request).map_ok(send_attached_pages);
         if !is_read {
             return response.left_future();
         }
         let context = context.clone();
         let read = async move {
             match move_to_read_pool(&context).await {
-                Ok(()) => response.await.map(send_attached_pages),
+                Ok(()) => response.await,
                 Err(error) => Ok(error.into_status(Operation::Read).into_http()),
             }
         };

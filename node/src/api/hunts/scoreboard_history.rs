@@ -336,7 +336,7 @@ struct SentRows {
 
 impl SentRows {
     fn is_full(&self) -> bool {
-        self.bytes >= limits::READ_MESSAGE_BYTES_TARGET
+        self.bytes >= threshold!(READ_MESSAGE_BYTES_TARGET)
     }
 
     fn note_mark(&mut self, hunt: &Hunt, change: &Change<'_>, mut effects: Effects<'_>) {

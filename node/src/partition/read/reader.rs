@@ -36,6 +36,17 @@ pub(crate) enum Step {
     Long,
 }
 
+/// What a reader finds at its position.
+enum Fetched {
+    /// Entries from the disk come with a permit, which counts them in a memory budget until they are
+    /// delivered.
+    Entries(Vec<ReadEntry>, Option<OwnedSemaphorePermit>),
+    /// The next entry has not been applied yet.
+    End,
+    /// The next entry costs more than a short step may.
+    NotInThisStep,
+}
+
 /// A reader of the partition's events: its position, and the filter for the events it
 /// delivers.
 pub(crate) struct EventReader {
@@ -263,58 +274,85 @@ impl EventReader {
             {
                 return Ok(false);
             }
-            // Entries read from disk count against the memory budget until they are
-            // delivered.
-            let (entries, room) = match self.replica.tail().get(self.next_index) {
-                TailLookup::NotYet => break,
-                TailLookup::Entry(entry) => {
-                    if step == Step::Short && is_scan && entry.data.len() > budget {
-                        crossed!(SHORT_STEP_BYTES_MAX);
-                        return Ok(false);
-                    }
-                    (vec![ReadEntry::from(&*entry)], None)
-                }
-                TailLookup::Older if step == Step::Short && is_scan => return Ok(false),
-                TailLookup::Older => match kept
-                    .take()
-                    .filter(|(entry, _)| entry.index == self.next_index)
-                {
-                    Some((entry, room)) => (vec![entry], Some(room)),
-                    None => {
-                        let short = &self.replica.budgets.short_steps_on_disk;
-                        let waiting = (step == Step::Short).then(|| short.try_acquire());
-                        if let Some(Err(_)) = waiting {
-                            return Ok(false);
-                        }
-                        let (entries, place) = self.read_concerned(end.next_index).await?;
-                        if is_scan || entries.is_empty() {
-                            budget = 0;
-                        }
-                        (entries, Some(place))
-                    }
-                },
+            let fetching = self.fetch(end.next_index, step, &mut budget, &mut kept);
+            let (entries, room) = match fetching.await? {
+                Fetched::Entries(entries, room) => (entries, room),
+                Fetched::End => break,
+                Fetched::NotInThisStep => return Ok(false),
             };
-            for entry in entries {
-                if entry.index > self.next_index {
-                    self.read_bytes += limits::READ_RUN_COST_BYTES;
-                    self.skip_to(entry.index);
+            if let Some(unfinished) = self.deliver_all(entries, step, &mut budget, &mut sink)? {
+                if let Some(room) = room {
+                    drop(room);
+                    self.keep(unfinished);
                 }
-                let cost = self.cost_of(&entry);
-                crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long && (1..=cost).contains(&budget));
-                budget = budget.saturating_sub(cost);
-                if self.deliver(&entry, &mut sink)? == Flow::Full {
-                    if let Some(room) = room {
-                        drop(room);
-                        self.keep(entry);
-                    }
-                    return Ok(false);
-                }
-                self.next_index = entry.index + 1;
-                self.read_bytes += entry.data.len();
+                return Ok(false);
             }
         }
         self.next_offset = self.next_offset.max(end.end_offset);
         Ok(true)
+    }
+
+    /// Returns the next entries: from the tail, from the last message, or from the disk. A scan of the
+    /// disk uses up the `budget`.
+    async fn fetch(
+        &self,
+        end_index: u64,
+        step: Step,
+        budget: &mut usize,
+        kept: &mut Option<(ReadEntry, OwnedSemaphorePermit)>,
+    ) -> Result<Fetched, ReadEventsError> {
+        let is_scan = !self.known.covers(self.next_index);
+        let is_short_scan = step == Step::Short && is_scan;
+        match self.replica.tail().get(self.next_index) {
+            TailLookup::NotYet => return Ok(Fetched::End),
+            TailLookup::Entry(entry) if is_short_scan && entry.data.len() > *budget => {
+                crossed!(SHORT_STEP_BYTES_MAX);
+                return Ok(Fetched::NotInThisStep);
+            }
+            TailLookup::Entry(entry) => {
+                return Ok(Fetched::Entries(vec![ReadEntry::from(&*entry)], None));
+            }
+            TailLookup::Older if is_short_scan => return Ok(Fetched::NotInThisStep),
+            TailLookup::Older => {}
+        }
+        if let Some((entry, room)) = kept.take().filter(|(it, _)| it.index == self.next_index) {
+            return Ok(Fetched::Entries(vec![entry], Some(room)));
+        }
+        let short = &self.replica.budgets.short_steps_on_disk;
+        let waiting = (step == Step::Short).then(|| short.try_acquire());
+        if let Some(Err(_)) = waiting {
+            return Ok(Fetched::NotInThisStep);
+        }
+        let (entries, place) = self.read_concerned(end_index).await?;
+        if is_scan || entries.is_empty() {
+            *budget = 0;
+        }
+        Ok(Fetched::Entries(entries, Some(place)))
+    }
+
+    /// Delivers the events of `entries`. If the sink becomes full, returns the entry that has filled it.
+    fn deliver_all(
+        &mut self,
+        entries: Vec<ReadEntry>,
+        step: Step,
+        budget: &mut usize,
+        sink: &mut impl FnMut(u64, CommittedEvent<'_>) -> Flow,
+    ) -> Result<Option<ReadEntry>, ReadEventsError> {
+        for entry in entries {
+            if entry.index > self.next_index {
+                self.read_bytes += limits::READ_RUN_COST_BYTES;
+                self.skip_to(entry.index);
+            }
+            let cost = self.cost_of(&entry);
+            crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long && (1..=cost).contains(budget));
+            *budget = budget.saturating_sub(cost);
+            if self.deliver(&entry, sink)? == Flow::Full {
+                return Ok(Some(entry));
+            }
+            self.next_index = entry.index + 1;
+            self.read_bytes += entry.data.len();
+        }
+        Ok(None)
     }
 
     /// Advances to `end` if that needs no entry to be read. Returns whether it has.

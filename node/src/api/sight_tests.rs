@@ -118,6 +118,20 @@ async fn a_kept_view_has_the_old_ranks_with_the_present_names_until_it_expires()
 }
 
 #[tokio::test]
+async fn a_view_is_kept_for_an_export_after_another_one_has_ended() {
+    let cluster = Cluster::of(Nodes::start(1).await);
+    let mut append = started(&cluster).await;
+    let page = async |skip, revision| one_row(&cluster, skip, revision, false).await.0;
+    let shared = page(0, 0).await;
+    assert_eq!((page(0, 0).await, page(1, shared).await), (shared, shared));
+    for number in 0..2 * limits::KEPT_VIEWS_MAX {
+        append(vec![registered(&number.to_string())]).await;
+        one_row(&cluster, 0, 0, true).await;
+    }
+    assert_eq!(page(1, shared).await, shared);
+}
+
+#[tokio::test]
 async fn an_erasure_blanks_events_that_are_indexed_or_live() {
     let cluster = Cluster::of(Nodes::start(1).await);
     let mut append = started(&cluster).await;

@@ -21,8 +21,8 @@ pub(super) struct KeptViews {
 struct Kept {
     number: u64,
     seen: Seen,
-    /// Whether a list has had its last page. Another list, or a retry, may still use the view.
-    is_finished: bool,
+    /// The lists that have not had their last page. Even without one, a retry may still use the view.
+    open_lists: u32,
     /// Whether a caller has asked for the view. Over HTTP only a later page does, and most lists have none.
     is_asked: bool,
     /// Play can copy every player, so a view counts as a whole hunt.
@@ -75,14 +75,22 @@ impl KeptViews {
         &self,
         seen: &Seen,
         mut is_asked: bool,
+        is_first_page: bool,
         has_more: bool,
         memory: &Arc<PastMemory>,
     ) {
         let mut views = self.views.lock();
         let same = (views.iter()).position(|kept| kept.matches(seen, seen.as_of.revision));
+        let mut open_lists = 1;
         if let Some(same) = same.map(|same| &mut views[same]) {
             is_asked |= same.is_asked;
-            (same.is_finished, same.is_asked) = (!has_more, is_asked);
+            let begun = same.open_lists.saturating_add(is_first_page.into());
+            open_lists = if has_more {
+                begun.max(1)
+            } else {
+                begun.saturating_sub(1)
+            };
+            (same.open_lists, same.is_asked) = (open_lists, is_asked);
         }
         // A public view is not renewed, because it may show a player who has been hidden since.
         if !has_more || !changes_with_play(seen) || same.is_some() && seen.as_of.public_view {
@@ -99,7 +107,7 @@ impl KeptViews {
             // Public views go before others that are in use, so that spectators cannot spoil an export.
             let need = |seen: &Seen, is_asked| (!seen.as_of.public_view, is_asked);
             let needs =
-                (views.iter()).map(|it| (!it.is_finished).then(|| need(&it.seen, it.is_asked)));
+                (views.iter()).map(|it| (it.open_lists > 0).then(|| need(&it.seen, it.is_asked)));
             let least_needed = (needs.zip(0..).min())
                 .filter(|(least, _)| is_full || *least <= Some(need(seen, is_asked)));
             if let Some(evicted) = same.or(least_needed.map(|(_, place)| place)) {
@@ -121,7 +129,7 @@ impl KeptViews {
         views.push_back(Kept {
             number,
             seen: seen.clone(),
-            is_finished: false,
+            open_lists,
             is_asked,
             _memory: spare,
             _expiry: AbortOnDropHandle::new(expiry),

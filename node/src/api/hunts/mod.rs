@@ -154,8 +154,13 @@ impl HuntApi {
             let replica = self.context.to_read(partition)?;
             let has_more = !next_page_token.is_empty();
             let is_asked = !call.is_over_http || !after.is_empty();
-            self.views
-                .keep(&seen, is_asked, has_more, &replica.folds().memory);
+            self.views.keep(
+                &seen,
+                is_asked,
+                after.is_empty(),
+                has_more,
+                &replica.folds().memory,
+            );
         }
         Ok(v1::ListPlayersResponse {
             players,
@@ -183,8 +188,13 @@ impl HuntApi {
         if is_pinned(&seen, request.view_revision, request.skip == 0) {
             let replica = self.context.to_read(partition)?;
             let is_asked = !call.is_over_http || request.skip > 0;
-            self.views
-                .keep(&seen, is_asked, has_more, &replica.folds().memory);
+            self.views.keep(
+                &seen,
+                is_asked,
+                request.skip == 0,
+                has_more,
+                &replica.folds().memory,
+            );
         }
         let clues = (seen.hunt.clue_stats())
             .filter(|it| !seen.as_of.public_view || seen.hunt.is_clue_public(it.clue));

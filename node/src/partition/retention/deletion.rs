@@ -326,8 +326,9 @@ impl RetentionTask {
                 retention.due_by_age(&kept, now_ms, |index| log_time_at(&replica, index));
             if shared && retention.max_bytes.is_some() {
                 // A blank entry of an idle partition looks old even in a new segment. Without it,
-                // that segment would no longer count towards the size limit.
-                let is_stamped = |index| read_stamp(log, index).is_ok_and(|stamp| stamp.is_some());
+                // that segment would no longer count towards the size limit. Damage ends the search:
+                // it must not stop retention, and the entry is due by its age.
+                let is_stamped = |index| !matches!(read_stamp(log, index), Ok(None));
                 let may_go = |index: &u64| Some(*index) <= first_segment_end || is_stamped(*index);
                 by_age.last = by_age
                     .last

@@ -186,6 +186,7 @@ impl Recording {
         let mut digest = Sha256::new_with_prefix(bytes);
         let has_times = layout.timezone.is_some() || layout.time_format.is_some();
         if layout.columns.is_some() || layout.no_header || layout.exact_names || has_times {
+            // A test pins this text, with the names of the fields.
             digest.update(format!("{guesses:?}"));
         }
         if layout.columns.is_some() && !points.is_empty() {

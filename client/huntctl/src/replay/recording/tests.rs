@@ -299,6 +299,8 @@ fn a_puzzle_gets_the_points_of_its_first_solve() {
     let plain = parse_rows(&rows, "").expect("valid");
     assert_eq!(points(&plain), [1, 1, 1]);
     assert_ne!(plain.digest, recording.digest);
+    // Sessions are named by the digest, so a replay can be resumed only while it stays the same.
+    assert_eq!(hex::encode(recording.digest), "PIN");
     let error = parse_rows(&["a,p,x,Y,2.5"], "--columns points=6").expect_err("a fraction");
     assert_eq!(
         error,

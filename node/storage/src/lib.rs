@@ -58,7 +58,6 @@ mod options;
 mod owner;
 mod partition;
 mod pipeline;
-mod ranges;
 mod read_only;
 mod recovery;
 mod replacement;

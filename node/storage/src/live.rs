@@ -2,12 +2,13 @@
 //! the log is durable.
 
 use crate::entry::Vote;
-use crate::ranges::RangeSet;
+use crate::index::keys::claims;
 use crate::segment::FrameKind;
 use crate::state::PartitionState;
 use crate::tail::{TailBudget, TailEntry, bytes_of};
 use huntlog_ids::{LogId, PartitionId};
 use parking_lot::{Mutex, RwLock};
+use rangemap::RangeSet;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ pub(crate) struct Live {
     pub committed: Option<LogId>,
     /// The ranges of log indexes that have derived records, including records still queued for
     /// the index.
-    pub claims: RangeSet,
+    pub claims: RangeSet<u64>,
     /// A counter that rises whenever entry locations become invalid: on a truncation, a purge
     /// past the last entry, or the deletion of old history. A reader compares it before and after
     /// a read from the disk.
@@ -102,7 +103,7 @@ impl Live {
     pub(crate) fn recovered(
         state: PartitionState,
         committed: Option<LogId>,
-        claims: RangeSet,
+        claims: RangeSet<u64>,
     ) -> Self {
         Self {
             durable_vote: state.vote,
@@ -162,7 +163,7 @@ impl Live {
             }
             FrameKind::Release { .. } => {
                 self.generation += 1;
-                self.claims.cut_below(self.state.kept_start());
+                claims::remove(&mut self.claims, 0..self.state.kept_start());
             }
             _ => {}
         }

@@ -5,6 +5,7 @@ use crate::data_version::{DataVersion, NAME};
 use crate::error::OpenError;
 use crate::files::{Files, OsFiles};
 use crate::identity::Identity;
+use crate::index::keys::claims;
 use crate::index::{self, Index, IndexError, KeyValue, Maintenance, ShrinkingStore};
 use crate::indexer::Indexer;
 use crate::live::{Live, Partitions};
@@ -302,7 +303,7 @@ fn load_logs(
 ) -> Result<BTreeMap<PartitionId, Live>, OpenError> {
     let load = |id: PartitionId, state: &PartitionState| {
         let mut claims = index.claims(id)?;
-        claims.cut_below(state.kept_start());
+        claims::remove(&mut claims, 0..state.kept_start());
         // The index is written after the log, so a committed id that is not in the log is
         // wrong.
         let committed = index.committed(id)?.filter(|id| {

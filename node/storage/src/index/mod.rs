@@ -29,12 +29,12 @@ pub(crate) use writer::IndexWriter;
 use crate::data_version::BLOCKS_DATA_VERSION;
 use crate::error::is_full;
 use crate::limits::{BLOCK_ENTRIES, MAINTENANCE_STEP_BYTES};
-use crate::ranges::RangeSet;
 use crate::segment::Position;
 use bytes::Bytes;
 use huntlog_ids::{LogId, PartitionId};
 use keys::block;
 use parking_lot::RwLock;
+use rangemap::RangeSet;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -180,7 +180,7 @@ impl Index {
             .ok_or_else(|| IndexError::malformed("a committed id"))
     }
 
-    pub(crate) fn claims(&self, partition: PartitionId) -> Result<RangeSet, IndexError> {
+    pub(crate) fn claims(&self, partition: PartitionId) -> Result<RangeSet<u64>, IndexError> {
         let Some(value) = self.store.get(&keys::claims::key(partition))? else {
             return Ok(RangeSet::default());
         };

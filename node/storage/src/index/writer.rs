@@ -119,7 +119,7 @@ impl<'a> IndexWriter<'a> {
     fn unclaim(&mut self, partition: PartitionId, range: Range<u64>) -> Result<(), IndexError> {
         self.flush()?;
         let mut kept = self.index.claims(partition)?;
-        kept.remove(range);
+        keys::claims::remove(&mut kept, range);
         self.changes
             .put(&keys::claims::key(partition), &keys::claims::value(&kept));
         Ok(())

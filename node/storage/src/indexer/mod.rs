@@ -4,13 +4,14 @@ mod queue;
 
 pub(crate) use queue::UnindexedBatch;
 
+use crate::index::keys::claims;
 use crate::index::keys::{claims, committed};
 use crate::index::{Index, IndexError, IndexOperation, IndexWriter, Maintenance};
 use crate::live::Partitions;
-use crate::ranges::RangeSet;
 use huntlog_ids::PartitionId;
 use parking_lot::{Mutex, RwLock};
 use queue::{IndexQueue, Work};
+use rangemap::RangeSet;
 use std::collections::BTreeMap;
 
 /// The index, and the queue of changes that are written to it step by step.
@@ -20,7 +21,7 @@ pub(crate) struct Indexer {
     index: RwLock<Option<Index>>,
     /// For each partition, the ranges of log indexes whose records are in the index. Queued
     /// records do not count.
-    claimed: Mutex<BTreeMap<PartitionId, RangeSet>>,
+    claimed: Mutex<BTreeMap<PartitionId, RangeSet<u64>>>,
     maintenance: Mutex<Maintenance>,
 }
 
@@ -28,7 +29,7 @@ impl Indexer {
     /// Creates the indexer; `attended` says whether a thread drains its queue.
     pub(crate) fn new(
         index: Index,
-        claimed: BTreeMap<PartitionId, RangeSet>,
+        claimed: BTreeMap<PartitionId, RangeSet<u64>>,
         maintenance: Maintenance,
         attended: bool,
     ) -> Self {
@@ -111,7 +112,7 @@ impl Indexer {
                     }
                 };
                 if let Some(kept) = claimed.get_mut(partition) {
-                    kept.remove(range);
+                    claims::remove(kept, range);
                 }
             }
         }
@@ -136,7 +137,7 @@ impl Indexer {
     }
 }
 
-fn count_entries(claimed: &BTreeMap<PartitionId, RangeSet>) -> u64 {
+fn count_entries(claimed: &BTreeMap<PartitionId, RangeSet<u64>>) -> u64 {
     let ranges = claimed.values().flat_map(RangeSet::iter);
     ranges.map(|range| range.end - range.start).sum()
 }

@@ -254,7 +254,7 @@ impl Comparison<'_> {
         state: &PartitionState,
     ) -> Result<RecordsInspection, IndexError> {
         let mut claims = self.index.claims(partition)?;
-        claims.cut_below(state.kept_start());
+        keys::claims::remove(&mut claims, 0..state.kept_start());
         for range in claims.iter() {
             let mut at = range.start;
             while at < range.end {
@@ -269,7 +269,7 @@ impl Comparison<'_> {
         }
         Ok(RecordsInspection {
             partition,
-            records: claims.to_vec(),
+            records: claims.into_iter().collect(),
             committed: self.index.committed(partition)?,
         })
     }

@@ -61,7 +61,7 @@ impl PartitionLog {
     ) -> Result<Vec<(u64, Bytes)>, ReadError> {
         let index = self.pipeline().open_index()?;
         let claims = self.partition.live.read().claims.clone();
-        let Some(claimed) = claims.iter().find(|claimed| claimed.contains(&range.start)) else {
+        let Some(claimed) = claims.get(&range.start) else {
             return Ok(Vec::new());
         };
         let range = range.start..range.end.min(claimed.end);
@@ -82,7 +82,7 @@ impl PartitionLog {
                     max_bytes.saturating_sub(bytes),
                 );
                 // Records that were released meanwhile can be half removed, which is no damage.
-                if !self.partition.live.read().claims.contains(at) {
+                if !self.partition.live.read().claims.contains(&at) {
                     return Ok(found);
                 }
                 let read = read.map_err(|fault| self.pipeline().fail_index(fault))?;
@@ -120,6 +120,6 @@ impl PartitionLog {
     /// The parts of `range` without records. A replay has to derive these records before
     /// they can be read.
     pub fn missing_records(&self, range: Range<u64>) -> Vec<Range<u64>> {
-        self.partition.live.read().claims.missing(range)
+        self.partition.live.read().claims.gaps(&range).collect()
     }
 }

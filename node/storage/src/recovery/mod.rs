@@ -20,6 +20,7 @@ mod scan;
 use chain::Chain;
 pub(crate) use chain::floor;
 pub(crate) use context::{Context, States};
+use rangemap::RangeSet;
 pub(crate) use replay::{ReplayError, bring_up_to_date, frames};
 
 use crate::engine::{ClosedSegment, Engine, Start};
@@ -29,7 +30,6 @@ use crate::index::IndexUpdates;
 use crate::mark::{self, Mark};
 use crate::open_segment::write_footer;
 use crate::options::TailCut;
-use crate::ranges::RangeSet;
 use crate::segment::{
     DIR, Footer, Frame, FrameKind, LastHeader, Position, Seed, file_name, number_of,
 };
@@ -287,7 +287,7 @@ fn check_history(
             .iter()
             .filter_map(|segment| segment.footer.0.get(partition))
         {
-            held.insert(counts.first..counts.last + 1);
+            held.extend(Some(counts.first..counts.last + 1).filter(|it| !it.is_empty()));
         }
         for frame in above.iter().filter(|frame| frame.partition == *partition) {
             if let FrameKind::Entry { id, .. } = &frame.kind {
@@ -297,7 +297,7 @@ fn check_history(
         if let Some(lost) = state
             .history
             .iter()
-            .find_map(|range| held.missing(range.clone()).into_iter().next())
+            .find_map(|range| held.gaps(range).next())
         {
             let what = format!(
                 "the segment is missing, and with it entries {} to {} of partition {partition}",

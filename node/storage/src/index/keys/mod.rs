@@ -34,8 +34,8 @@ mod tests {
     use huntlog_ids::{LogId, NodeId, PartitionId};
 
     use super::*;
-    use crate::ranges::RangeSet;
     use crate::segment::Position;
+    use rangemap::RangeSet;
 
     /// The encoding must not change: an earlier release reads this index after a downgrade.
     #[test]

@@ -926,7 +926,7 @@ const _: () = {
 
 // --- Configuration ----------------------------------------------------------
 
-pub(crate) const CONFIG_FILE_BYTES_MAX: usize = MIB;
+pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = MIB as u64;
 
 /// The entries that two nodes compare, by their distance from the last one that both have
 /// committed. The last ones can be equal although the logs have forked, since blank entries have no

@@ -121,7 +121,7 @@ pub(crate) fn locate_file() -> Result<PathBuf, Failure> {
 
 impl ContextsFile {
     pub(crate) fn read(path: PathBuf) -> Result<Self, Failure> {
-        let text = match input::read_document(&path) {
+        let text = match input::read_text(&path, input::DOCUMENT_BYTES_MAX) {
             Err(error)
                 if matches!(
                     error.kind(),

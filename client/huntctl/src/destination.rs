@@ -1,8 +1,6 @@
 //! The cluster that a command calls, and the credentials to use. Flags override the context, which
 //! overrides the defaults.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::Path;
 
 use crate::bench::{CleanUp, Cluster};
@@ -18,9 +16,6 @@ use crate::context::{Context, find_context};
 use crate::failure::Failure;
 use crate::nodes::find_address;
 use crate::output;
-
-/// The maximum number of bytes to read from a token file, which could be an endless device.
-const TOKEN_FILE_BYTES_MAX: u64 = 4_096;
 
 pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
 
@@ -152,14 +147,11 @@ impl Destination {
 
 /// Reads the token in the file at `path`. No error quotes a token.
 fn read_token(path: &Path) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    let read =
-        File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let read = input::read_text(path, input::DOCUMENT_BYTES_MAX);
     let is_token = path.to_string_lossy().starts_with(TOKEN_PREFIX);
     let path = absolute(path).display().to_string();
-    Err(Failure::Usage(match read.map(|_| input::text(&bytes)) {
-        Ok(Err(fault)) => format!("{path}: {fault}"),
-        Ok(Ok(text)) => match Token::new(text) {
+    Err(Failure::Usage(match read {
+        Ok(text) => match Token::new(&text) {
             Ok(_) => return Ok(text.trim().to_owned()),
             Err(_) => format!(
                 "{path}: it has to hold a token and nothing else, as `huntctl token new --out` writes it"

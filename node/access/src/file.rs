@@ -1,8 +1,6 @@
 //! The access file: a TOML list of `[[identity]]` tables.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Read as _};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +8,7 @@ use std::time::SystemTime;
 
 use huntlog_ids::ID_BYTES_MAX;
 use huntlog_util::diagnostics::describe_toml_error;
-use huntlog_util::input::LineColumn;
+use huntlog_util::input::{self, LineColumn};
 use huntlog_util::path::absolute;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
@@ -113,19 +111,13 @@ impl Access {
     }
 
     pub(crate) fn read_text(path: &Path) -> Result<String, AccessError> {
-        let text = File::open(path).and_then(|file| io::read_to_string(file.take(FILE_BYTES_MAX)));
-        let fault = match text {
-            Ok(text) if (text.len() as u64) < FILE_BYTES_MAX => return Ok(text),
-            Ok(_) => format!("it has {FILE_BYTES_MAX} bytes or more; check the path"),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                "it is not UTF-8, perhaps UTF-16; save it as UTF-8".to_owned()
-            }
-            Err(error) => {
-                format!("it cannot be read ({error}); check the path and its permissions")
-            }
-        };
-        let path = absolute(path);
-        Err(AccessError(vec![format!("{}: {fault}", path.display())]))
+        input::read_text(path, FILE_BYTES_MAX).map_err(|error| {
+            let path = absolute(path);
+            AccessError(vec![format!(
+                "{}: it cannot be read ({error})",
+                path.display()
+            )])
+        })
     }
 
     pub(crate) fn parse(path: &Path, text: &str) -> Result<Self, AccessError> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use huntlog_util::diagnostics::offset_of;
 use huntlog_util::environment::is_service_link;
-use huntlog_util::input::LineColumn;
+use huntlog_util::input::{self, LineColumn};
 use huntlog_util::path::absolute;
 use toml::de::{DeTable, DeValue};
 
@@ -67,21 +67,11 @@ impl Sources {
         if self.file.as_os_str() == NO_FILE {
             return String::new();
         }
-        let max = limits::CONFIG_FILE_BYTES_MAX;
-        let mut bytes = Vec::new();
-        let read = File::open(&self.file)
-            .and_then(|file| file.take(max as u64 + 1).read_to_end(&mut bytes));
-        if let Err(error) = read {
-            let text = format!("cannot be read ({error}); check the path and its permissions");
-            findings.error(Location::WholeFile, text);
-        } else if bytes.len() > max {
-            let text = format!("is larger than {max} bytes; check that it is a configuration file");
-            findings.error(Location::WholeFile, text);
-        } else if let Err(error) = str::from_utf8(&bytes) {
-            let place = Location::File(error.valid_up_to());
-            findings.error(place, "is not UTF-8; save it as UTF-8");
-        }
-        String::from_utf8_lossy(&bytes).into_owned()
+        let read = input::read_text(&self.file, limits::CONFIG_FILE_BYTES_MAX);
+        read.unwrap_or_else(|error| {
+            findings.error(Location::WholeFile, format!("cannot be read ({error})"));
+            String::new()
+        })
     }
 
     /// Formats `place` for a fault message. `text` is the file's text.

@@ -274,9 +274,11 @@ fn invalid_utf8_is_located_and_control_characters_are_escaped() {
     let setting = Setting::new("");
     let path = setting.directory.path().join("node.toml");
     fs::write(path, b"[node]\nid = \"\xff\"\n").expect("writes");
-    assert_eq!(
-        setting.faults(),
-        ["node.toml:2:7: error: is not UTF-8; save it as UTF-8"]
+    let faults = setting.faults();
+    let wanted = "cannot be read (line 2, column 7: this is not UTF-8; save it as UTF-8)";
+    assert!(
+        faults.len() == 1 && faults[0].ends_with(wanted),
+        "{faults:?}"
     );
     let faults = with("name = \"harbour\"", "name = \"a\\u001b[2J\"").faults();
     assert_eq!(faults.len(), 1, "{faults:?}");
@@ -317,10 +319,8 @@ fn a_file_that_cannot_be_read_is_named() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("node.toml");
     assert!(load(path.clone()).contains("node.toml: error: cannot be read ("));
-    fs::write(&path, [b'#', 0xff]).expect("writes");
-    assert!(load(path.clone()).contains("node.toml:1:2: error: is not UTF-8"));
-    fs::write(&path, vec![b'#'; crate::limits::CONFIG_FILE_BYTES_MAX + 1]).expect("writes");
-    assert!(load(path).contains("node.toml: error: is larger than 1048576 bytes"));
+    fs::write(&path, vec![b'#'; (1 << 20) + 1]).expect("writes");
+    assert!(load(path).contains("it is larger than the limit of 1 MiB"));
 }
 
 #[test]

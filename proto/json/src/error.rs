@@ -26,11 +26,11 @@ impl ParseError {
     /// Returns the error of a part of a text that begins at `start`, as an error of the whole text.
     pub(crate) fn after(mut self, start: LineColumn) -> Self {
         match &mut self {
-            Self::Syntax(place, _) | Self::Encoding(TextError::NotUnicode(place)) => {
+            Self::Syntax(place, _) | Self::Encoding(TextError(place)) => {
                 *place = place.after(start)
             }
             Self::Field(line, _) => *line += start.line - 1,
-            Self::Encoding(TextError::Utf16) | Self::DuplicateKey(_) => {}
+            Self::DuplicateKey(_) => {}
         }
         self
     }

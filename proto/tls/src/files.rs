@@ -1,10 +1,9 @@
 //! PEM files of certificates and keys.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use huntlog_util::input;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 use rustls::pki_types::pem::PemObject as _;
@@ -53,28 +52,20 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 /// Reads a PEM file, without what editors and `cat` add to one: byte order marks, indentation,
 /// other line endings, and an END line that runs into the next BEGIN line.
 fn read_pem(path: &Path) -> Result<String, FileError> {
-    let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
-    let fault = match (read, &bytes[..]) {
-        (Err(error), _) => {
-            &format!("it cannot be read ({error}); check the path and its permissions")
-        }
-        (Ok(count), _) if count as u64 >= FILE_BYTES_MAX => {
-            "it is too large for certificates or a key; check the path"
-        }
-        (_, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => "it is UTF-16; save it as ASCII or UTF-8",
-        (_, [0x30, 0x81..=0x83, ..]) => "it is binary (DER or PKCS #12); convert it to PEM",
-        _ => {
-            let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
-            let text = text
-                .replace("\r\n", "\n")
-                .replace("----------BEGIN", "-----\n-----BEGIN");
-            return Ok(Vec::from_iter(text.split(['\n', '\r']).map(str::trim)).join("\n"));
-        }
-    };
-    // The user of a service or a container may not know the working directory.
-    let tried = std::path::absolute(path);
-    Err(FileError::new(tried.as_deref().unwrap_or(path), fault))
+    let bytes = input::read_file(path, FILE_BYTES_MAX).map_err(|error| {
+        // The user of a service or a container may not know the working directory.
+        let tried = std::path::absolute(path);
+        FileError::new(
+            tried.as_deref().unwrap_or(path),
+            format!("it cannot be read ({error})"),
+        )
+    })?;
+    // Comments between the certificates can be in any encoding.
+    let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+    let text = text
+        .replace("\r\n", "\n")
+        .replace("----------BEGIN", "-----\n-----BEGIN");
+    Ok(Vec::from_iter(text.split(['\n', '\r']).map(str::trim)).join("\n"))
 }
 
 pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
@@ -121,7 +112,9 @@ impl Chain {
         }
         let encoded: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
         let fault = match encoded.as_deref() {
-            Ok([]) => "it holds no certificate; name a PEM file that has BEGIN CERTIFICATE in it",
+            Ok([]) => {
+                "it holds no certificate; name a PEM file with BEGIN CERTIFICATE in it, and convert DER or PKCS #12 first"
+            }
             _ => "a certificate in it is cut off or damaged; copy the whole file again",
         };
         let chain = encoded.ok().and_then(|encoded| Self::parse(&encoded));

@@ -155,7 +155,10 @@ fn a_wrong_file_is_named_with_its_fault() {
             files.authorities("torn.pem").err(),
             "torn.pem: a certificate in it is cut",
         ),
-        (files.authorities("/dev/zero").err(), "too large"),
+        (
+            files.authorities("/dev/zero").err(),
+            "larger than the limit of 1 MiB",
+        ),
     ] {
         let error = error.expect(told).to_string();
         assert!(error.contains(told), "{error}");
@@ -249,6 +252,12 @@ fn pem_file_variants_load_fully_or_report_their_fault() {
     ] {
         assert_eq!(read(bundle.clone().into()), Ok(2), "{bundle}");
     }
+    let marked = format!("\u{feff}{one}");
+    assert_eq!(
+        read(marked.encode_utf16().flat_map(u16::to_le_bytes).collect()),
+        Ok(1)
+    );
+    assert_eq!(read([b"Zo\xeb's CA\n", one.as_bytes()].concat()), Ok(1));
     let der = Chain::read(&files.0.path().join("ca.pem"))
         .expect("read")
         .leaf()
@@ -260,13 +269,6 @@ fn pem_file_variants_load_fully_or_report_their_fault() {
             skipped.as_str(),
         ),
         (format!("{one}{other:?}").into(), &skipped),
-        (
-            format!("\u{feff}{one}")
-                .encode_utf16()
-                .flat_map(u16::to_le_bytes)
-                .collect(),
-            "UTF-16",
-        ),
         (der.to_vec(), "DER"),
     ] {
         let fault = read(bundle).expect_err(told);

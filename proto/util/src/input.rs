@@ -1,20 +1,17 @@
 //! Input from files and standard input, and the positions that error messages name.
 
 use std::fmt;
+use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::Path;
 
-/// Input that is not text in UTF-8.
+use encoding_rs_io::DecodeReaderBytesBuilder;
+
+/// Input that is not UTF-8, from this place on.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum TextError {
-    /// UTF-16, as some spreadsheets save a file.
-    #[error("line 1, column 1: this is UTF-16; save it as UTF-8")]
-    Utf16,
-    /// Any other bytes that are not UTF-8.
-    #[error("{0}: this is not UTF-8; save it as UTF-8")]
-    NotUnicode(LineColumn),
-}
+#[error("{0}: this is not UTF-8; save it as UTF-8")]
+pub struct TextError(pub LineColumn);
 
 /// The size limit of a file that people write, such as a definition.
 pub const DOCUMENT_BYTES_MAX: u64 = 16 << 20;
@@ -23,19 +20,33 @@ pub const DATA_BYTES_MAX: u64 = 2 << 30;
 /// The most faults of one file that are described. Finding the line of each reads the file again.
 pub const FAULTS_MAX: usize = 40;
 
-/// Opens a file, or standard input where `path` is `-`.
+/// Converts UTF-16 with a byte order mark to UTF-8, and passes all else on unchanged.
+fn decoded(source: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+    Box::new(
+        DecodeReaderBytesBuilder::new()
+            .utf8_passthru(true)
+            .build(source),
+    )
+}
+
+/// Opens a text file, or standard input where `path` is `-`.
 pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     Ok(match path == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(std::fs::File::open(path)?),
+        true => decoded(io::stdin()),
+        false => decoded(File::open(path)?),
     })
 }
 
-/// Reads a file of at most `bytes_max`, or standard input where `path` is `-`.
+/// Reads a text file of at most `bytes_max`, or standard input where `path` is `-`.
 pub fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open(path)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
     check_size("it", bytes.len() as u64, bytes_max).map(|()| bytes)
+}
+
+/// Does the same as [`read`], but takes `-` for the name of a file.
+pub fn read_file(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    read(&Path::new(".").join(path), bytes_max)
 }
 
 /// Fails if `what`, such as "it", has more than `bytes_max`.
@@ -47,9 +58,11 @@ pub fn check_size(what: &str, bytes: u64, bytes_max: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Reads a text of at most [`DOCUMENT_BYTES_MAX`].
-pub fn read_document(path: &Path) -> io::Result<String> {
-    io::read_to_string(&read(path, DOCUMENT_BYTES_MAX)?[..])
+/// Reads a file of at most `bytes_max` as [`text`].
+pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
+    let bytes = read_file(path, bytes_max)?;
+    let text = text(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error));
+    text.map(str::to_owned)
 }
 
 /// Describes the first [`FAULTS_MAX`] of `faults`, and counts the others in a last line.
@@ -69,13 +82,10 @@ pub fn first_faults<T>(
 
 /// Decodes `bytes` as text, and drops the byte order mark that some programs write first.
 pub fn text(bytes: &[u8]) -> Result<&str, TextError> {
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(TextError::Utf16);
-    }
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     std::str::from_utf8(bytes).map_err(|error| {
         let good = String::from_utf8_lossy(&bytes[..error.valid_up_to()]);
-        TextError::NotUnicode(LineColumn::of(&good, good.len()))
+        TextError(LineColumn::of(&good, good.len()))
     })
 }
 
@@ -129,10 +139,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_byte_order_mark_is_skipped_and_other_encodings_are_named() {
+    fn a_byte_order_mark_is_skipped_and_a_wrong_byte_is_located() {
         assert_eq!(text(b"\xef\xbb\xbfa").expect("UTF-8"), "a");
         let fault = |bytes: &[u8]| text(bytes).expect_err("no UTF-8").to_string();
-        assert!(fault(b"\xff\xfea\0").contains("UTF-16"));
         let latin = fault(
             "a\r\nb\rü"
                 .as_bytes()
@@ -140,6 +149,25 @@ mod tests {
                 .expect("its end"),
         );
         assert!(latin.starts_with("line 3, column 1"), "{latin}");
+    }
+
+    #[test]
+    fn utf16_is_converted_and_other_bytes_stay_as_they_are() {
+        let decode = |bytes: Vec<u8>| {
+            let mut read = Vec::new();
+            let ended = decoded(io::Cursor::new(bytes)).read_to_end(&mut read);
+            ended.map(|_| read).expect("in memory")
+        };
+        let words = "zoë 😀\r\n".repeat(5_000);
+        for order in [u16::to_le_bytes, u16::to_be_bytes] {
+            let saved = format!("\u{feff}{words}");
+            let read = decode(saved.encode_utf16().flat_map(order).collect());
+            assert_eq!(text(&read), Ok(&*words));
+        }
+        // A replay's identity is the hash of these bytes.
+        for bytes in [&b""[..], b"a", b"\xef\xbb\xbfa\xfc", b"a\xfc"] {
+            assert_eq!(decode(bytes.to_vec()), bytes);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod diagnostics;
 pub mod environment;
 pub mod input;
 pub mod output;
+#[cfg(feature = "programs")]
 pub mod path;
 #[cfg(feature = "programs")]
 pub mod table;

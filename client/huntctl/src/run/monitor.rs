@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use huntlog_client::Appended;
+use huntlog_util::input;
 use huntlog_util::path::absolute;
 use huntlog_util::time::wall_ns;
 use indicatif::ProgressBar;
@@ -188,7 +189,7 @@ fn longest_gap(acks: &[(u64, u64)]) -> Value {
 /// exist.
 fn read_marks(path: &Path) -> Result<Option<(u64, u64)>, Failure> {
     let name = absolute(path).display().to_string();
-    let text = match huntlog_util::input::read_document(path) {
+    let text = match input::read_text(path, input::DOCUMENT_BYTES_MAX) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(source) => return Err(Failure::io(format!("reading {name}"))(source)),

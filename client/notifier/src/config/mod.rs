@@ -6,8 +6,6 @@ mod endpoint;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::fs::File;
-use std::io::Read as _;
 use std::net::SocketAddr;
 use std::path::Path;
 
@@ -106,14 +104,8 @@ impl Scoreboard {
 }
 
 fn read_text(path: &Path) -> Result<String, String> {
-    let (mut bytes, name) = (Vec::new(), path.display());
-    let read =
-        File::open(path).and_then(|it| it.take(limits::FILE_BYTES_MAX).read_to_end(&mut bytes));
-    if read.map_err(|error| format!("{name}: {error}"))? as u64 == limits::FILE_BYTES_MAX {
-        return Err(format!("{name}: the file is too large; check the path"));
-    }
-    let text = input::text(&bytes).map_err(|error| format!("{name}: {error}"))?;
-    Ok(text.to_owned())
+    let text = input::read_text(path, limits::FILE_BYTES_MAX);
+    text.map_err(|error| format!("{}: {error}", path.display()))
 }
 
 fn parse_address(text: &str) -> Result<SocketAddr, String> {

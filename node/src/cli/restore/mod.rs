@@ -12,6 +12,7 @@ use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use huntlog_backup::{FileError, Manifest};
 use huntlog_storage::{OpenError, ReadOnlyError};
+use huntlog_util::input;
 use huntlog_util::path::{absolute, destination, inherit_owner};
 use huntlog_util::text::printable;
 use huntlog_util::time::{ns_of, parse_time};
@@ -355,7 +356,7 @@ fn load(
 /// Reads the plan in `file`, and returns the part for the node of `config`.
 fn read_share(file: &Path, config: &Config) -> Result<Plan, RestoreFailure> {
     let read = || {
-        let text = huntlog_util::input::read_document(file);
+        let text = input::read_text(file, input::DOCUMENT_BYTES_MAX);
         let parsed = serde_json::from_str(&text.map_err(|it| format!("cannot be read: {it}"))?);
         let mut plan: Plan = parsed.map_err(|it| format!("is not a plan of --write-plan: {it}"))?;
         plan.keep_share(config).map(|()| plan)

@@ -78,16 +78,16 @@ pub struct Access {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Written {
+struct Written {
     #[serde(default)]
-    pub(crate) identity: Vec<WrittenIdentity>,
+    identity: Vec<WrittenIdentity>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct WrittenIdentity {
-    pub(crate) name: Spanned<String>,
-    pub(crate) token_sha256: Option<Strings>,
+struct WrittenIdentity {
+    name: Spanned<String>,
+    token_sha256: Option<Strings>,
     roles: BTreeSet<Role>,
     hunts: Option<Strings>,
     sessions: Option<Strings>,

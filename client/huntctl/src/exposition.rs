@@ -1,22 +1,25 @@
 //! Fetching and parsing of a node's /metrics, and differences between two scrapes.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http_body_util::{BodyExt as _, Limited};
 use huntlog_client::ByteStream;
 use huntlog_proto::resolver;
 use huntlog_tls::Connector;
 use huntlog_tls::rustls::pki_types::ServerName;
 use huntlog_tls::tokio_rustls::TlsConnector;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use hyper::client::conn::http1::handshake;
+use hyper::{Request, header};
+use hyper_util::rt::TokioIo;
 
 /// The longest wait for a node's answer.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum size of an answer, in bytes.
-const RESPONSE_BYTES_MAX: u64 = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// A node's metrics at one moment.
 #[derive(Debug, Clone, Default)]
@@ -178,33 +181,35 @@ impl Scraper {
         matches!(asked, Ok(Ok((200, _))))
     }
 
-    /// Fetches an HTTP status and body. Uses HTTP/1.0, so the body ends with the connection.
-    async fn get(&self, address: &str, path: &str) -> io::Result<(u16, String)> {
+    /// Fetches an HTTP status and body.
+    async fn get(
+        &self,
+        address: &str,
+        path: &str,
+    ) -> Result<(u16, String), Box<dyn Error + Send + Sync>> {
         let stream = resolver::connect(address).await?;
         // A node accepts any IP address as `Host`, but a name only if it is in `admin.hosts`.
         let remote = stream.peer_addr()?;
-        let mut request = format!("GET {path} HTTP/1.0\r\nHost: {remote}\r\n");
-        let mut stream: Box<dyn ByteStream> = match &self.tls {
+        let mut request = Request::get(path).header(header::HOST, remote.to_string());
+        let stream: Box<dyn ByteStream> = match &self.tls {
             Some(tls) if !remote.ip().is_loopback() => {
                 if let Some(token) = &self.token {
-                    request += &format!("Authorization: Bearer {token}\r\n");
+                    request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
                 }
                 let (host, _) = address.rsplit_once(':').unwrap_or_default();
-                let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-                Box::new(tls.connect(name.map_err(io::Error::other)?, stream).await?)
+                let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
+                Box::new(tls.connect(name, stream).await?)
             }
             _ => Box::new(stream),
         };
-        stream.write_all((request + "\r\n").as_bytes()).await?;
-        stream.flush().await?;
-        let mut answer = String::new();
-        let mut limited = stream.take(RESPONSE_BYTES_MAX);
-        limited.read_to_string(&mut answer).await?;
-        let status = answer.split(' ').nth(1).and_then(|code| code.parse().ok());
-        match (status, answer.split_once("\r\n\r\n")) {
-            (Some(status), Some((_, body))) => Ok((status, body.to_owned())),
-            _ => Err(io::Error::other("its response is not HTTP")),
-        }
+        let (mut connection, transport) = handshake(TokioIo::new(stream)).await?;
+        tokio::spawn(transport);
+        let response = connection
+            .send_request(request.body(String::new())?)
+            .await?;
+        let status = response.status().as_u16();
+        let body = Limited::new(response, RESPONSE_BYTES_MAX).collect().await?;
+        Ok((status, String::from_utf8(body.to_bytes().into())?))
     }
 }
 

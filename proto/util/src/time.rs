@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use jiff::civil::{Date, Weekday};
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use serde::{Serialize, Serializer};
 
@@ -16,6 +17,9 @@ pub enum TimeError {
     /// A time without an offset from UTC: it means a different moment in each time zone.
     #[error("{0:?} has no UTC offset; write {0}Z for UTC, or an offset as in {0}+02:00")]
     NoOffset(String),
+    /// A date with the weekday of another one.
+    #[error("{0:?} contradicts itself: that date is a {1:?}")]
+    WrongWeekday(String, Weekday),
     /// Before the year 1.
     #[error("{0:?} is before the year 1")]
     TooEarly(String),
@@ -76,6 +80,12 @@ pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
             Err(_) => TimeError::Invalid { text, source },
         }
     })?;
+    // The weekday is that of the date as it is written, whatever the offset.
+    if let Some(Ok(date)) = dated.and_then(|it| it.get(..10)).map(str::parse::<Date>)
+        && !text.starts_with(&date.strftime("%a ").to_string())
+    {
+        return Err(TimeError::WrongWeekday(text.to_owned(), date.weekday()));
+    }
     timestamp_of_ns(time.as_nanosecond()).ok_or_else(|| TimeError::TooEarly(text.to_owned()))
 }
 
@@ -168,6 +178,9 @@ mod tests {
             let time = parse_time(text).expect(text);
             assert_eq!(format_time(&time), "2026-03-01T14:05:00Z");
         }
+        assert!(parse_time("Sun 2026-03-01 23:30:00 -0500").is_ok());
+        let wrong = parse_time("Sat 2030-03-03 14:05:00 UTC").expect_err("a contradiction");
+        assert!(wrong.to_string().ends_with("is a Sunday"), "{wrong}");
         // An abbreviation such as CST stands for several zones.
         let named = parse_time("Sun 2026-03-01 14:05:00 CST").expect_err("it has no offset");
         assert!(named.to_string().ends_with("15:05:00 +0100\""), "{named}");

@@ -136,6 +136,8 @@ mod tests {
                 code: Code::FailedPrecondition,
                 reason,
                 message: "no".to_owned(),
+                advice: String::new(),
+                shows_disposition: false,
                 disposition: Disposition::Unknown,
                 retry_after: None,
                 metadata: BTreeMap::new(),

@@ -233,6 +233,8 @@ mod tests {
             code: Code::FailedPrecondition,
             reason: reason.into(),
             message: "no".to_owned(),
+            advice: String::new(),
+            shows_disposition: false,
             disposition: Disposition::NotApplied,
             retry_after: None,
             metadata: [("actual".to_owned(), actual.to_owned())].into(),

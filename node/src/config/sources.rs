@@ -1,8 +1,8 @@
 //! The sources of a configuration: a file, environment variables, flags.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{ErrorKind, Read as _};
+use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use huntlog_util::diagnostics::offset_of;

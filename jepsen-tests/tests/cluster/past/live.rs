@@ -104,7 +104,8 @@ async fn confirmed(client: &Client) -> proto::AmendRequest {
     let preview = client
         .amend(seven_points(), |_| {})
         .await
-        .expect("computed");
+        .expect("computed")
+        .response;
     assert_eq!((preview.appended, preview.complete), (0, false));
     proto::AmendRequest {
         confirmation: preview.confirmation,
@@ -127,7 +128,7 @@ async fn two_organisers_amend_at_once_during_play() {
     answer.done();
     // A third organiser has not seen the new answer, and would take it back.
     let late = client.amend(outdated, |_| {}).await.expect("computed");
-    assert_eq!((late.appended, late.complete), (0, false));
+    assert_eq!((late.response.appended, late.response.complete), (0, false));
     check_standings(&client, 8).await;
 }
 
@@ -155,7 +156,13 @@ async fn the_leader_replays_once_and_no_reader_sees_half_an_amendment() {
         }
     };
     let work = async { tokio::join!(client.amend(request, |_| {}), watch).0 };
-    assert!(during_play(&client, work).await.expect("amended").complete);
+    assert!(
+        during_play(&client, work)
+            .await
+            .expect("amended")
+            .response
+            .complete
+    );
     check_standings(&client, 7).await;
     let events = run(&cluster, "hunt get big").await.done()["revision"]
         .as_f64()
@@ -190,7 +197,7 @@ async fn a_large_amendment_needs_a_pause_and_the_next_leader_completes_it() {
         cluster.node(leader).kill().await.expect("killed");
     };
     let (last, ()) = tokio::join!(follower.amend(request, observe), kill);
-    assert!(last.expect("amended").complete);
+    assert!(last.expect("amended").response.complete);
     run(&cluster, "hunt resume big").await.done();
     check_standings(&client, 7).await;
 }

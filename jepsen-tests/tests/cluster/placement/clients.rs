@@ -117,7 +117,7 @@ async fn consumers_see_a_new_pool(cluster: Cluster, follow_leader: bool) {
         .add_pool("next", 2, false)
         .await
         .expect("no consumer is an old one");
-    let first = added.pool.expect("set").first_partition;
+    let first = added.response.pool.expect("set").first_partition;
     let homes = [all_see("@next/reef#0").await, all_see("@next/reef#1").await];
     assert!(
         homes == [first, first + 1] || homes == [first + 1, first],

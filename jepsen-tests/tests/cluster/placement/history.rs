@@ -46,7 +46,7 @@ async fn a_node_with_a_shorter_retention_gets_no_replica_by_removal_or_healing()
     ask(&all, wait).await.failed(3, "dedicated");
     removal.abort();
     let cancelled = long_timeout_client(&cluster).cancel_removal(3).await;
-    assert!(!cancelled.expect("cancelled").already_done);
+    assert!(!cancelled.expect("cancelled").response.already_done);
     settled_so(&cluster, |it| voters(it) == [[1, 2, 3]; 2]).await;
 
     // The planner knows the retention of a dead node too.

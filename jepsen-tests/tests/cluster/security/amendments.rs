@@ -43,11 +43,22 @@ async fn an_amendment_waits_for_no_quota_and_is_audited_where_it_arrives() {
             session: "amending".to_owned(),
             ..Default::default()
         };
-        request.confirmation = slow.amend(request.clone(), |_| ()).await?.confirmation;
+        request.confirmation = slow
+            .amend(request.clone(), |_| ())
+            .await?
+            .response
+            .confirmation;
         slow.amend(request, |_| ()).await
     };
     let amended = tokio::time::timeout(super::callers::TIMEOUT, amend(7)).await;
-    assert!(amended.expect("in time").expect("amended").appended > 4_096);
+    assert!(
+        amended
+            .expect("in time")
+            .expect("amended")
+            .response
+            .appended
+            > 4_096
+    );
 
     // The identity is in debt now.
     let refused = slow.append_keyed("key", super::callers::positions("h", 1));

@@ -61,7 +61,7 @@ impl OpenStream {
 
     /// Runs `send` in a task, and then gives the client the final status. The stream ends early if
     /// this node stops serving the `replica` that it needs.
-    pub(super) fn spawn(
+    pub(in crate::api) fn spawn(
         mut self,
         call: &Call,
         replica: Option<Arc<Partition>>,

@@ -23,7 +23,7 @@ use crate::wire::Visibility;
 
 /// The reason why a page queue was interrupted.
 #[derive(Debug, derive_more::From)]
-pub(super) enum Interruption {
+pub(in crate::api) enum Interruption {
     /// The client went away, or it stalled and has been told so.
     Stopped(Stopped),
     /// The log could not be read, or the stream may not go on.

@@ -280,12 +280,23 @@ impl EventReader {
                 Fetched::End => break,
                 Fetched::NotInThisStep => return Ok(false),
             };
-            if let Some(unfinished) = self.deliver_all(entries, step, &mut budget, &mut sink)? {
-                if let Some(room) = room {
-                    drop(room);
-                    self.keep(unfinished);
+            for entry in entries {
+                if entry.index > self.next_index {
+                    self.read_bytes += limits::READ_RUN_COST_BYTES;
+                    self.skip_to(entry.index);
                 }
-                return Ok(false);
+                let cost = self.cost_of(&entry);
+                crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long && (1..=cost).contains(&budget));
+                budget = budget.saturating_sub(cost);
+                if self.deliver(&entry, &mut sink)? == Flow::Full {
+                    if let Some(room) = room {
+                        drop(room);
+                        self.keep(entry);
+                    }
+                    return Ok(false);
+                }
+                self.next_index = entry.index + 1;
+                self.read_bytes += entry.data.len();
             }
         }
         self.next_offset = self.next_offset.max(end.end_offset);
@@ -328,31 +339,6 @@ impl EventReader {
             *budget = 0;
         }
         Ok(Fetched::Entries(entries, Some(place)))
-    }
-
-    /// Delivers the events of `entries`. If the sink becomes full, returns the entry that has filled it.
-    fn deliver_all(
-        &mut self,
-        entries: Vec<ReadEntry>,
-        step: Step,
-        budget: &mut usize,
-        sink: &mut impl FnMut(u64, CommittedEvent<'_>) -> Flow,
-    ) -> Result<Option<ReadEntry>, ReadEventsError> {
-        for entry in entries {
-            if entry.index > self.next_index {
-                self.read_bytes += limits::READ_RUN_COST_BYTES;
-                self.skip_to(entry.index);
-            }
-            let cost = self.cost_of(&entry);
-            crossed!(LONG_STEP_BYTES_TARGET if step == Step::Long && (1..=cost).contains(budget));
-            *budget = budget.saturating_sub(cost);
-            if self.deliver(&entry, sink)? == Flow::Full {
-                return Ok(Some(entry));
-            }
-            self.next_index = entry.index + 1;
-            self.read_bytes += entry.data.len();
-        }
-        Ok(None)
     }
 
     /// Advances to `end` if that needs no entry to be read. Returns whether it has.

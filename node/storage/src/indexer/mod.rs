@@ -4,7 +4,6 @@ mod queue;
 
 pub(crate) use queue::UnindexedBatch;
 
-use crate::index::keys::claims;
 use crate::index::keys::{claims, committed};
 use crate::index::{Index, IndexError, IndexOperation, IndexWriter, Maintenance};
 use crate::live::Partitions;

@@ -3,6 +3,7 @@
 
 use super::report::{Finding, IndexInspection, RecordsInspection, Severity};
 use crate::error::OpenError;
+use crate::index::keys::claims;
 use crate::index::{DIR, Index, IndexError, KeyValue, Location, REBUILD, SledStore};
 use crate::recovery::{Context, ReplayError, Survey, frames};
 use crate::segment::{Frame, FrameKind, Position};
@@ -254,7 +255,7 @@ impl Comparison<'_> {
         state: &PartitionState,
     ) -> Result<RecordsInspection, IndexError> {
         let mut claims = self.index.claims(partition)?;
-        keys::claims::remove(&mut claims, 0..state.kept_start());
+        claims::remove(&mut claims, 0..state.kept_start());
         for range in claims.iter() {
             let mut at = range.start;
             while at < range.end {

@@ -2,6 +2,7 @@
 
 mod failover;
 mod histories;
+mod imports;
 mod manual;
 mod references;
 #[path = "../cluster/support/repository.rs"]

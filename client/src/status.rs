@@ -242,10 +242,57 @@ pub(crate) fn with_causes(mut words: String, error: &dyn std::error::Error) -> S
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
+    use std::io;
+    use std::sync::Arc;
 
+    use huntlog_proto::v1::event_service_client::EventServiceClient;
+    use tonic::transport::Endpoint;
     use tonic_types::ErrorDetails;
 
     use super::*;
+    use crate::dialer::{ByteStream, Dialer, NodeEndpoint};
+
+    /// Returns the refusal of an append over a real channel.
+    async fn refusal_over(dialer: Dialer) -> Refusal {
+        let endpoint =
+            Endpoint::from_static("http://node:1").connect_timeout(Duration::from_secs(1));
+        let channel = NodeEndpoint { endpoint, dialer }.connect_lazy(Arc::default());
+        let mut events = EventServiceClient::new(channel);
+        let result = events.append(v1::AppendRequest::default()).await;
+        refusal_of_status(&result.expect_err("no node responds"))
+    }
+
+    /// I10: without a connection, nothing was sent.
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_dial_is_not_applied_and_names_its_cause() {
+        let dialer = Dialer::new(|_| Box::pin(async { Err(io::Error::other("no route")) }));
+        let refusal = refusal_over(dialer).await;
+        assert_eq!(refusal.code, Code::Unavailable);
+        assert_eq!(refusal.disposition, Disposition::NotApplied);
+        assert!(refusal.message.contains("no route"), "{refusal:?}");
+    }
+
+    /// I10: the node has the request. The code makes the client count the node as failed.
+    #[tokio::test(start_paused = true)]
+    async fn a_connection_that_breaks_or_falls_silent_is_unknown() {
+        for is_silent in [false, true] {
+            let dialer = Dialer::new(move |_| {
+                let (near, far) = tokio::io::duplex(64 << 10);
+                tokio::spawn(async move {
+                    let mut node = h2::server::handshake(far).await.expect("HTTP/2");
+                    let _request = node.accept().await;
+                    if is_silent {
+                        std::future::pending::<()>().await;
+                    }
+                });
+                Box::pin(async { Ok(Box::new(near) as Box<dyn ByteStream>) })
+            });
+            let refusal = refusal_over(dialer).await;
+            assert_eq!(refusal.code, Code::Unknown, "{refusal:?}");
+            assert_eq!(refusal.disposition, Disposition::Unknown);
+            assert_eq!(refusal.message.contains("silent"), is_silent, "{refusal:?}");
+        }
+    }
 
     #[test]
     fn details_of_a_status_are_read() {

@@ -1,7 +1,10 @@
 //! The keepalive under real hyper, over a simulated slow link, in virtual time.
 
+use std::io::{self, IoSlice};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
@@ -10,7 +13,9 @@ use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http2::SendRequest;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf,
+};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
@@ -27,7 +32,7 @@ async fn carry(
     mut to: impl AsyncWrite + Unpin,
     step_bytes: usize,
     is_cut: Arc<AtomicBool>,
-) -> std::io::Result<()> {
+) -> io::Result<()> {
     let mut buffer = vec![0; step_bytes];
     while let bytes @ 1.. = from.read(&mut buffer).await? {
         for packet in buffer[..bytes].chunks(5_000) {
@@ -39,6 +44,79 @@ async fn carry(
         }
     }
     Ok(())
+}
+
+/// A stream that panics on a flush within an HTTP/2 frame, where a receipt would corrupt the frame.
+struct WholeFrames {
+    inner: DuplexStream,
+    /// The bytes that were written after the last whole frame.
+    unfinished: Vec<u8>,
+}
+
+impl WholeFrames {
+    fn note_written(&mut self, bytes: &[u8]) {
+        self.unfinished.extend_from_slice(bytes);
+        loop {
+            let length = match self.unfinished[..] {
+                // The client's preface.
+                [b'P', b'R', b'I', ..] => 24,
+                [a, b, c, ..] => 9 + u32::from_be_bytes([0, a, b, c]) as usize,
+                _ => return,
+            };
+            if self.unfinished.len() < length {
+                return;
+            }
+            self.unfinished.drain(..length);
+        }
+    }
+}
+
+impl AsyncRead for WholeFrames {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for WholeFrames {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.inner).poll_write_vectored(context, slices))?;
+        let mut left = written;
+        for slice in slices {
+            let bytes = left.min(slice.len());
+            self.note_written(&slice[..bytes]);
+            left -= bytes;
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        assert!(self.unfinished.is_empty(), "h2 flushes within a frame");
+        Pin::new(&mut self.inner).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(context)
+    }
 }
 
 /// A connection to a server that responds with as many bytes as the request's path says.
@@ -60,6 +138,10 @@ impl Link {
             if has_receipts {
                 activity.send_receipts();
             }
+            let stream = WholeFrames {
+                inner: stream,
+                unfinished: Vec::new(),
+            };
             TokioIo::new(Keepalive::new(stream, SILENCE_MAX, activity))
         };
 

@@ -935,6 +935,51 @@ async fn garbage_is_refused_by_every_method() {
     cluster.nodes.stop_all().await;
 }
 
+/// The node recognises these refusals by their words, which an upgrade of tonic or prost can change.
+#[tokio::test]
+async fn each_refusal_of_the_decoder_names_its_fault() {
+    use tower::ServiceExt as _;
+    let cluster = Cluster::start().await;
+    let fault_of = async |method: &str, bytes: &[u8]| {
+        let body = http_body_util::Full::new(bytes::Bytes::copy_from_slice(bytes));
+        let request = http::Request::post(format!("/huntlog.v1.{method}"))
+            .header("content-type", "application/grpc")
+            .body(tonic::body::Body::new(body));
+        let response = cluster.channel.clone().oneshot(request.expect("a request"));
+        let response = response.await.expect("a response");
+        let status = Status::from_header_map(response.headers()).expect("a refusal");
+        assert_eq!(status.code(), Code::InvalidArgument, "{status:?}");
+        let mut bad = status.get_details_bad_request().expect("the fields");
+        bad.field_violations.remove(0).description
+    };
+    for (case, bytes) in [
+        ("no message", &[][..]),
+        ("half a message", &[0, 0, 0, 0, 2, 8]),
+        ("compressed", &[1, 0, 0, 0, 0]),
+        ("an unknown flag", &[2, 0, 0, 0, 0]),
+        ("not protobuf", &[0, 0, 0, 0, 1, 0xff]),
+    ] {
+        let fault = fault_of("EventService/Append", bytes).await;
+        assert!(fault.contains("does not decode"), "{case}: {fault}");
+    }
+
+    // The prefix alone is refused, with this method's limit.
+    let fault = fault_of("HuntService/GetHunt", &[0, 1, 0, 0, 0]).await;
+    let words = format!("larger than {} bytes", limits::QUESTION_BYTES_MAX);
+    assert!(fault.contains(&words), "{fault}");
+
+    // These empty events arrive in many frames, and the codec has to count them all.
+    let events = huntlog_proto::codec::DECODED_BYTES_MAX / size_of::<v1::Event>() + 1;
+    let mut append = Vec::new();
+    huntlog_proto::encoded::put_message(2, &mut append, |batch| {
+        batch.extend([0x22_u8, 0].repeat(events));
+    });
+    let length = u32::try_from(append.len()).expect("it has a few MiB");
+    let bytes = [&[0][..], &length.to_be_bytes(), &append].concat();
+    let fault = fault_of("EventService/Append", &bytes).await;
+    assert!(fault.contains("so many items"), "{fault}");
+}
+
 /// D29: a connection that only watches the cluster is idle, and makes room on a full port.
 #[tokio::test]
 async fn cluster_watchers_do_not_block_other_clients() {

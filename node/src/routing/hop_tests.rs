@@ -64,6 +64,23 @@ async fn a_broken_connection_gives_an_unknown_outcome() {
     accepting.await.expect("it ran");
 }
 
+/// The channel enforces the request's timeout itself, and only the status's sources show that.
+#[tokio::test]
+async fn a_timeout_of_the_channel_maps_to_a_deadline_error() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = silent.local_addr().expect("bound").to_string();
+    let (leader, peers) = (leader_at(NodeId(2), address), peers());
+    let channel = leader.channel(&peers, Purpose::Forward);
+    let mut request = leader.request(&peers, "local", v1::AppendRequest::default());
+    request.set_timeout(Duration::from_millis(1));
+    let status = EventServiceClient::new(channel.expect("an address"))
+        .append(request)
+        .await
+        .expect_err("nobody answers");
+    let failure = leader.failure(&status, Operation::Write);
+    assert!(matches!(failure, ApiError::Deadline), "{status:?}");
+}
+
 #[test]
 fn node_statuses_are_distinguished_from_transport_errors() {
     let ours = ApiError::NoLeader.into_status(Operation::Write);

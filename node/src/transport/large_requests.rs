@@ -171,8 +171,12 @@ impl<M: prost::Message + Default + 'static> Stream for RequestStream<M> {
 #[cfg(test)]
 mod tests {
     use http_body_util::{BodyExt as _, StreamBody};
+    use hyper::body::Incoming;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
+    use crate::transport::with_prefix;
 
     #[tokio::test(start_paused = true)]
     async fn arriving_messages_fit_their_budget_and_have_a_deadline() {
@@ -205,6 +209,71 @@ mod tests {
         assert_eq!(late.code(), tonic::Code::DeadlineExceeded);
         drop(stalled);
         assert_eq!(budget.available_permits(), LENGTH as usize);
+    }
+
+    #[test]
+    fn a_replaced_decoder_loses_no_message() {
+        let (sender, receiver) = futures::channel::mpsc::unbounded::<Bytes>();
+        let frames = receiver.map(|data| Ok::<_, Status>(Frame::data(data)));
+        let mut request = http::Request::new(Body::new(StreamBody::new(frames)));
+        share_body(&mut request, Arc::new(Semaphore::new(0)));
+        let codec = EventCodec::<(), Vec<u8>>::default().decoder();
+        let request = request.map(|body| Streaming::new_request(codec, body, None, None));
+        let mut stream = RequestStream::new(Request::from_http(request), 1 << 20);
+        let body = stream.body.clone().expect("it is shared");
+
+        let large = vec![7_u8; limits::STREAM_BUFFER_BYTES_MAX];
+        let messages = [large, vec![8], vec![9]];
+        for _ in 0..2 {
+            let frame: Vec<u8> = messages.iter().flat_map(with_prefix).collect();
+            sender.unbounded_send(frame.into()).expect("it is open");
+            for message in &messages {
+                let next = stream.next().now_or_never().flatten();
+                assert!(next.expect("it has arrived").expect("it decodes") == *message);
+            }
+            assert!(stream.next().now_or_never().is_none());
+            assert_eq!(body.0.lock().place.passed, 0, "the decoder is new");
+        }
+    }
+
+    /// Sends `count` frames of one byte that nobody reads, and returns whether a ping is still
+    /// acknowledged after them.
+    async fn survives_unread_frames(count: usize) -> bool {
+        const PING: u8 = 6;
+        const GOAWAY: u8 = 7;
+        let hold = hyper::service::service_fn(async |request: http::Request<Incoming>| {
+            let _unread = request;
+            std::future::pending::<Result<http::Response<Body>, Status>>().await
+        });
+        let (mut near, far) = tokio::io::duplex(1 << 20);
+        let server = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+            .initial_connection_window_size(limits::CLIENT_CONNECTION_WINDOW_BYTES)
+            .serve_connection(TokioIo::new(far), hold);
+        tokio::spawn(server);
+
+        let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        // Empty settings, and the headers of `POST /` on stream 1.
+        sent.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0, 0]);
+        sent.extend_from_slice(&[0, 0, 3, 1, 4, 0, 0, 0, 1, 0x83, 0x86, 0x84]);
+        sent.extend([0_u8, 0, 1, 0, 0, 0, 0, 0, 1, 7].repeat(count));
+        sent.extend_from_slice(&[0, 0, 8, PING, 0, 0, 0, 0, 0]);
+        sent.extend_from_slice(&[0; 8]);
+        near.write_all(&sent).await.expect("there is room");
+        loop {
+            let mut head = [0_u8; 9];
+            near.read_exact(&mut head).await.expect("a frame");
+            if let kind @ (PING | GOAWAY) = head[3] {
+                return kind == PING;
+            }
+            let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            near.read_exact(&mut payload).await.expect("its payload");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_holds_the_promised_number_of_small_frames() {
+        assert!(survives_unread_frames(limits::SMALL_FRAMES_UNREAD_MIN).await);
+        assert!(!survives_unread_frames(2 * limits::SMALL_FRAMES_UNREAD_MIN).await);
     }
 
     #[test]

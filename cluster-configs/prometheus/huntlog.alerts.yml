@@ -29,7 +29,7 @@ groups:
           severity: critical
         annotations:
           summary: "No node is leader with a quorum"
-          description: "The partition's appends and linearizable reads are refused. Nothing that was acknowledged is lost. Start a majority of the voters, and make sure that they can reach each other. If that is already so, check their disks, and that `raft.election_max_ms` is twice their round trip."
+          description: "The partition's appends and linearizable reads are refused. Nothing that was acknowledged is lost. Start a majority of the voters, and make sure that they can reach each other. If that is already so, check their disks, and that `raft.election_max_ms` is at least 2.5 times their round trip."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#no_leader
       - alert: HuntlogLeaderSilent
@@ -79,7 +79,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node is drained, or is stopping"
-          description: "It accepts no clients and does not lead, so the others carry its load. Put it back into service once its maintenance is over."
+          description: "It does not lead, and refuses new writes and subscriptions. A drained node still serves reads. Put it back into service once its maintenance is over."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#draining
       - alert: HuntlogDnsFailing

@@ -86,8 +86,8 @@ conditions! {
         impact: "The partition's appends and linearizable reads are refused. Nothing that \
             was acknowledged is lost.",
         next_step: "Start a majority of the voters, and make sure that they can reach each other. \
-            If that is already so, check their disks, and that `raft.election_max_ms` is twice \
-            their round trip.",
+            If that is already so, check their disks, and that `raft.election_max_ms` is at least \
+            2.5 times their round trip.",
         command: "huntctl cluster status",
     }
     LeaderSilent = "leader_silent", Warning as Reason {
@@ -123,7 +123,8 @@ conditions! {
     }
     Draining = "draining", Warning as Reason {
         meaning: "A node is drained, or is stopping",
-        impact: "It accepts no clients and does not lead, so the others carry its load.",
+        impact: "It does not lead, and refuses new writes and subscriptions. A drained node \
+            still serves reads.",
         next_step: "Put it back into service once its maintenance is over.",
         command: "huntctl node undrain --node {address}",
     }

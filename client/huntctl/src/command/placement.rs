@@ -33,8 +33,8 @@ pub(crate) enum PlacementCommand {
         /// The number of replicas of each partition: 1, 3 or 5 [default: unchanged].
         #[arg(long, group = "settings", value_parser = clap::value_parser!(u32).range(1..))]
         replicas: Option<u32>,
-        /// Rebuild the replicas of a node that has been silent for this long, from 5s to 30 days,
-        /// or `off` [default: unchanged, at first 10m].
+        /// Rebuild a replica on another node once it has stalled, or its node has been silent, for
+        /// this long: from 5s to 30 days, or `off` [default: unchanged, at first 10m].
         #[arg(long, group = "settings", value_parser = parse_delay, value_name = "DURATION")]
         heal_after: Option<Duration>,
     },

@@ -327,7 +327,8 @@ impl Copies {
         (!causes.is_empty()).then(|| causes.join("; "))
     }
 
-    /// Describes the erased texts that the best copy cannot bring back, and a copy that may.
+    /// Describes the texts that the best copy lacks because it was written after an erasure that
+    /// the cut undoes. Names an older copy that may still have them, if there is one.
     fn missing_texts(&self) -> Option<String> {
         let best = &self.best().cut;
         let what = match best.blanked_events {

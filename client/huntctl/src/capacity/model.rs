@@ -255,7 +255,8 @@ impl Model<'_> {
     pub(crate) fn growth(&self, multiple: f64) -> f64 {
         let work = self.average_work(multiple);
         let log_bytes = self.cost(&work).log_bytes;
-        // The index repeats at most half of an entry.
+        // The index copies an entry's guesses only if they are at most half of the entry. So the
+        // copies cannot exceed half of the log's bytes.
         let repeated = (self.repeated_bytes() * multiple).min(log_bytes / 2.0);
         let index_bytes = work.entry * INDEX_BYTES_PER_ENTRY + repeated * INDEX_AMPLIFICATION;
         self.busiest().1 * (log_bytes + index_bytes)

@@ -313,7 +313,8 @@ impl Worker {
         Ok(())
     }
 
-    /// Logs it if `update` opens or closes the circuit. Trials run one at a time.
+    /// Applies `update` to the breaker, and logs when the circuit opens or closes. An opening also
+    /// lowers the concurrency to 1, so that trial requests run one at a time.
     fn update_breaker<T>(&self, update: impl FnOnce(&mut Breaker) -> T) -> T {
         let (endpoint, mut breaker) = (self.name(), self.breaker.lock());
         let was_open = breaker.open().is_some();

@@ -184,8 +184,9 @@ impl World {
         Ok(verdict)
     }
 
-    /// Counts a right answer as a solve although the clue's limits have rejected it, if the player
-    /// `has_solved` the clue by it, given the clue in this world. Returns whether it has done so.
+    /// Keeps a solve that this world has rejected for its limit on attempts or its lockout. The
+    /// answer must be right in this world. `has_solved` gets this world's clue, and says whether
+    /// the attempt counts as the player's real solve. Returns whether the solve was credited.
     pub(super) fn keep_solve(
         &mut self,
         event: &EventRef<'_>,

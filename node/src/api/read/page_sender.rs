@@ -305,8 +305,10 @@ impl PageSender {
         }
     }
 
-    /// Sends the page of a step unless it is empty, so that no room stays reserved between steps.
-    /// A page for the public stays open, because its end would show how many hidden events match.
+    /// Ends a step of the read. Sends the page if it has events, and frees its reserved room if not.
+    ///
+    /// A public reader's page waits until it is full or the end is `reached`, because a page for
+    /// each step would show how many hidden events match. Any page is sent when progress is due.
     async fn end_step(&mut self, reached: bool) -> Result<(), Interruption> {
         let may_end = reached || self.batch.is_full() || self.batch.public.is_none();
         if may_end && !self.batch.events.is_empty() || self.is_progress_due() {

@@ -74,8 +74,8 @@ pub(super) fn walk(
         };
         let next = found.iter().copied().find(|offset| *offset > start);
         headers = Some(found);
-        // Zeros with no batch after them are preallocated space, unless the segment is
-        // known to be longer.
+        // Zeros with no batch after them are preallocated space, and so no fault. With a known
+        // `end` they are a fault, because batches must fill the segment up to there.
         if next.is_some() || !blank || end.is_some() {
             walk.faults.push(fault);
         }

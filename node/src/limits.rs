@@ -223,7 +223,7 @@ pub(crate) const CLIENT_STREAM_WINDOW_BYTES: u32 = 2 * 1024 * 1024;
 /// to wait for this node to read them. h2 also limits the number of unread frames, and closes a
 /// connection beyond [`SMALL_FRAMES_UNREAD_MIN`] of them if they are very small.
 pub(crate) const CLIENT_CONNECTION_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
-/// The number of unread DATA frames that a client connection can always have. h2 charges each up to
+/// The number of unread DATA frames that a client connection can have. h2 charges each up to
 /// 256 bytes against half of the connection's window, and neither hyper nor tonic can change that.
 pub(crate) const SMALL_FRAMES_UNREAD_MIN: usize = CLIENT_CONNECTION_WINDOW_BYTES as usize / 2 / 256;
 /// Silence after which a client is sent a keepalive ping.

@@ -958,6 +958,7 @@ async fn each_refusal_of_the_decoder_names_its_fault() {
         ("compressed", &[1, 0, 0, 0, 0]),
         ("an unknown flag", &[2, 0, 0, 0, 0]),
         ("not protobuf", &[0, 0, 0, 0, 1, 0xff]),
+        ("two messages", &[0; 10]),
     ] {
         let fault = fault_of("EventService/Append", bytes).await;
         assert!(fault.contains("does not decode"), "{case}: {fault}");

@@ -49,7 +49,7 @@ fn invalid(fault: FieldFault) -> Status {
 }
 
 /// Words that identify the transport's errors about undecodable bytes.
-const GARBAGE: [&str; 4] = ["decode", "compress", "Missing", "EOF"];
+const GARBAGE: [&str; 5] = ["decode", "compress", "Missing", "More", "EOF"];
 
 /// Finds the fault of a request from the transport's status code and message. The wording
 /// is that of tonic and prost.

@@ -1,6 +1,7 @@
 //! The cluster that a command calls, and the credentials to use. Flags override the context, which
 //! overrides the defaults.
 
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
 use crate::bench::{CleanUp, Cluster};
@@ -17,7 +18,7 @@ use crate::failure::Failure;
 use crate::nodes::find_address;
 use crate::output;
 
-pub(crate) const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
+const DEFAULT_ENDPOINT: &str = "127.0.0.1:7650";
 
 /// A context whose files have been read. It has at least one endpoint.
 pub(crate) struct Destination {
@@ -29,8 +30,6 @@ pub(crate) struct Destination {
     /// authenticate other nodes.
     endpoints_only: bool,
     pub(crate) is_stale: bool,
-    /// Whether neither the flags nor a context has named an endpoint.
-    pub(crate) is_default: bool,
 }
 
 impl Destination {
@@ -61,8 +60,7 @@ impl Destination {
 
     /// Reads the files of `context`, and adds them to `options`.
     pub(crate) fn read(mut context: Context, mut options: ClientOptions) -> Result<Self, Failure> {
-        let is_default = context.endpoints.is_empty();
-        if is_default {
+        if context.endpoints.is_empty() {
             context.endpoints.push(DEFAULT_ENDPOINT.to_owned());
         }
         let own = context.own_files()?;
@@ -79,7 +77,6 @@ impl Destination {
             token,
             endpoints_only: false,
             is_stale: false,
-            is_default,
         })
     }
 
@@ -143,6 +140,12 @@ impl Destination {
         let prefix = self.context.session_prefix.as_deref().unwrap_or_default();
         format!("{prefix}huntctl-{:016x}", rand::random::<u64>())
     }
+}
+
+/// Returns whether all `endpoints` are on this machine, and nothing listens at any.
+pub(crate) fn are_local_and_down(endpoints: &[String]) -> bool {
+    let is_down = |it: SocketAddr| it.ip().is_loopback() && TcpStream::connect(it).is_err();
+    endpoints.iter().all(|it| it.parse().is_ok_and(is_down))
 }
 
 /// Reads the token in the file at `path`. No error quotes a token.

@@ -33,9 +33,8 @@ mod scoreboard;
 mod security;
 mod stderr;
 
-use std::cell::Cell;
+use std::cell::OnceCell;
 use std::io::IsTerminal;
-use std::net::TcpStream;
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -48,7 +47,7 @@ use command::args::HuntCommand;
 use command::{
     backup, cluster, event, hunt, leader, member, node, placement, player, pool, session, snapshot,
 };
-use destination::{DEFAULT_ENDPOINT, Destination};
+use destination::{Destination, are_local_and_down};
 use diagnose::{Sampler, debug, doctor, top};
 use failure::{Failure, usage};
 use interrupt::interruptible;
@@ -77,8 +76,8 @@ fn main() -> anyhow::Result<ExitCode> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).enable_all().build();
     let runtime = runtime.context("starting the runtime")?;
-    let used_default = Cell::new(false);
-    let result = runtime.block_on(run(arguments, endpoints_given, &used_default));
+    let called = OnceCell::new();
+    let result = runtime.block_on(run(arguments, endpoints_given, &called));
     // Tasks that still run in the background no longer matter.
     runtime.shutdown_background();
     let exit_code = match result {
@@ -87,9 +86,9 @@ fn main() -> anyhow::Result<ExitCode> {
             if !failure.is_silent() {
                 output::print_message(&failure.to_string());
             }
-            if matches!(failure, Failure::Unavailable(_))
-                && used_default.get()
-                && TcpStream::connect(DEFAULT_ENDPOINT).is_err()
+            if !endpoints_given
+                && matches!(failure, Failure::Unavailable(_))
+                && called.get().is_some_and(|it| are_local_and_down(it))
             {
                 output::print_message("if you have no cluster, `huntctl cluster up` starts one");
             }
@@ -113,11 +112,11 @@ fn log_to_stderr() {
     }
 }
 
-/// Runs the command. Sets `used_default` if it calls the default endpoint for want of any other.
+/// Runs the command. If it calls a cluster, `called` gets the endpoints.
 async fn run(
     arguments: Arguments,
     endpoints_given: bool,
-    used_default: &Cell<bool>,
+    called: &OnceCell<Vec<String>>,
 ) -> Result<(), Failure> {
     let (format, yes, options) = (arguments.output, arguments.yes, arguments.client_options());
     let (flags, context) = (&arguments.flags, arguments.context.as_deref());
@@ -125,7 +124,7 @@ async fn run(
     let destination = || {
         let mut destination = Destination::resolve(flags, context, options.clone())?;
         destination.is_stale = arguments.is_stale;
-        used_default.set(destination.is_default);
+        called.get_or_init(|| destination.context.endpoints.clone());
         destination.warn_of_expiry();
         Ok::<_, Failure>(destination)
     };

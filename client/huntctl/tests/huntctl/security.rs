@@ -325,7 +325,8 @@ fn a_token_is_assigned_to_the_identity_it_was_created_for() {
             assert_eq!(identity["token_sha256"], json!(own));
         }
         home.expect(check, 0, &hashes[0][..8]);
-        assert!(home.read(file).starts_with(&text[..20]) && home.mode(file) == mode);
+        let kept = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+        assert!(home.read(file).starts_with(&kept[..28]) && home.mode(file) == mode);
     }
     home.write(file, "[[identity]]\nname = 'a'\nroles = []");
     home.expect(check, 0, "nobody can administer");

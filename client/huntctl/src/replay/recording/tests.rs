@@ -300,7 +300,10 @@ fn a_puzzle_gets_the_points_of_its_first_solve() {
     assert_eq!(points(&plain), [1, 1, 1]);
     assert_ne!(plain.digest, recording.digest);
     // Sessions are named by the digest, so a replay can be resumed only while it stays the same.
-    assert_eq!(hex::encode(recording.digest), "PIN");
+    assert_eq!(
+        hex::encode(recording.digest),
+        "1c6528773189f14105c6b0c908e8877393a888e65f1ae91c7dac1b3200e4efde"
+    );
     let error = parse_rows(&["a,p,x,Y,2.5"], "--columns points=6").expect_err("a fraction");
     assert_eq!(
         error,

@@ -64,7 +64,7 @@ test_rest_of_crates() {
     RUST_TEST_THREADS=3 test_crates --ignored "${names[@]}" "${skips[@]}"
     mapfile -t names < <(grep_rust -l 'proptest!' | xargs grep -h -A2 '#\[test\]' | grep -oP '^ +fn \K\w+')
     list_tests "${test_targets[@]}" >"$scratch/all"
-    list_tests --tests --exclude huntlog-node >"$scratch/default"
+    list_tests --tests >"$scratch/default"
     mapfile -t unbuilt < <(comm -23 "$scratch/all" "$scratch/default")
     test_crates "${names[@]}" "${unbuilt[@]}"
     workspace test --no-default-features --doc --quiet

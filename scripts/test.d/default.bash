@@ -2,11 +2,11 @@
 # `scripts/test`: the tests that need only Rust and a C compiler. Their seeds are fixed.
 
 # test_crates ARGUMENT...: runs the tests of $crates. jemalloc is left out, since its build is long.
-# Many tests wait for timers, so even two cores have room for four.
+# Many tests wait for timers, so even two cores have room for six.
 test_targets=(--tests)
 test_crates() {
     workspace test --no-default-features "${test_targets[@]}" --no-fail-fast -- \
-        --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
+        --quiet --color never --test-threads "${RUST_TEST_THREADS:-6}" "$@"
 }
 
 # total WORD: adds up the tests that have `passed`, or are `ignored`.
@@ -32,12 +32,9 @@ run_default() {
         # The default of macOS is 256 open files.
         ulimit -Sn 4096 2>/dev/null || true
     fi
-    echo "test: building; the first build takes 4 to 9 minutes on two cores, and the tests 2 to 3 more"
-    # With a test among the targets, the binaries get the features of the tests, and share their build.
-    workspace build --no-default-features --bin huntlog-node --bin huntctl --test huntctl
-    # The node's own tests would compile the largest crate a second time, so they are left to --ci.
-    crates+=(--exclude huntlog-node)
-    workspace build --no-default-features --tests
+    echo "test: building; the first build takes 4 to 8 minutes on two cores, and the tests 2 to 3 more"
+    # With tests among the targets, the binaries get the features of the tests, and share their build.
+    workspace build --no-default-features --bin huntlog-node --bin huntctl --tests
     took "the build"
     # --ci runs the property tests with all their cases.
     if ! PROPTEST_CASES=${PROPTEST_CASES:-32} test_crates | tee "$scratch/results"; then
@@ -46,6 +43,6 @@ run_default() {
     fi
     took "running the tests"
     # These targets are not compiled here, so their tests are counted in the source.
-    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' node/{src,tests} jepsen-tests/{src,game-day,tests/cluster,tests/runs} | grep -c .)
+    unbuilt=$(grep -rE '^ *#\[(tokio::)?test' jepsen-tests/{src,game-day,tests/cluster,tests/runs} | grep -c .)
     print_summary "$(total passed)" $(($(total ignored) + unbuilt))
 }

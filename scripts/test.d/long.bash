@@ -52,7 +52,7 @@ find_recovery_bugs() {
 find_with_test() {
     local output
     output=$(JEPSEN_BUG=$2 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1 PROPTEST_MAX_SHRINK_ITERS=0 \
-        workspace test --quiet --features planted-bugs --lib "$3" 2>&1) || true
+        workspace test --quiet --features planted-bugs --lib "$3" -- --include-ignored 2>&1) || true
     grep --max-count 1 "$1: " <<<"$output" ||
         { echo "$output"$'\n'"test: no test has found $2" >&2; return 1; }
 }

@@ -221,6 +221,7 @@ fn told(result: &CommandResult) -> Option<&BatchOutcome> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(12))]
     #[test]
+    #[ignore = "slow: scripts/test --ci"]
     fn the_largest_unlocks_fit_record_and_response_limits(fan in fan()) {
         let mut replica = fan.set_up();
         let commands = fan.solve(&replica);

@@ -132,6 +132,7 @@ proptest! {
     /// Close to the limits, a definition is either refused as too large, or accepted and
     /// later returned whole.
     #[test]
+    #[ignore = "slow: scripts/test --ci"]
     fn the_largest_hunts_are_refused_or_returned_whole(shape in shape(), over in 0..3_usize) {
         let clues = (shape.clues_max() + over).saturating_sub(1).max(1);
         let request = batch(vec![created(&id(0, limits::ID_BYTES_MAX), shape.definition(clues))]);

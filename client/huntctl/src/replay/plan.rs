@@ -262,6 +262,7 @@ mod tests {
     /// Answer hashes count towards the size limit of a definition, but not towards the smaller
     /// size limit of an event.
     #[test]
+    #[ignore = "slow: scripts/test --ci"]
     fn the_plan_checks_definition_size_after_hashing_answers() {
         let check = |answers: usize| {
             let row = |answer: usize| format!("2018-03-16T19:18:19Z,t,p,{answer},Y\n");

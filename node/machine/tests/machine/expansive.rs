@@ -179,6 +179,7 @@ fn level_2_keeps_its_digests_with_smaller_records() {
 /// Each player lacks a different key, and so unlocks different clues by the same answer.
 /// At level 2, digests and state cover all names, and equal those of release 0.2.0.
 #[test]
+#[ignore = "slow: scripts/test --ci"]
 fn players_who_unlock_different_clues_leave_a_small_record() {
     const DECIDED: [[&str; 2]; 2] = [
         [

@@ -456,6 +456,7 @@ async fn a_full_index_keeps_the_newest_guesses_until_retention_outdates_them() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow: scripts/test --ci"]
 async fn the_eviction_of_a_chunk_between_others_loses_no_event() {
     crate::server::tests::plant_named_bug();
     let mut game = played(40_000);

@@ -180,6 +180,7 @@ async fn relayed_queries_over_the_limit_wait_for_a_permit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: scripts/test --ci"]
 async fn stalled_relayed_streams_delay_no_other_and_resume_without_a_gap() {
     let mut placed = Placed::start().await;
     // Small stream windows keep the pages in the node. No stream fills the connection's window.

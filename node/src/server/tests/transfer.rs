@@ -54,6 +54,7 @@ pub(super) async fn produce(
 /// I10: appends in flight are finished before another node leads. Later ones are refused as
 /// not applied.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow: scripts/test --ci"]
 async fn a_transfer_under_load_leaves_no_outcome_unknown() {
     let nodes = Nodes::start(3).await;
     let (answers, stop) = (Arc::<Responses>::default(), Arc::<AtomicBool>::default());

@@ -143,6 +143,7 @@ fn a_running_hunt_takes_only_an_amendment_that_fits_into_one_entry() {
 }
 
 #[test]
+#[ignore = "slow: scripts/test --ci"]
 fn one_entry_holds_25_000_corrections() {
     let (mut game, changed) = solved();
     // Each player takes two, and the amendment three events of its own.

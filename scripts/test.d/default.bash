@@ -2,11 +2,11 @@
 # `scripts/test`: the tests that need only Rust and a C compiler. Their seeds are fixed.
 
 # test_crates ARGUMENT...: runs the tests of $crates. jemalloc is left out, since its build is long.
-# Many tests wait for timers, so even two cores have room for six.
+# Many tests wait for timers, so even two cores have room for four.
 test_targets=(--tests)
 test_crates() {
     workspace test --no-default-features "${test_targets[@]}" --no-fail-fast -- \
-        --quiet --color never --test-threads "${RUST_TEST_THREADS:-6}" "$@"
+        --quiet --color never --test-threads "${RUST_TEST_THREADS:-4}" "$@"
 }
 
 # total WORD: adds up the tests that have `passed`, or are `ignored`.

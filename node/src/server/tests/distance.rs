@@ -14,8 +14,11 @@ use tokio::time::sleep_until;
 use super::*;
 use crate::platform::{ByteStream, Dial};
 
+/// The factor by which the delay and the default timers are stretched. Unstretched, a pause of 20 ms
+/// on a busy host would end the leader's lease.
+const STRETCH: u32 = 4;
 /// Delay of each direction between two nodes.
-const ONE_WAY: Duration = Duration::from_millis(40);
+const ONE_WAY: Duration = Duration::from_millis(40).saturating_mul(STRETCH);
 /// Bytes that a connection buffers until the far end reads them.
 const PIPE_BYTES: usize = 1024 * 1024;
 
@@ -73,11 +76,11 @@ async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin
     tokio::join!(read, write);
 }
 
-fn default_timers(config: &mut Config) {
+fn stretched_timers(config: &mut Config) {
     config.raft = crate::config::RaftConfig {
-        heartbeat_ms: 30,
-        election_min_ms: 100,
-        election_max_ms: 200,
+        heartbeat_ms: (30 * STRETCH).into(),
+        election_min_ms: (100 * STRETCH).into(),
+        election_max_ms: (200 * STRETCH).into(),
         ..config.raft.clone()
     };
 }
@@ -86,7 +89,7 @@ fn default_timers(config: &mut Config) {
 async fn a_leader_is_elected_and_stays_over_high_latency_links() {
     let far = |id| (NodeId(id), Arc::new(FarHost) as Arc<dyn Platform>);
     let platforms = (1..=3).map(far).collect();
-    let mut nodes = Nodes::start_all(3, default_timers, platforms).await;
+    let mut nodes = Nodes::start_all(3, stretched_timers, platforms).await;
     let first = nodes.leader();
     let term = |nodes: &Nodes, id| nodes.partition(id).raft().state().vote.term;
     let elected = term(&nodes, first);

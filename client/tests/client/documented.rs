@@ -84,6 +84,23 @@ async fn follow(client: &Client, request: proto::ReadRequest, stored: &str) -> O
     Ok(cursor.to_string())
 }
 
+async fn select(client: &Client, time: prost_types::Timestamp) -> Outcome {
+    let filter = Filter {
+        custom_types: vec!["position".to_owned()],
+        ..Filter::default()
+    };
+    let _reader = client.read(proto::ReadRequest {
+        filter: Some(filter),
+        from_time: Some(time),
+        until_time: Some(time),
+        last: 10,
+        ..Default::default()
+    });
+    let _subscription = client.subscribe(Start::Time(time), None);
+    client.subscribe_all(StartAll::Time(time), None).await?;
+    Ok(())
+}
+
 async fn tracks(client: &Client, producer: &Producer) -> Outcome {
     client.track("positions", "pier").await?;
     let track = client.create_track("positions", "pier", 4).await?;

@@ -76,6 +76,7 @@ async fn write_the_fixture() {
     let content = content(&cluster).await;
     cluster.node(1).stop().await.expect("stopped");
 
+    fs::create_dir_all(fixture(level, "")).expect("made");
     let options = [
         "--exclude=lock",
         "--exclude=reserve",

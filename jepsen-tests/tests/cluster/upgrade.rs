@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 use crate::erasure::restart_compacted;
 use crate::support::{
     Answer, Load, assert_contains, assert_fixture_content, bring_up, check_all_nodes, content,
-    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare_release, previous_release,
-    released_level, run, run_text, start_nodes, take_snapshot, tar, try_get, until, upgrade_node,
+    ends_saying, fixture, huntctl_on, old_release, on_fixture, prepare_release, previous_level,
+    previous_release, released_level, run, run_text, start_nodes, take_snapshot, tar, try_get,
+    until, upgrade_node,
 };
 
 /// Creates a hunt that stays in the draft state.
@@ -67,6 +68,19 @@ async fn amend_and_erase(cluster: &Cluster, prefix: &str) {
     until(cluster, "the hunt's end", is_accepted).await;
 }
 
+/// Stores what level 13 adds to a log: a hunt without clues, metadata, and a session's fingerprint.
+async fn load_stream(cluster: &Cluster, prefix: &str) {
+    let hunt = format!("{prefix}-stream");
+    let events = [
+        json!({"hunt": hunt, "hunt_created": {"definition": {"no_clues": true}}}),
+        json!({"hunt": hunt, "custom": {"type": "deposit", "text": "5"}, "metadata": {"teller": "7"}}),
+    ];
+    let file = cluster.dir().join("stream.jsonl");
+    fs::write(&file, format!("{}\n{}\n", events[0], events[1])).expect("written");
+    let line = format!("event append --file {} --resume {hunt}", file.display());
+    run_text(cluster, &line).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "writes the fixture"]
 async fn write_the_fixture() {
@@ -79,6 +93,7 @@ async fn write_the_fixture() {
         )
         .await;
         amend_and_erase(&cluster, hunt).await;
+        load_stream(&cluster, hunt).await;
         if hunt == "before" {
             take_snapshot(&cluster, 1).await;
             restart_compacted(&mut cluster, 1, &[]).await;
@@ -152,7 +167,7 @@ async fn a_directory_of_each_data_version_opens_with_all_its_data() {
 #[ignore = "scripts/test --all upgrade"]
 async fn the_release_before_reads_a_directory_until_it_is_finalized() {
     let old = &old_release(previous_release());
-    let mut cluster = on_fixture(released_level());
+    let mut cluster = on_fixture(previous_level());
     start(&mut cluster).await;
     // The directory gets every kind of file that a node writes: entries, records,
     // snapshots, the identity.
@@ -183,7 +198,7 @@ async fn the_release_before_reads_a_directory_until_it_is_finalized() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all upgrade"]
 async fn finalize_raises_every_partition_of_the_release_before() {
-    let (previous, name) = (released_level(), previous_release());
+    let (previous, name) = (previous_level(), previous_release());
     let mut cluster = prepare_release(name, 3, 4);
     assert_eq!(start(&mut cluster).await, previous);
     for id in 1..=3 {

@@ -41,6 +41,15 @@ pub(crate) fn released_level() -> u32 {
     level.and_then(|it| it.parse().ok()).expect("a level")
 }
 
+/// The feature level of [`previous_release`].
+pub(crate) fn previous_level() -> u32 {
+    let line = RELEASES
+        .lines()
+        .find(|it| it.starts_with(previous_release()));
+    let level = line.and_then(|it| it.rsplit(' ').next()?.parse().ok());
+    level.expect("a level")
+}
+
 /// The name of the last release before this version.
 pub(crate) fn previous_release() -> &'static str {
     let names = RELEASES.lines().filter_map(|line| line.split(' ').next());

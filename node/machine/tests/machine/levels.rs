@@ -141,6 +141,8 @@ fn write_the_fixture() {
     }
     let (game, _) = crate::past::effects::reassess_many_clues(model::limits());
     put_log(&mut out, &game.replica);
+    let replica = crate::past::level_13::log(model::limits());
+    put_log(&mut out, &replica);
     fs::write(fixture(LATEST_LEVEL), out).expect("written");
 }
 
@@ -251,11 +253,10 @@ fn logs_of_every_level_replay_with_their_original_results() {
             assert_eq!(restored.view().level(), level);
             logs += 1;
         }
-        // Level 6 adds four logs with rulings, level 11 two with erasures, and 12 seven with amendments.
-        assert_eq!(
-            logs,
-            8 + 4 * u32::from(level >= 6) + 2 * u32::from(level >= 11) + 7 * u32::from(level >= 12)
-        );
+        // Level 6 adds four logs with rulings, 11 two with erasures, and 12 seven with amendments.
+        let added = [(6, 4), (11, 2), (12, 7), (13, 1)].into_iter();
+        let added = added.filter_map(|(since, count)| (level >= since).then_some(count));
+        assert_eq!(logs, 8 + added.sum::<u32>());
     }
 }
 

@@ -11,7 +11,7 @@ use super::what_if::{board, is_nothing, points_of, question, what_if};
 use super::{Shelf, describe};
 use crate::support::{attempt, event, register};
 
-fn append_accepted(game: &mut Game, events: Vec<Event>) {
+pub(super) fn append_accepted(game: &mut Game, events: Vec<Event>) {
     let outcomes = game.append(0, events.clone());
     for (event, outcome) in events.iter().zip(&outcomes) {
         let is_accepted = matches!(outcome, EventOutcome::Accepted { .. });
@@ -25,7 +25,7 @@ fn seen_by_public(game: &Game) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 /// Appends the first entry of an amendment.
-fn begin_amending(
+pub(super) fn begin_amending(
     game: &mut Game,
     wanted: &HuntDefinition,
     named: &[(&str, Setting)],

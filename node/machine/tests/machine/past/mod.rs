@@ -8,6 +8,7 @@ pub(crate) mod erasure;
 mod fold;
 mod keys;
 mod knobs;
+pub(crate) mod level_13;
 mod live;
 mod model;
 mod partial;

@@ -95,7 +95,7 @@ const HUNTCTL: &str = r#"
     access check certs/access.toml
     context list
     bench disk . --duration 10ms
-    bench append --duration 1s --warm-up 10ms --sessions 1 --connections 1 --batch 1
+    bench append --duration 4s --warm-up 10ms --sessions 1 --connections 1 --batch 1
     doctor --fast --endpoints ENDPOINT,127.0.0.1:1
     verify --ledger missing
     hunt create empty --file missing.toml

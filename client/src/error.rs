@@ -122,8 +122,7 @@ impl Refusal {
     }
 
     /// Returns the disposition that `Display` states.
-    #[must_use]
-    pub fn shown_disposition(&self) -> v1::Disposition {
+    fn shown_disposition(&self) -> v1::Disposition {
         match (self.shows_disposition, self.disposition) {
             (false, _) => v1::Disposition::Unspecified,
             (true, Disposition::NotApplied) => v1::Disposition::NotApplied,
@@ -142,6 +141,10 @@ impl Refusal {
 
     /// Makes one attempt's refusal that of the whole write.
     fn set_disposition(&mut self, whole: Disposition) {
+        let is_whole_message = !self.shows_disposition && self.has_reason();
+        if is_whole_message && self.disposition != whole {
+            self.message = disposition::quoted_attempt(&self.message);
+        }
         (self.disposition, self.shows_disposition) = (whole, true);
         let name = disposition::name(self.shown_disposition()).to_owned();
         self.metadata.insert(disposition::KEY.to_owned(), name);

@@ -32,6 +32,13 @@ pub fn covers_earlier_attempts(reason: ErrorReason) -> bool {
     )
 }
 
+/// Returns a cause for an error that has none, such as one of release 0.14. Its `message` may state
+/// an outcome, which must not be taken for that of the whole write.
+#[must_use]
+pub fn quoted_attempt(message: &str) -> String {
+    format!("the last attempt failed with \"{message}\"")
+}
+
 /// Returns an error's message for people. An unspecified disposition and empty advice are left out.
 #[must_use]
 pub fn sentence(cause: &str, disposition: Disposition, advice: &str) -> String {

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use huntlog_client::{
     AppendError, CallError, Cause, ConfigError, Disposition, ErasureError, Reason, Refusal,
@@ -37,10 +38,12 @@ pub(crate) enum Failure {
     /// A check found a fault, or the command cannot be carried out.
     #[error("{0}")]
     Refused(String),
-    /// A node refused a request for this reason. The disposition is that of the whole command; it is
-    /// unspecified if the text states the outcome, or if there is nothing to state.
-    #[error("{}", disposition::sentence(.1, *.2, ""))]
-    NodeRefused(Reason, String, proto::Disposition),
+    /// A node refused a request for this reason.
+    #[error("{1}")]
+    NodeRefused(Reason, String),
+    /// A write that failed, and changed nothing. That need not hold for the whole command.
+    #[error("{}", disposition::sentence(&.cause.to_string(), proto::Disposition::NotApplied, .advice))]
+    NotApplied { cause: Box<Self>, advice: String },
     /// The rules of the hunt rejected an event.
     #[error("{0}")]
     Rejected(String),
@@ -62,6 +65,7 @@ pub(crate) enum Failure {
 impl Failure {
     pub(crate) fn exit_code(&self) -> ExitCode {
         ExitCode::from(match self {
+            Self::NotApplied { cause, .. } => return cause.exit_code(),
             Self::Usage(_) => 2,
             Self::Refused(_) | Self::NodeRefused(..) | Self::Rejected(_) | Self::Conflict(_) => 3,
             Self::Unavailable(_) => EXIT_UNKNOWN,
@@ -104,25 +108,35 @@ impl Failure {
     }
 
     /// Says that an earlier step of the command is `done`, although this one has failed.
-    pub(crate) fn after(mut self, done: &str) -> Self {
-        if let Self::NodeRefused(_, _, disposition) = &mut self {
-            *disposition = proto::Disposition::Unspecified;
-        }
-        self.reworded(|why| format!("{done}, but: {why}"))
+    pub(crate) fn after(self, done: &str) -> Self {
+        let (failure, advice) = match self {
+            Self::NotApplied { cause, advice } => (*cause, advice),
+            other => (other, String::new()),
+        };
+        let (prefix, outcome) = (format!("{done}, but"), proto::Disposition::Unspecified);
+        let failure = failure.reworded(|why| disposition::sentence(why, outcome, &advice));
+        failure.during(&prefix)
     }
 
     pub(crate) fn reworded(mut self, reword: impl FnOnce(&str) -> String) -> Self {
-        let (Self::Usage(why)
-        | Self::Refused(why)
-        | Self::NodeRefused(_, why, _)
-        | Self::Rejected(why)
-        | Self::Conflict(why)
-        | Self::Unavailable(why)
-        | Self::Findings(why)
-        | Self::Other(why)
-        | Self::Io { context: why, .. }) = &mut self;
+        let why = self.words_mut();
         *why = reword(why);
         self
+    }
+
+    fn words_mut(&mut self) -> &mut String {
+        match self {
+            Self::Usage(why)
+            | Self::Refused(why)
+            | Self::NodeRefused(_, why)
+            | Self::Rejected(why)
+            | Self::Conflict(why)
+            | Self::Unavailable(why)
+            | Self::Findings(why)
+            | Self::Other(why)
+            | Self::Io { context: why, .. } => why,
+            Self::NotApplied { cause, .. } => cause.words_mut(),
+        }
     }
 }
 
@@ -142,14 +156,22 @@ fn is_unknown_write(refusal: &Refusal) -> bool {
 }
 
 impl From<CallError> for Failure {
-    fn from(error: CallError) -> Self {
+    fn from(mut error: CallError) -> Self {
+        if let CallError::Refused(refusal) | CallError::Unavailable { last: refusal, .. } =
+            &mut error
+            && refusal.shows_disposition
+            && refusal.disposition == Disposition::NotApplied
+        {
+            let refusal = Arc::make_mut(refusal);
+            refusal.shows_disposition = false;
+            let advice = std::mem::take(&mut refusal.advice);
+            let cause = Box::new(error.into());
+            return Self::NotApplied { cause, advice };
+        }
         let words = error.to_string();
         match error {
             CallError::Refused(refusal) if is_unknown_write(&refusal) => Self::Unavailable(words),
-            CallError::Refused(refusal) => {
-                let words = refusal.without_disposition().to_string();
-                Self::NodeRefused(refusal.reason.clone(), words, refusal.shown_disposition())
-            }
+            CallError::Refused(refusal) => Self::NodeRefused(refusal.reason.clone(), words),
             CallError::Unavailable { .. } => Self::Unavailable(words),
             CallError::Protocol { .. } | CallError::AlreadyOpen(_) | CallError::Closed => {
                 Self::Other(words)
@@ -168,11 +190,7 @@ impl From<AppendError> for Failure {
             (_, Cause::Refused(refusal)) if refusal.reason == ErrorReason::RevisionMismatch => {
                 Self::Conflict(words)
             }
-            (_, Cause::Refused(refusal)) => Self::NodeRefused(
-                refusal.reason.clone(),
-                words,
-                proto::Disposition::Unspecified,
-            ),
+            (_, Cause::Refused(refusal)) => Self::NodeRefused(refusal.reason.clone(), words),
             (_, Cause::Invalid(_)) => Self::Usage(words),
             (_, Cause::Closed) => Self::Other(words),
             _ => Self::Refused(words),
@@ -210,3 +228,42 @@ macro_rules! usage_errors {
 }
 
 usage_errors!(ParseError, FileError, IssueError, ConfigError);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_step_does_not_say_that_the_command_applied_nothing() {
+        let last = Arc::new(Refusal {
+            code: tonic::Code::Unavailable,
+            reason: ErrorReason::CatchingUp.into(),
+            message: "it lags".to_owned(),
+            advice: "wait".to_owned(),
+            shows_disposition: true,
+            disposition: Disposition::NotApplied,
+            retry_after: None,
+            metadata: Default::default(),
+            violations: Vec::new(),
+        });
+        let (timeout, attempts, refused) = (Default::default(), 1, last.clone());
+        let late = CallError::Unavailable {
+            timeout,
+            attempts,
+            last,
+        };
+        for (error, status) in [(CallError::Refused(refused), 3), (late, 4)] {
+            let failure = Failure::from(error);
+            assert!(
+                failure
+                    .to_string()
+                    .ends_with("it lags; nothing was applied; wait")
+            );
+            assert_eq!(failure.exit_code(), status.into());
+            let failure = failure.after("node 4 is added");
+            assert!(failure.to_string().starts_with("node 4 is added, but: "));
+            assert!(failure.to_string().ends_with("it lags; wait"));
+            assert_eq!(failure.exit_code(), status.into());
+        }
+    }
+}

@@ -77,7 +77,7 @@ def test_words_and_metadata_agree_with_the_outcome(client, hunt, intercept, meth
             client.append(events.custom(hunt, "note"), key=hunt)
         else:
             client.create_group(f"of-{hunt}", hunts=[hunt])
-    outcome = "it may or may not be applied" if is_lost else "nothing was applied"
+    outcome = "it may or may not be applied" if is_lost else "this attempt has failed"
     assert str(caught.value) == f"FORBIDDEN: no right; {outcome}; ask for it"
     assert caught.value.metadata["disposition"] == ("UNKNOWN" if is_lost else "NOT_APPLIED")
 

@@ -46,16 +46,11 @@ pub(crate) fn after_unknown_attempt(status: &Status) -> Option<Status> {
     if !is_not_applied(status) || disposition::covers_earlier_attempts(reason) {
         return None;
     }
-    let (cause, advice) = words_of(status, &info.metadata);
+    let cause = info.metadata.remove(CAUSE);
+    let cause = cause.unwrap_or_else(|| disposition::quoted_attempt(status.message()));
+    let advice = info.metadata.remove(ADVICE).unwrap_or_default();
     let message = describe(&mut info.metadata, cause, Disposition::Unknown, &advice);
     Some(restated(status, message, info))
-}
-
-/// Returns the cause and the advice of a write's error. A node of release 0.14 sends only a message.
-fn words_of(status: &Status, metadata: &HashMap<String, String>) -> (String, String) {
-    let cause = metadata.get(CAUSE).map_or(status.message(), String::as_str);
-    let advice = metadata.get(ADVICE).cloned();
-    (cause.to_owned(), advice.unwrap_or_default())
 }
 
 /// Stores the parts of a write's error in its metadata, and returns them as a message.
@@ -217,23 +212,24 @@ pub(crate) fn partly_done<T>(
     let Some(mut info) = info.filter(|_| done.len() + not_done.len() > 1) else {
         return Err(first.clone());
     };
-    let outcome = match done.is_empty() && failures.iter().all(is_not_applied) {
-        true => Disposition::NotApplied,
-        false => Disposition::Unknown,
-    };
-    let (cause, mut advice) = words_of(first, &info.metadata);
-    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
-    if failures.iter().all(can_finish) {
-        let rest = "repeat the request to finish the rest";
-        advice = sentence(&advice, Disposition::Unspecified, rest);
+    if !done.is_empty() || !failures.iter().all(is_not_applied) {
+        info.metadata
+            .insert(DISPOSITION.to_owned(), "UNKNOWN".to_owned());
     }
-    let cause = format!(
-        "done in partitions [{}], not in [{}]. In partition {}: {cause}",
+    let can_finish = |status: &Status| status.get_details_retry_info().is_some();
+    let advice = match failures.iter().all(can_finish) {
+        true => "; repeat the request to finish the rest",
+        false => "",
+    };
+    let message = format!(
+        "done in partitions [{}], not in [{}]{advice}. In partition {}: {}",
         done.join(","),
         not_done.join(","),
         not_done[0],
+        first.message()
     );
-    let message = describe(&mut info.metadata, cause, outcome, &advice);
+    // The message says more about the outcome than one disposition can.
+    info.metadata.retain(|key, _| key != CAUSE && key != ADVICE);
     info.metadata
         .insert("partitions_done".to_owned(), done.join(","));
     info.metadata

@@ -237,6 +237,30 @@ fn no_message_denies_a_write_after_an_attempt_of_unknown_outcome() {
     assert!(restated > 50, "{restated}");
 }
 
+#[test]
+fn the_message_of_an_older_leader_is_quoted_as_that_of_one_attempt() {
+    let metadata = [(DISPOSITION.to_owned(), "NOT_APPLIED".to_owned())];
+    let details = ErrorDetails::with_error_info("NO_LEADER", "huntlog", metadata);
+    let old = Status::with_error_details(Code::Unavailable, "nothing was applied", details);
+    assert_eq!(
+        after_unknown_attempt(&old).expect("restated").message(),
+        "the last attempt failed with \"nothing was applied\"; it may or may not be applied"
+    );
+}
+
+#[test]
+fn a_change_in_some_partitions_says_what_happened_in_each() {
+    let results = [(0, Ok(())), (1, Err(refused(ApiError::NoLeader)))];
+    let status = partly_done(results.into_iter()).expect_err("one has failed");
+    let wanted = "In partition 1: no leader is known; nothing was applied";
+    assert!(status.message().contains(wanted), "{status:?}");
+    let metadata = details_of_metadata(&status);
+    assert_eq!(
+        (&*metadata[DISPOSITION], metadata.get(CAUSE)),
+        ("UNKNOWN", None)
+    );
+}
+
 fn details_of_metadata(status: &Status) -> HashMap<String, String> {
     status.get_details_error_info().expect("details").metadata
 }

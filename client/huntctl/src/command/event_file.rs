@@ -144,14 +144,10 @@ impl Sender<'_> {
         );
         let opened = self.client.at(partition).session_with(name, options).await;
         let producer = opened.map_err(|error| match not_opened(error) {
-            Failure::NodeRefused(
-                reason @ Reason::Known(ErrorReason::PayloadMismatch),
-                _,
-                disposition,
-            ) => {
+            Failure::NodeRefused(reason @ Reason::Known(ErrorReason::PayloadMismatch), _) => {
                 let why = "the name of --resume was used for other events (PAYLOAD_MISMATCH): \
                     give the same file; under another name, all lines are applied anew";
-                Failure::NodeRefused(reason, why.to_owned(), disposition)
+                Failure::NodeRefused(reason, why.to_owned())
             }
             failure => failure,
         })?;

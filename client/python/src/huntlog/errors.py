@@ -57,7 +57,9 @@ class Error(Exception):
         self.transient = transient
         self.retry_after = retry_after
         # The message without the words on one attempt's outcome, which `_from` puts in between.
-        self._cause = self.metadata.pop("cause", message)
+        # A node of release 0.14 sends no cause, so its message can only be quoted.
+        quoted = f'the last attempt failed with "{message}"'
+        self._cause = self.metadata.pop("cause", quoted if "disposition" in self.metadata else message)
         self._advice = self.metadata.pop("advice", "")
 
     def __str__(self) -> str:
@@ -82,8 +84,8 @@ class Error(Exception):
         metadata = cause.metadata | {"cause": cause._cause, "advice": cause._advice}
         if issubclass(cls, OutcomeUnknown | NotApplied):
             outcome = "UNKNOWN" if issubclass(cls, OutcomeUnknown) else "NOT_APPLIED"
-            metadata["disposition"] = outcome
-            message = cause._sentence(_OUTCOMES[outcome])
+            if metadata.get("disposition") != outcome:
+                metadata["disposition"], message = outcome, cause._sentence(_OUTCOMES[outcome])
         return cls(
             message,
             cause.reason,

@@ -29,8 +29,15 @@ pub fn add_token(path: &Path, name: &str, hash: &TokenHash) -> Result<String, Ac
         .entry("token_sha256")
         .or_insert(Item::Value(Array::new().into()));
     let hashes = hashes.as_array_mut().expect("the file has been checked");
-    hashes.push(hex::encode(hash));
-    Ok(document.to_string())
+    // At the end, it would share a line and a comment with the last hash.
+    hashes.insert(0, hex::encode(hash));
+
+    // A comment that names another identity would make the nodes ignore the token.
+    let text = document.to_string();
+    match Access::parse(path, &text)?.warnings() {
+        [] => Ok(text),
+        warnings => Err(AccessError(warnings.to_vec())),
+    }
 }
 
 /// Finds an identity among `[[identity]]` tables, or in a list of inline tables.

@@ -328,6 +328,16 @@ fn a_token_is_assigned_to_the_identity_it_was_created_for() {
         let kept = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
         assert!(home.read(file).starts_with(&kept[..28]) && home.mode(file) == mode);
     }
+    let listed = format!("  '{}', # phone\n]\n", "a".repeat(64));
+    let head = "[[identity]]\nname = 'a'\nroles = []\n";
+    let add = "token new a --access certs/access.toml";
+    home.write(file, &format!("{head}token_sha256 = [\n{listed}"));
+    home.expect(add, 0, "");
+    assert!(home.read(file).ends_with(&format!("\n{listed}")));
+    let stale = "# In the nodes' access file, under name = \"b\":";
+    home.write(file, &format!("{head}{stale}\ntoken_sha256 = []\n"));
+    home.expect(add, 2, "made for `b`");
+
     home.write(file, "[[identity]]\nname = 'a'\nroles = []");
     home.expect(check, 0, "nobody can administer");
 }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use jiff::civil::{Date, Weekday};
+use jiff::civil::Weekday;
+use jiff::fmt::temporal::Pieces;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use serde::{Serialize, Serializer};
 
@@ -81,7 +82,7 @@ pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
         }
     })?;
     // The weekday is that of the date as it is written, whatever the offset.
-    if let Some(Ok(date)) = dated.and_then(|it| it.get(..10)).map(str::parse::<Date>)
+    if let Some(Ok(date)) = dated.map(|_| Pieces::parse(&joined).map(|it| it.date()))
         && !text.starts_with(&date.strftime("%a ").to_string())
     {
         return Err(TimeError::WrongWeekday(text.to_owned(), date.weekday()));
@@ -179,6 +180,7 @@ mod tests {
             assert_eq!(format_time(&time), "2026-03-01T14:05:00Z");
         }
         assert!(parse_time("Sun 2026-03-01 23:30:00 -0500").is_ok());
+        assert!(parse_time("Sat 20300303T140500Z").is_err());
         let wrong = parse_time("Sat 2030-03-03 14:05:00 UTC").expect_err("a contradiction");
         assert!(wrong.to_string().ends_with("is a Sunday"), "{wrong}");
         // An abbreviation such as CST stands for several zones.

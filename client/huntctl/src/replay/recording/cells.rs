@@ -81,9 +81,10 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
                 is_twice,
             ))
         }
-        (Err(TimeError::NoOffset(_)), ..) => Err(format!(
+        (Err(TimeError::NoOffset(_)), None, _) => Err(format!(
             "{text:?} has no UTC offset; give --timezone, such as UTC or Europe/Berlin"
         )),
+        (Err(error @ TimeError::WrongWeekday(..)), ..) => Err(error.to_string()),
         (Err(error), ..) => Err(format!("{error}, or give --time-format")),
     }
 }

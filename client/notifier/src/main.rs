@@ -134,6 +134,6 @@ async fn test(config: &Config, name: &str) -> Result<(), Failure> {
     };
     match delivery::send_example(endpoint).await {
         Ok(status) => output::print(&format!("{name} accepted the example: HTTP {status}")),
-        Err(failed) => Err(Failure::Refused(format!("{name}: {}", failed.reason))),
+        Err(failed) => Err(Failure::Refused(format!("{name}: {}", failed.in_full()))),
     }
 }

@@ -11,6 +11,7 @@ use huntlog_client::proto::{Filter, KeyOrdering};
 use huntlog_json::{parse_effect_type, parse_event_type};
 use huntlog_tls::Authorities;
 use huntlog_tls::rustls::RootCertStore;
+use huntlog_util::input;
 use huntlog_util::table::Table;
 use huntlog_util::time;
 use hyper::Uri;
@@ -18,7 +19,7 @@ use hyper::header::{HeaderName, HeaderValue};
 use ring::hmac;
 
 use super::address;
-use super::{parse_hunt, read_text};
+use super::parse_hunt;
 use crate::limits;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,9 +130,8 @@ fn read_secret<T>(
     }
     let from_file = table.text(file_key, |path| {
         // The path may be the secret itself, under the wrong key.
-        let path = dir.join(path);
-        let omit_path = |why: String| why.replacen(&path.display().to_string(), "reading it", 1);
-        parse(read_text(&path).map_err(omit_path)?.trim())
+        let text = input::read_text(&dir.join(path), limits::FILE_BYTES_MAX);
+        parse(text.map_err(|error| format!("reading it: {error}"))?.trim())
     });
     table.text(key, parse).or(from_file)
 }

@@ -36,7 +36,7 @@ pub(super) struct Open {
     since: Instant,
     failed_trials: u32,
     pub until: Instant,
-    pub reason: String,
+    pub failed: Failed,
 }
 
 /// An attempt at an event, as things stood when it started.
@@ -183,7 +183,7 @@ impl Breaker {
             since: now,
             failed_trials,
             until: asked.max(now + self.backoff(failed_trials)),
-            reason: failed.reason.clone(),
+            failed: failed.clone(),
         });
     }
 
@@ -233,6 +233,7 @@ mod tests {
             let failed = Failed {
                 cause,
                 reason: String::new(),
+                quote: String::new(),
                 retry_after,
             };
             self.0.note_failure(attempt, &failed, self.1)

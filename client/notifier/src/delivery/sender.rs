@@ -52,9 +52,22 @@ type Accepted = (StatusCode, Option<Duration>);
 #[derive(Debug, Clone)]
 pub(crate) struct Failed {
     pub(super) cause: Cause,
-    /// The status and the start of the response, or the error of the connection.
-    pub(crate) reason: String,
+    /// The status, or the error of the connection.
+    pub(super) reason: String,
+    /// The start of the response. It can repeat a player's event, so it stays out of the cluster's
+    /// log, where no erasure would reach it.
+    pub(super) quote: String,
     pub(super) retry_after: Option<Duration>,
+}
+
+impl Failed {
+    /// Returns the reason with the quote, for the notifier's own output.
+    pub(crate) fn in_full(&self) -> String {
+        match self.quote.is_empty() {
+            true => self.reason.clone(),
+            false => format!("{}: {}", self.reason, self.quote),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,6 +110,7 @@ impl Sender {
         let failed = |cause, reason| Failed {
             cause,
             reason,
+            quote: String::new(),
             retry_after: None,
         };
         let response = match timeout(self.timeout, self.client.request(self.request(message))).await
@@ -135,11 +149,10 @@ impl Sender {
             true => discord_retry_after(self.url.path(), &head.headers, &body),
             false => wait_in(&head.headers, "retry-after"),
         };
-        let quoted = quote(&body, &self.url, &self.headers);
-        let reason = format!("HTTP {}{note}: {quoted}", status.as_u16());
         Err(Failed {
             cause,
-            reason: reason.trim_end_matches([':', ' ']).to_owned(),
+            reason: format!("HTTP {}{note}", status.as_u16()),
+            quote: quote(&body, &self.url, &self.headers).trim_end().to_owned(),
             retry_after,
         })
     }

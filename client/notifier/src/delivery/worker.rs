@@ -231,7 +231,7 @@ impl Worker {
         let (now, breaker) = (Instant::now(), self.breaker.lock());
         match breaker.open() {
             Some(open) if now < open.until => Err(HandlerError::Unavailable {
-                reason: format!("circuit open: {}", without_quote(&open.reason)),
+                reason: format!("circuit open: {}", open.failed.reason),
                 delay: breaker.pause(now),
             }),
             _ => Ok(permit),
@@ -322,7 +322,11 @@ impl Worker {
         match breaker.open() {
             Some(open) if !was_open => {
                 self.throttle.restart();
-                warn!(endpoint, reason = open.reason, "the circuit is open");
+                warn!(
+                    endpoint,
+                    reason = open.failed.in_full(),
+                    "the circuit is open"
+                );
             }
             None if was_open => info!(endpoint, "the circuit is closed"),
             _ => {}
@@ -331,7 +335,7 @@ impl Worker {
     }
 
     fn settle(&self, id: &str, failed: Failed, verdict: Verdict) -> HandlerError {
-        let (endpoint, reason) = (self.name(), failed.reason);
+        let (endpoint, reason) = (self.name(), failed.in_full());
         debug!(endpoint, id, reason, ?verdict, "an attempt has failed");
         if let Some(wait) = failed.retry_after {
             info!(endpoint, reason, ?wait, "the endpoint asks for a pause");
@@ -345,7 +349,7 @@ impl Worker {
             );
             self.stop();
         }
-        let stored = without_quote(&reason).to_owned();
+        let stored = failed.reason;
         match verdict {
             Verdict::Wait(delay) => HandlerError::Unavailable {
                 reason: stored,
@@ -364,26 +368,5 @@ impl Worker {
                 NotDone::Park(stored).into()
             }
         }
-    }
-}
-
-/// Removes the start of the response from a reason. It can repeat a player's event, and no erasure
-/// removes a reason from the log.
-fn without_quote(reason: &str) -> &str {
-    let status = reason
-        .split_once(':')
-        .filter(|_| reason.starts_with("HTTP "));
-    status.map_or(reason, |(status, _)| status)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_stored_reason_quotes_no_response() {
-        assert_eq!(without_quote("HTTP 500: bad name: Ada"), "HTTP 500");
-        let refused = "cannot connect: refused";
-        assert_eq!(without_quote(refused), refused);
     }
 }

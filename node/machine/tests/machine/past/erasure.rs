@@ -101,12 +101,17 @@ pub(crate) fn blanked(replica: &Replica, chosen: impl Fn(usize) -> bool) -> Repl
     copy
 }
 
-/// Cancels and deletes every hunt.
+/// Cancels and deletes every hunt. An amendment has to end before that.
 pub(crate) fn delete_all(replica: &mut Replica) {
     replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
     let view = replica.machine.view().clone();
     for (number, hunt) in view.hunts(None, usize::MAX).enumerate() {
-        let events = vec![cancel(hunt.id(), ""), delete(hunt.id())];
+        let mut events = vec![cancel(hunt.id(), ""), delete(hunt.id())];
+        if hunt.amending().is_some() {
+            let mut ended = Ruling::new("", RulingKind::AmendmentEnded);
+            ended.of_amendment = true;
+            events.insert(0, event(hunt.id(), "", EventKind::Ruling(Box::new(ended))));
+        }
         let session = huntlog_machine::key_session(crate::keys::OWNER, &format!("delete-{number}"));
         let command = encode_batch(&batch(&session, 0, 0, events))
             .with_key(crate::keys::OWNER, KeyWindow::Day);

@@ -57,9 +57,10 @@ class Error(Exception):
         self.transient = transient
         self.retry_after = retry_after
         # The message without the words on one attempt's outcome, which `_from` puts in between.
-        # A node of release 0.14 sends no cause, so its message can only be quoted.
-        quoted = f'the last attempt failed with "{message}"'
-        self._cause = self.metadata.pop("cause", quoted if "disposition" in self.metadata else message)
+        if "disposition" in self.metadata:
+            # A node of release 0.14 sends no cause, so its message can only be quoted.
+            message = f'the last attempt failed with "{message}"'
+        self._cause = self.metadata.pop("cause", message)
         self._advice = self.metadata.pop("advice", "")
 
     def __str__(self) -> str:

@@ -67,21 +67,21 @@ impl DefinitionFile {
 
     /// Replaces a node's refusal of the definition with the faults and their lines.
     pub(crate) fn with_lines(&self, failure: Failure) -> Failure {
-        match (failure, self.faults()) {
+        match (failure.cause(), self.faults()) {
             (Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), ..), faults)
                 if !faults.is_empty() =>
             {
                 let faults = faults.join("\n");
                 Failure::Refused(format!("the definition is not valid (INVALID):\n{faults}"))
             }
-            (failure, _) => failure,
+            _ => failure,
         }
     }
 
     /// Replaces a node's refusal of a what-if that is too large with one that names the file.
     pub(crate) fn with_what_if_limit(&self, failure: Failure) -> Failure {
         let (name, bytes) = (&self.name, self.definition().encoded_len());
-        match failure {
+        match failure.cause() {
             Failure::NodeRefused(Reason::Known(ErrorReason::Invalid), ..)
                 if bytes > WHAT_IF_BYTES_MAX =>
             {
@@ -89,7 +89,7 @@ impl DefinitionFile {
                     "{name}: the definition has {bytes} bytes, and a what-if takes {WHAT_IF_BYTES_MAX} (INVALID); use options such as --accept instead"
                 ))
             }
-            other => other,
+            _ => failure,
         }
     }
 

@@ -77,6 +77,14 @@ impl Failure {
         })
     }
 
+    /// Returns the failure without the statement that nothing was applied.
+    pub(crate) fn cause(&self) -> &Self {
+        match self {
+            Self::NotApplied { cause, .. } => cause,
+            other => other,
+        }
+    }
+
     /// Whether to print no message, because the reader of the output is gone.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::BrokenPipe)
@@ -260,6 +268,7 @@ mod tests {
                     .ends_with("it lags; nothing was applied; wait")
             );
             assert_eq!(failure.exit_code(), status.into());
+            assert!(!matches!(failure.cause(), Failure::NotApplied { .. }));
             let failure = failure.after("node 4 is added");
             assert!(failure.to_string().starts_with("node 4 is added, but: "));
             assert!(failure.to_string().ends_with("it lags; wait"));

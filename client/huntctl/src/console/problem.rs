@@ -79,7 +79,7 @@ impl From<TimelineError> for Problem {
 
 impl From<Failure> for Problem {
     fn from(failure: Failure) -> Self {
-        let kind = match failure {
+        let kind = match failure.cause() {
             Failure::Usage(_) => Kind::Usage,
             Failure::Unavailable(_) => Kind::Unavailable,
             _ => Kind::Refused,

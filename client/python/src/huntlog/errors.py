@@ -56,10 +56,10 @@ class Error(Exception):
         self.metadata = dict(metadata or {})
         self.transient = transient
         self.retry_after = retry_after
-        # The message without the words on one attempt's outcome, which `_from` puts in between.
         if "disposition" in self.metadata:
             # A node of release 0.14 sends no cause, so its message can only be quoted.
             message = f'the last attempt failed with "{message}"'
+        # The message without the words on one attempt's outcome, which `_from` puts in between.
         self._cause = self.metadata.pop("cause", message)
         self._advice = self.metadata.pop("advice", "")
 

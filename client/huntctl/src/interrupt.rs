@@ -41,7 +41,7 @@ impl Signals {
 
 /// Whether the process runs under `nohup`, which a handler would defeat.
 #[expect(unsafe_code, reason = "no safe interface reads a signal's action")]
-fn is_hangup_ignored() -> bool {
+pub(crate) fn is_hangup_ignored() -> bool {
     // SAFETY: the structure is plain data, and without a new action the call only fills it in.
     unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();

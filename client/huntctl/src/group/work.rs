@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::args::WorkArguments;
 use super::handler::{GRACE, Handler};
 use crate::failure::Failure;
+use crate::interrupt::is_hangup_ignored;
 use crate::{output, stderr};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
@@ -132,22 +133,11 @@ fn listen() -> Result<impl AsyncFnMut(), Failure> {
         SignalKind::interrupt(),
         SignalKind::quit(),
     ];
-    let hangup = (!is_under_nohup()).then(SignalKind::hangup);
+    let hangup = (!is_hangup_ignored()).then(SignalKind::hangup);
     let signals = kinds.into_iter().chain(hangup).map(signal);
     let signals = signals.collect::<Result<Vec<_>, _>>();
     let mut signals = signals.map_err(Failure::io("listening for signals"))?;
     Ok(async move || {
         _ = futures::future::select_all(signals.iter_mut().map(|it| Box::pin(it.recv()))).await
     })
-}
-
-/// Whether this process ignores SIGHUP. Listening for the signal would end that.
-#[expect(unsafe_code, reason = "rustix has no sigaction")]
-fn is_under_nohup() -> bool {
-    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only reads the old one.
-    unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
-            && action.sa_sigaction == libc::SIG_IGN
-    }
 }

@@ -45,14 +45,6 @@ fn log_progress(step: OpenStep, done_bytes: u64, all_bytes: u64) {
 }
 
 fn log_report(report: &OpenReport) {
-    if let Some(cut) = &report.cut {
-        tracing::warn!(
-            file = cut.file,
-            position = cut.position,
-            reason = cut.reason,
-            "a torn tail was cut off; nothing in it was acknowledged"
-        );
-    }
     tracing::info!(
         fresh = report.fresh,
         segments = report.segments,

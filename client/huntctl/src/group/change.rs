@@ -84,12 +84,7 @@ impl Change<'_> {
             )]);
         }
         let unchanged = "the group exists, and keeps its position; `group reset` moves that";
-        print_changes(
-            self,
-            Report("created in", unchanged),
-            &changes,
-            was_repeated,
-        )
+        self.print(Report("created in", unchanged), &changes, was_repeated)
     }
 
     pub(super) async fn update(
@@ -105,12 +100,7 @@ impl Change<'_> {
         };
         let written = self.client.update_group(request).await?;
         let report = Report("updated in", "the group has these settings");
-        print_changes(
-            self,
-            report,
-            &written.response.partitions,
-            written.was_repeated,
-        )
+        self.print(report, &written.response.partitions, written.was_repeated)
     }
 
     pub(super) async fn delete(self, group: String) -> Result<(), Failure> {
@@ -120,12 +110,7 @@ impl Change<'_> {
         };
         let written = self.client.delete_group(request).await?;
         let report = Report("deleted in", "there is no such group");
-        print_changes(
-            self,
-            report,
-            &written.response.partitions,
-            written.was_repeated,
-        )
+        self.print(report, &written.response.partitions, written.was_repeated)
     }
 
     /// Resets a group, and says how that has changed the number of events to deliver.
@@ -301,12 +286,40 @@ impl Change<'_> {
                     ));
                 }
             })?;
-        print_changes(
-            self,
-            report,
-            &changed.response.partitions,
-            changed.was_repeated,
-        )
+        self.print(report, &changed.response.partitions, changed.was_repeated)
+    }
+
+    fn print(
+        self,
+        Report(what, unchanged): Report,
+        changes: &[proto::PartitionChange],
+        was_repeated: bool,
+    ) -> Result<(), Failure> {
+        let total: u64 = changes.iter().map(|change| change.changed).sum();
+        let estimated = changes.iter().any(|change| change.estimated);
+        if was_repeated {
+            repeated::note();
+        } else if total == 0 && !unchanged.is_empty() {
+            output::print_message(&format!("nothing changed: {unchanged}"));
+        }
+        if self.format == Format::Json {
+            let each = changes
+                .iter()
+                .map(|it| json!({"partition": it.partition, "changed": it.changed}));
+            return output::json(
+                &json!({"changed": total, "estimated": estimated, "partitions": each.collect::<Value>()}),
+            );
+        }
+        let count = changes.len() as u64;
+        output::line(&match what.ends_with(" in") {
+            true if (1..count).contains(&total) => {
+                format!(
+                    "{what} {total} of {count} partitions; nothing was left to do in the others"
+                )
+            }
+            true => format!("{what} {total} of {count} partitions"),
+            false => format!("{what}: {}{total}", if estimated { "about " } else { "" }),
+        })
     }
 }
 
@@ -358,35 +371,4 @@ async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
             Err(_) => return,
         }
     }
-}
-
-fn print_changes(
-    Change { format, .. }: Change<'_>,
-    Report(what, unchanged): Report,
-    changes: &[proto::PartitionChange],
-    was_repeated: bool,
-) -> Result<(), Failure> {
-    let total: u64 = changes.iter().map(|change| change.changed).sum();
-    let estimated = changes.iter().any(|change| change.estimated);
-    if was_repeated {
-        repeated::note();
-    } else if total == 0 && !unchanged.is_empty() {
-        output::print_message(&format!("nothing changed: {unchanged}"));
-    }
-    if format == Format::Json {
-        let each = changes
-            .iter()
-            .map(|it| json!({"partition": it.partition, "changed": it.changed}));
-        return output::json(
-            &json!({"changed": total, "estimated": estimated, "partitions": each.collect::<Value>()}),
-        );
-    }
-    let count = changes.len() as u64;
-    output::line(&match what.ends_with(" in") {
-        true if (1..count).contains(&total) => {
-            format!("{what} {total} of {count} partitions; nothing was left to do in the others")
-        }
-        true => format!("{what} {total} of {count} partitions"),
-        false => format!("{what}: {}{total}", if estimated { "about " } else { "" }),
-    })
 }

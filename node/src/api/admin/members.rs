@@ -46,14 +46,17 @@ pub(super) use forward;
 impl AdminApi {
     /// Returns partition 0, whose members and feature level are the cluster's. The other partitions
     /// follow it, so the change is refused if `named` is any other partition.
-    pub(super) fn partition_of_members(&self, named: u32) -> Result<Arc<Partition>, ApiError> {
-        self.context.check_partition(PartitionId(named))?;
+    pub(super) fn partition_of_members(&self, named: u32) -> Result<Arc<Partition>, Status> {
+        let context = &self.context;
+        context
+            .check_partition(PartitionId(named))
+            .map_err(refused)?;
         if named != 0 {
             let message = "this change applies to the whole cluster, so the partition must be 0";
-            return Err(InvalidRequest::of_field("partition", message).into());
+            return Err(refused(InvalidRequest::of_field("partition", message)));
         }
-        let first = self.context.to_write(PartitionId(0))?;
-        self.context.check_serves(&first)?;
+        let first = context.to_write(PartitionId(0)).map_err(refused)?;
+        context.check_serves(&first).map_err(refused)?;
         Ok(first)
     }
 
@@ -155,9 +158,7 @@ impl AdminApi {
         request: v1::AddMemberRequest,
         call: Call,
     ) -> RpcResult<v1::AddMemberResponse> {
-        let partition = self
-            .partition_of_members(request.partition)
-            .map_err(refused)?;
+        let partition = self.partition_of_members(request.partition)?;
         let (id, node) = node_from_proto(request.node.clone()).map_err(refused)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             return forward!(self.add_member(request), partition, leader, call);
@@ -179,9 +180,7 @@ impl AdminApi {
         request: v1::PromoteMemberRequest,
         call: Call,
     ) -> RpcResult<v1::PromoteMemberResponse> {
-        let partition = self
-            .partition_of_members(request.partition)
-            .map_err(refused)?;
+        let partition = self.partition_of_members(request.partition)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             return forward!(self.promote_member(request), partition, leader, call);
         }
@@ -199,9 +198,7 @@ impl AdminApi {
         request: v1::RemoveMemberRequest,
         call: Call,
     ) -> RpcResult<v1::RemoveMemberResponse> {
-        let partition = self
-            .partition_of_members(request.partition)
-            .map_err(refused)?;
+        let partition = self.partition_of_members(request.partition)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             return forward!(self.remove_member(request), partition, leader, call);
         }

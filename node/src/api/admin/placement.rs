@@ -20,7 +20,7 @@ impl AdminApi {
         call: Call,
     ) -> RpcResult<v1::SetPlacementResponse> {
         let (replicas, heal_after) = placement_from_proto(&request).map_err(refused)?;
-        let first = self.partition_of_members(0).map_err(refused)?;
+        let first = self.partition_of_members(0)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             return forward!(self.set_placement(request), first, leader, call);
         }
@@ -42,7 +42,7 @@ impl AdminApi {
         request: v1::CancelRemovalRequest,
         call: Call,
     ) -> RpcResult<v1::CancelRemovalResponse> {
-        let first = self.partition_of_members(0).map_err(refused)?;
+        let first = self.partition_of_members(0)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             return forward!(self.cancel_removal(request), first, leader, call);
         }
@@ -73,7 +73,7 @@ impl AdminApi {
         call: Call,
     ) -> RpcResult<v1::AddPoolResponse> {
         check_new_pool(&request).map_err(refused)?;
-        let first = self.partition_of_members(0).map_err(refused)?;
+        let first = self.partition_of_members(0)?;
         if let Route::Forward(leader) = Route::of(&first, call.forwarded).map_err(refused)? {
             return forward!(self.add_pool(request), first, leader, call);
         }

@@ -18,9 +18,7 @@ impl AdminApi {
         request: v1::FinalizeUpgradeRequest,
         call: Call,
     ) -> RpcResult<v1::FinalizeUpgradeResponse> {
-        let partition = self
-            .partition_of_members(request.partition)
-            .map_err(refused)?;
+        let partition = self.partition_of_members(request.partition)?;
         if let Route::Forward(leader) = Route::of(&partition, call.forwarded).map_err(refused)? {
             return forward!(self.finalize_upgrade(request), partition, leader, call);
         }

@@ -29,13 +29,10 @@ pub(crate) struct At {
     pub(crate) without_cache: bool,
 }
 
-/// Converts the moment at `path`, if there is one.
-pub(crate) fn at_from_proto(
-    at: Option<v1::Moment>,
-    path: &str,
-) -> Result<Option<At>, InvalidRequest> {
+/// Converts the moment in the field `at`, if there is one.
+pub(crate) fn at_from_proto(at: Option<v1::Moment>) -> Result<Option<At>, InvalidRequest> {
     let mut faults = Faults::default();
-    let at = check_moment(at, path, &mut faults);
+    let at = check_moment(at, "at", &mut faults);
     faults.finish(at)
 }
 

@@ -503,11 +503,11 @@ impl ClusterCommand {
                     return usage("failover is repeated by --kills, not by --runs");
                 }
                 check_batch(arguments.batch, arguments.event_bytes)?;
-                need_spawn("failover kills leaders", common, 3)?;
+                need_spawn("failover kills leaders", common)?;
             }
-            Self::Restart(_) => need_spawn("restart kills nodes", common, 3)?,
+            Self::Restart(_) => need_spawn("restart kills nodes", common)?,
             Self::Group(arguments) if arguments.kills > 0 => {
-                need_spawn("--kills kills leaders", common, 3)?
+                need_spawn("--kills kills leaders", common)?
             }
             Self::Read(_) | Self::Connect(_) | Self::Group(_) | Self::Past(_) => {}
         }
@@ -583,14 +583,12 @@ pub(crate) fn most_in_a_batch(event_bytes: u32) -> u16 {
     u16::try_from(limits::BATCH_BYTES / event_bytes).unwrap_or(u16::MAX)
 }
 
-fn need_spawn(what: &str, common: &CommonArguments, least: u16) -> Result<(), Failure> {
+fn need_spawn(what: &str, common: &CommonArguments) -> Result<(), Failure> {
     match common.spawn {
         None => usage(&format!(
             "{what}, so it needs --spawn to start its own cluster"
         )),
-        Some(nodes) if nodes < least => {
-            usage(&format!("{what}, so --spawn needs at least {least} nodes"))
-        }
+        Some(..3) => usage(&format!("{what}, so --spawn needs at least 3 nodes")),
         Some(_) => Ok(()),
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn see(
     public_view: bool,
     call: &Call,
 ) -> Queried<Seen> {
-    if let Some(at) = at_from_proto(at, "at")? {
+    if let Some(at) = at_from_proto(at)? {
         if public_view {
             let message = "the public view has no past, so it cannot be combined with `at`";
             return Err(InvalidRequest::of_field("public_view", message).into());
@@ -139,7 +139,7 @@ pub(super) async fn what_if(
     request: v1::WhatIfRequest,
     call: &Call,
 ) -> Queried<v1::WhatIfResponse> {
-    let at = at_from_proto(request.at, "at")?;
+    let at = at_from_proto(request.at)?;
     listed_outcomes(&request)?;
     let (mut question, past) = Question::open(
         context,
@@ -179,7 +179,7 @@ pub(super) fn compare(
     present: v1::AsOf,
     request: &v1::WhatIfRequest,
 ) -> Result<(Comparison, v1::WhatIfResponse), ApiError> {
-    let moment = at_from_proto(request.at, "at")?.map(|at| at.moment);
+    let moment = at_from_proto(request.at)?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
     let fold = past.fold_to(point)?;
     let asked = question_of(request, fold.hunt())?;

@@ -13,8 +13,7 @@ use super::stored::events_of;
 use super::{TEAM, compact, compact_command, stores_name};
 use crate::recovery::{play, text};
 use crate::support::{
-    assert_contains, long_timeout_client, prepare, require, spec_of, start_nodes, succeed,
-    take_snapshot, term_on,
+    long_timeout_client, prepare, require, spec_of, start_nodes, succeed, take_snapshot, term_on,
 };
 
 /// A stopped node with an erased player, and a copy of its directory.
@@ -148,7 +147,9 @@ async fn a_compaction_on_a_full_disk_says_so_and_leaves_a_whole_directory() {
             assert!(is_new, "{fault}");
         } else {
             assert_eq!(answer.status, 3, "{fault}");
-            assert_contains!(fault, "No space left on device");
+            // The second is the check of the free space, before any write.
+            let causes = ["No space left on device", "the disk is full"];
+            assert!(causes.iter().any(|it| fault.contains(it)), "{fault}");
         }
         results.insert(is_new);
     }

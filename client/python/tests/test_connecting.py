@@ -155,8 +155,9 @@ def test_silent_advertised_addresses_get_no_call_during_an_election(nodes, hunt,
     follower = nodes.addresses[min(nodes.addresses.keys() - {leader})]
     reconnect, find = _cluster.Cluster._reconnect, _cluster.Cluster._find
 
-    async def hang_unless_relayed(cluster, node):
-        await (reconnect(cluster, node) if node.address == relay.address else asyncio.Future())
+    async def hang_unless_relayed(cluster, node, timeout):
+        is_relayed = node.address == relay.address
+        await (reconnect(cluster, node, timeout) if is_relayed else asyncio.Future())
 
     def note_choice(cluster, partition):
         tried.add((node := find(cluster, partition)).address)

@@ -6,21 +6,25 @@ use tokio::net::TcpListener;
 
 use super::monitored_cluster::start_bench;
 use crate::support::{
-    LONG_TIMERS, Load, ask, ask_text, end_offset, get, run, start_cluster, start_waiting_with,
-    until, with_node,
+    LONG_TIMERS, Load, ask, ask_text, end_offset, get, list_members, run, start_cluster,
+    start_waiting_with, until, with_node,
 };
 
 /// The conditions that a busy host causes in a healthy cluster.
 const SLOW_HOST: &str = "append_slow,sync_slow,peer_slow";
 
-/// Waits until every node has reached all others, and asks the doctor once.
 async fn expect_healthy(cluster: &Cluster, shape: &str) {
+    expect_healthy_but_for(SLOW_HOST, cluster, shape).await;
+}
+
+/// Waits until every node has reached all others, and asks the doctor once.
+async fn expect_healthy_but_for(ignored: &str, cluster: &Cluster, shape: &str) {
     cluster.wait_ready().await.expect("ready");
     let spare = format!(
         "huntlog_failure_tolerance{{partition=\"0\"}} {}\n",
         cluster.nodes().len() / 2
     );
-    let mut words = format!("doctor --interval=2s --ignore={SLOW_HOST}");
+    let mut words = format!("doctor --interval=2s --ignore={ignored}");
     for node in cluster.nodes() {
         let admin = node.spec().admin_address();
         let connected =
@@ -82,6 +86,14 @@ async fn twenty_healthy_clusters_are_reported_healthy() {
                     run(&cluster, step).await.done();
                 }
                 cluster.remove(1).await.expect("ended");
+                // The doctor reminds of the manual's last step, which is to list the new members.
+                let ignored = format!("{SLOW_HOST},settings_differ");
+                expect_healthy_but_for(&ignored, &cluster, shape).await;
+                list_members(&mut cluster);
+                for node in cluster.nodes_mut() {
+                    node.kill().await.expect("killed");
+                }
+                cluster.start_all().expect("started");
             }
             expect_healthy(&cluster, shape).await;
         }

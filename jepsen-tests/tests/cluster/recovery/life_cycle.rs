@@ -11,8 +11,8 @@ use serde_json::Value;
 use super::first_node::{evidence, grow, newcomer, repeat, start_refused};
 use super::{back_up, destroy, play_in_each, restore, text};
 use crate::support::{
-    Filler, ask, assert_contains, hunt_in, long_timeout_client, no_node_panicked, open_hunts,
-    prepare, run, run_text, spec_of, start_nodes, start_waiting_with, until_within,
+    Filler, ask, assert_contains, hunt_in, list_members, long_timeout_client, no_node_panicked,
+    open_hunts, prepare, run, run_text, spec_of, start_nodes, start_waiting_with, until_within,
 };
 
 const PARTITIONS: u32 = 3;
@@ -97,20 +97,6 @@ async fn assert_down(cluster: &Cluster, ids: &[u64]) {
         assert_contains!(health.text(), &spec_of(cluster, *id).client_address());
     }
     health.unavailable("fault");
-}
-
-/// Sets `cluster.initial_members` to the present nodes from their next start on, and returns it.
-fn list_members(cluster: &mut Cluster) -> String {
-    let members = cluster.nodes().iter().map(|node| {
-        let spec = node.spec();
-        let (id, peer, client) = (spec.id, spec.peer_address(), spec.client_address());
-        format!("{{id={id}, peer_address='{peer}', client_address='{client}'}}")
-    });
-    let list = format!("[{}]", Vec::from_iter(members).join(", "));
-    for node in cluster.nodes_mut() {
-        node.set_env("HUNTLOG_CLUSTER__INITIAL_MEMBERS", &list);
-    }
-    list
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -36,6 +36,20 @@ pub(crate) async fn waits(cluster: &Cluster, id: u64) {
     until(cluster, "a node without a cluster", is_waiting).await;
 }
 
+/// Sets `cluster.initial_members` to the present nodes from their next start on, and returns it.
+pub(crate) fn list_members(cluster: &mut Cluster) -> String {
+    let members = cluster.nodes().iter().map(|node| {
+        let spec = node.spec();
+        let (id, peer, client) = (spec.id, spec.peer_address(), spec.client_address());
+        format!("{{id={id}, peer_address='{peer}', client_address='{client}'}}")
+    });
+    let list = format!("[{}]", Vec::from_iter(members).join(", "));
+    for node in cluster.nodes_mut() {
+        node.set_env("HUNTLOG_CLUSTER__INITIAL_MEMBERS", &list);
+    }
+    list
+}
+
 /// The node as an argument of `cluster init`.
 pub(crate) fn as_member(node: &NodeProcess) -> String {
     let spec = node.spec();

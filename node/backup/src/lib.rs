@@ -13,6 +13,9 @@
 //! one. A copy made during a run must take the manifests before it lists the other files. There is no
 //! index.
 
+// Only `copy` uses the code that changes a backup.
+#![cfg_attr(not(feature = "copy"), allow(dead_code, unused_imports))]
+
 #[cfg(feature = "copy")]
 pub mod copy;
 mod directory;

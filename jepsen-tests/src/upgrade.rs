@@ -49,11 +49,13 @@ const OLD_EVENTS: [&str; 4] = [
     r#"{"hunt":"old","player":"ada","player_registered":{}}"#,
     r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
 ];
-/// Arguments of `huntctl event append` that need the newest feature level. They are split at spaces.
-const NEW_EVENTS: [&str; 3] = [
+/// Batches that need the newest feature level. Spaces separate their events.
+const NEW_EVENTS: [&str; 5] = [
+    r#"{"hunt":"stream","hunt_created":{"definition":{"no_clues":true}}}"#,
+    r#"{"hunt":"old","announced":{"text":"a"},"metadata":{"teller":"7"}}"#,
     r#"{"hunt":"new","hunt_created":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
     r#"{"hunt":"old","definition_amended":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
-    r#"--atomic {"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}} {"hunt":"new","amendment_ended":{}}"#,
+    r#"{"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}} {"hunt":"new","amendment_ended":{}}"#,
 ];
 /// Commands of huntctl that need the newest feature level. They would change the cluster under the
 /// load, so only their refusal is checked.
@@ -225,11 +227,6 @@ fn longest_stall(batches: &[Acknowledged], from_ns: u64) -> Duration {
             batch.acked_ns.saturating_sub(before_ns.unwrap_or(from_ns))
         });
     Duration::from_nanos(stalls.max().unwrap_or_default())
-}
-
-fn append_command(arguments: &str) -> Vec<&str> {
-    let command = ["event", "append"].into_iter();
-    command.chain(arguments.split(' ')).collect()
 }
 
 fn wrong(what: impl Into<String>) -> UpgradeError {
@@ -460,13 +457,25 @@ impl Upgrade {
 
     /// Checks that every feature of the newest level is refused.
     async fn refuse_new(&self) -> Result<(), UpgradeError> {
-        let events = NEW_EVENTS.map(append_command);
-        let commands = NEW_COMMANDS.map(|line| line.split(' ').collect());
         let needs = format!("needs feature level {LATEST_LEVEL},");
-        for arguments in events.into_iter().chain(commands) {
-            check_refused(self.ask(&arguments).await, &[&needs, "nothing was applied"])?;
+        for batch in NEW_EVENTS {
+            let file = self.write_batch(batch)?;
+            let told = self.ask(&["event", "append", "--atomic", &file]).await;
+            check_refused(told, &[&needs, "not applied"])?;
+        }
+        for line in NEW_COMMANDS {
+            let told = self.ask(&Vec::from_iter(line.split(' '))).await;
+            check_refused(told, &[&needs, "nothing was applied"])?;
         }
         Ok(())
+    }
+
+    /// Writes one of [`NEW_EVENTS`] to a file, and returns the option that names it.
+    fn write_batch(&self, batch: &str) -> Result<String, ProcessError> {
+        let file = self.cluster.dir().join("batch.jsonl");
+        std::fs::write(&file, batch.replace(' ', "\n"))
+            .map_err(|source| ProcessError::io("writing a batch", source))?;
+        Ok(format!("--file={}", file.display()))
     }
 
     /// Finalizes the upgrade. Checks that new features are refused before, and that [`NEW_EVENTS`]
@@ -487,8 +496,10 @@ impl Upgrade {
         if !told.contains(&wanted) {
             return Err(wrong(format!("no `{wanted}` in: {told}")));
         }
-        for event in NEW_EVENTS {
-            self.ask_with_retries(&append_command(event)).await?;
+        for batch in NEW_EVENTS {
+            let file = self.write_batch(batch)?;
+            self.ask_with_retries(&["event", "append", "--atomic", &file])
+                .await?;
         }
         self.steps.push(("finalized".to_owned(), took));
         Ok(())

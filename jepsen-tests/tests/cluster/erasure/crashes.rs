@@ -147,7 +147,7 @@ async fn a_compaction_on_a_full_disk_says_so_and_leaves_a_whole_directory() {
             assert!(is_new, "{fault}");
         } else {
             assert_eq!(answer.status, 3, "{fault}");
-            // The second is the check of the free space, before any write.
+            // Either a write fails, or the storage refuses to open with too little room.
             let causes = ["No space left on device", "the disk is full"];
             assert!(causes.iter().any(|it| fault.contains(it)), "{fault}");
         }

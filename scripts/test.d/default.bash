@@ -32,7 +32,7 @@ run_default() {
         # The default of macOS is 256 open files.
         ulimit -Sn 4096 2>/dev/null || true
     fi
-    echo "test: building; the first build takes 4 to 8 minutes on two cores, and the tests 2 to 3 more"
+    echo "test: building; the first build takes 7 to 16 minutes on two cores, and the tests 3 to 6 more"
     # With tests among the targets, the binaries get the features of the tests, and share their build.
     workspace build --no-default-features --bin huntlog-node --bin huntctl --tests
     took "the build"

@@ -102,6 +102,8 @@ pub(crate) async fn follow_members(
             }
             Ok(Ok(())) => attempts.note_success(),
             Ok(Err(fault)) => return Err(fault.into()),
+            // The runtime is shutting down.
+            Err(error) if error.is_cancelled() => return Ok(()),
             Err(panic) => std::panic::resume_unwind(panic.into_panic()),
         }
     }

@@ -99,8 +99,10 @@ async fn a_batch_without_a_response_is_named_with_its_session() {
 
 #[tokio::test]
 async fn no_line_overtakes_a_batch_that_fails_and_the_rest_can_follow() {
+    // The wait outlasts the deadline. A retry that is in flight at the deadline would make the
+    // batch unknown (I10).
     let mut quota = failure(tonic::Code::ResourceExhausted, "QUOTA", true);
-    quota.retry_after = Some(std::time::Duration::from_millis(300));
+    quota.retry_after = Some(std::time::Duration::from_secs(60));
     let waits = Fault::Refuse {
         failure: quota,
         applied: false,
@@ -108,10 +110,7 @@ async fn no_line_overtakes_a_batch_that_fails_and_the_rest_can_follow() {
     for (fault, status) in [(waits, 4), (refuse("INVALID", true), 3)] {
         let (peers, space) = (Peers::start(1), Workspace::new());
         let file = event_file(&peers, &space, 1).await;
-        peers.state().faults = [None]
-            .into_iter()
-            .chain(std::iter::repeat_n(Some(fault), 999))
-            .collect();
+        peers.state().faults = [None, Some(fault)].into();
         let output = huntctl(
             &peers,
             &["event", "append", "--file", &file, "--timeout", "3s"],
@@ -122,7 +121,6 @@ async fn no_line_overtakes_a_batch_that_fails_and_the_rest_can_follow() {
         assert_says(&output, "all lines before line 4097 are applied");
         assert_says(&output, "give --skip 4096");
 
-        peers.state().faults.clear();
         let output = huntctl(
             &peers,
             &["event", "append", "--file", &file, "--skip", "4096"],

@@ -23,6 +23,11 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     noise
 });
 
+/// Generates [`NOISE`] now. Otherwise the first request would, and its latency would include that.
+pub(super) fn prepare() {
+    LazyLock::force(&NOISE);
+}
+
 /// Returns the names of each hunt's players. If `registered` is 0, returns [`UNKNOWN_PLAYERS`]
 /// unregistered names.
 pub(super) fn players(registered: u32) -> impl Iterator<Item = String> + Clone {

@@ -55,6 +55,7 @@ impl Target {
         existing: Cluster,
         common: &CommonArguments,
     ) -> Result<Self, Failure> {
+        payload::prepare();
         let mut spawned = match common.spawn {
             Some(nodes) => Some(Spawned::start(nodes, common).await?),
             None => None,

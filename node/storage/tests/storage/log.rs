@@ -513,6 +513,8 @@ fn the_tail_stays_within_its_budget_and_loses_nothing() {
     for index in 0..400 {
         append(&storage, &log, vec![entry(1, index, 200)]);
     }
+    // The indexer evicts after it has released the first caller, and before its next step.
+    log.sync_records().unwrap();
     log.sync_records().unwrap();
     assert!(storage.tail_bytes() <= 20_000, "{}", storage.tail_bytes());
     assert!(log.read_cached(0..10).is_none());

@@ -12,15 +12,15 @@
 use std::fmt;
 
 /// The first release that reads each level, from level 1 on.
-const RELEASES: [&str; 13] = [
+const RELEASES: [&str; 14] = [
     "0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0", "0.10.0",
-    "0.11.0", "0.12.0", "0.15.0",
+    "0.11.0", "0.12.0", "0.15.0", "0.16.0",
 ];
 
 /// The level of an empty log.
 pub const FIRST_LEVEL: u32 = 1;
 
-pub const LATEST_LEVEL: u32 = 13;
+pub const LATEST_LEVEL: u32 = 14;
 
 /// The lowest level at which this release serves. It still replays the levels below.
 pub const LOWEST_SERVED_LEVEL: u32 = LevelRange::SUPPORTED.lowest_served();

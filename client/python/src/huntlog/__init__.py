@@ -18,7 +18,7 @@ from .v1.event_service_pb2 import ExpectedRevision, Stale
 from .v1.hunt_service_pb2 import Moment
 from .worker import AsyncWorker
 
-__version__ = "0.15.0"
+__version__ = "0.16.0"
 
 __all__ = [
     "AsyncClient",

@@ -50,6 +50,15 @@ pub enum PlatformStorageError {
     Restoring(#[from] UnfinishedRestore),
 }
 
+/// The memory of a process, as its allocator counts it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct MemoryUse {
+    /// The memory that is allocated, or cannot be given back.
+    pub used_bytes: u64,
+    /// The freed memory that the allocator keeps for reuse. The kernel still counts it.
+    pub idle_bytes: u64,
+}
+
 /// The services that a node needs from its host. The default methods use the host
 /// that this process runs on.
 pub trait Platform: Send + Sync + 'static {
@@ -85,6 +94,14 @@ pub trait Platform: Send + Sync + 'static {
     fn memory_bytes(&self) -> Option<u64> {
         None
     }
+
+    /// Returns the memory that the process uses now. Apply calls this, so it must be quick.
+    fn memory_use(&self) -> MemoryUse {
+        MemoryUse::default()
+    }
+
+    /// Gives the memory that the allocator keeps for reuse back to the kernel.
+    fn release_memory(&self) {}
 
     /// Returns the type of the file system that holds a directory, such as `ext4`.
     fn file_system(&self, _dir: &Path) -> Option<String> {

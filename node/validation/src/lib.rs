@@ -5,6 +5,7 @@ pub mod definition;
 pub mod event;
 pub mod faults;
 pub mod limits;
+pub mod room;
 pub mod ruling;
 pub mod settle;
 pub mod time;

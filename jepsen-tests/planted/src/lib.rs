@@ -286,6 +286,12 @@ bugs! {
     PlayerIndexUnused "player-index-unused" => "I11",
     /// A stream queues any number of pages for a slow client.
     PageQueueUnbounded "page-queue-unbounded" => "I11",
+    /// A leader admits writes although no majority has room for them.
+    FullLeaderAdmits "full-leader-admits" => "I54",
+    /// A full follower takes no entries at all, so equal nodes cannot commit a deletion.
+    FollowerStopsWhenFull "follower-stops-when-full" => "I54",
+    /// A full leader keeps leading although a majority has more room.
+    FullLeaderStays "full-leader-stays" => "I54",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

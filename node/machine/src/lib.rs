@@ -16,7 +16,7 @@
 //! | module | content |
 //! |---|---|
 //! | `event`, `ruling`, `definition`, `answer`, `signs` | the input from clients |
-//! | `codec` | the encodings of entries and commands |
+//! | `codec` | the encodings of entries and commands, and the extensions of stored records |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
 //! | `sessions` | exactly-once: sequences, epochs, idempotency keys, results, forgetting |
@@ -85,6 +85,7 @@ pub use codec::batch::{
 };
 pub use codec::entry::{EntryBuilder, EntryRef};
 pub use codec::event::{EventRef, KindRef};
+pub use codec::extension::{Extension, Extensions};
 pub use codec::metadata::MetadataRef;
 pub(crate) use definition::DefinitionFault;
 pub use definition::{Clue, Hint, HuntDefinition, Lockout, RequiredCount, Setting, Treasure};

@@ -6,7 +6,7 @@ use huntlog_machine::groups::{
     Backoff, ConsumerGroup, Control, Gap, Key, KeyOrder, KeyState, OnExhausted, OnRejected, Parked,
     Policy, Selection,
 };
-use huntlog_machine::{Timestamp, composed};
+use huntlog_machine::{Extensions, Timestamp, composed};
 use huntlog_proto::v1;
 
 use super::faults::{Faults, InvalidRequest};
@@ -171,6 +171,7 @@ fn policy_from_proto(policy: v1::GroupPolicy, faults: &mut Faults) -> Policy {
             1..=256,
             "policy.key_batch",
         ),
+        extensions: Extensions::default(),
     };
 
     // Fields that contradict each other.

@@ -4,7 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::{
-    AnswerRule, Clue, Hint, HuntDefinition, Lockout, RequiredCount, Treasure, derived_salt,
+    AnswerRule, Clue, Extensions, Hint, HuntDefinition, Lockout, RequiredCount, Treasure,
+    derived_salt,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -88,6 +89,7 @@ pub fn definition_from_proto(
         time_per_solve_ms,
         allow_negative_points: definition.allow_negative_points,
         has_no_clues: definition.no_clues,
+        extensions: Extensions::default(),
     };
     for fault in definition.faults() {
         faults.add(format_args!("{path}.{}", fault.path), fault.message);

@@ -1,7 +1,8 @@
 //! Commands, which the proposer puts into entries.
 //!
 //! ```text
-//! command      = 1 session:str epoch sequence body          a batch
+//! command      = extensions content                         see `extension`
+//! content      = 1 session:str epoch sequence body          a batch
 //!              | 2 session:str nonce:bytes [epoch]          opening a session
 //!              | 3 level release:str                        raising the level
 //!              | 4 session:str epoch sequence hash:8 body   a batch known by another hash
@@ -19,13 +20,14 @@
 //!                                                           as 2, for one content only
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
-//! event        = [metadata] kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] content
+//! event        = [metadata] kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] fields
 //! ```
 //! Two batches are the same if their bodies are equal. The hash of the body detects a
 //! sequence number that is reused with other content. If earlier feature levels encode a batch
 //! differently, the batch carries the hash of that earlier encoding (command 4). So a retry is
 //! recognised even if the level was raised after the first attempt. A retry may differ in its metadata,
-//! so a batch with metadata carries the hash that it would have without.
+//! so a batch with metadata carries the hash that it would have without. The hash does not cover a
+//! command's extensions either.
 //!
 //! A blanked batch carries the hash of the original, and is valid wherever that was. `rejected` is the
 //! reason for which the original's events made its group refuse it, or 0.
@@ -35,6 +37,7 @@ use huntlog_ids::PARTITIONS_MAX;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::event::{EventRef, put_event, size_hint};
+use super::extension::{Extension, Extensions, Record};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::metadata::put_metadata;
 use super::{DecodeError, Put, Reader};
@@ -101,6 +104,25 @@ impl EncodedCommand {
         self.level
     }
 
+    /// Returns this command with `value` for an extension of commands.
+    #[must_use]
+    pub fn with_extension(self, extension: Extension, value: &[u8]) -> Self {
+        let (mut extensions, content) = self.split();
+        extensions.set(extension, value);
+        let mut out = Vec::new();
+        extensions.put(&mut out);
+        out.put_raw(content);
+        Self {
+            bytes: out.into(),
+            events: self.events,
+            level: self.level.max(extensions.level()),
+        }
+    }
+
+    fn split(&self) -> (Extensions, &[u8]) {
+        split_command(&self.bytes).expect("encoded by this crate")
+    }
+
     /// Returns this batch with acknowledgements, which are applied with its events or not at all.
     ///
     /// # Panics
@@ -116,6 +138,8 @@ impl EncodedCommand {
         let mut encoded = Vec::new();
         put_acks(&mut encoded, acks);
         let mut out = Vec::with_capacity(self.bytes.len() + encoded.len() + 16);
+        let (extensions, _) = self.split();
+        extensions.put(&mut out);
         out.put_u8(BATCH_WITH_ACKS);
         out.put_str(batch.session);
         out.put_varint(batch.epoch);
@@ -143,6 +167,8 @@ impl EncodedCommand {
             panic!("only a batch without acknowledgements has a key");
         };
         let mut out = Vec::with_capacity(self.bytes.len() + 16);
+        let (extensions, _) = self.split();
+        extensions.put(&mut out);
         out.put_u8(keyed_tag(window));
         out.put_str(batch.session);
         out.put_raw(&xxh3_64(identity.as_bytes()).to_le_bytes());
@@ -161,10 +187,13 @@ impl EncodedCommand {
         if fingerprint == 0 {
             return self;
         }
-        let mut out = vec![OPEN_WITH_FINGERPRINT];
+        let (extensions, content) = self.split();
+        let mut out = Vec::new();
+        extensions.put(&mut out);
+        out.put_u8(OPEN_WITH_FINGERPRINT);
         out.put_raw(&fingerprint.to_le_bytes());
-        out.put_raw(&self.bytes[1..]);
-        Self::without_events(out, LEVEL_EVENT_LOG)
+        out.put_raw(&content[1..]);
+        Self::without_events(out, self.level.max(LEVEL_EVENT_LOG))
     }
 
     /// Wraps a command that another node has encoded, after checking it.
@@ -184,12 +213,21 @@ impl EncodedCommand {
                 (body.events.remaining, batch.level().max(body.validate()?))
             }
         };
+        let (extensions, _) = split_command(&bytes)?;
         Ok(Self {
             bytes,
             events,
-            level,
+            level: level.max(extensions.level()),
         })
     }
+}
+
+/// Returns the extensions of a command, and its content.
+#[inline]
+pub(crate) fn split_command(bytes: &[u8]) -> Result<(Extensions, &[u8]), DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let extensions = Extensions::read(&mut reader, Record::Command)?;
+    Ok((extensions, reader.rest()))
 }
 
 /// Encodes a batch.
@@ -285,6 +323,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
 
 /// Encodes `batch` with the blanked `body` in place of its own.
 pub(crate) fn encode_blanked(
+    extensions: &Extensions,
     batch: &BatchRef<'_>,
     rejected: Option<RejectReason>,
     body: &[u8],
@@ -294,7 +333,9 @@ pub(crate) fn encode_blanked(
         (None, []) => BATCH_KNOWN_AS,
         (None, _) => BATCH_WITH_ACKS,
     };
-    let mut out = vec![BLANKED, rejected.map_or(0, RejectReason::number), tag];
+    let mut out = Vec::new();
+    extensions.put(&mut out);
+    out.put_raw(&[BLANKED, rejected.map_or(0, RejectReason::number), tag]);
     out.put_str(batch.session);
     if let Some(owner) = batch.key_owner {
         out.put_raw(&owner.to_le_bytes());
@@ -459,12 +500,14 @@ pub struct BatchRef<'a> {
 }
 
 impl<'a> CommandRef<'a> {
-    /// Reads the head of a command; a batch's body is left undecoded.
+    /// Reads the head of a command; a batch's body is left undecoded. Its extensions are checked
+    /// and left out.
     ///
     /// # Errors
     /// When the bytes are damaged or of a later release.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let (_, content) = split_command(bytes)?;
+        let mut reader = Reader::new(content);
         let (mut tag, mut blanked) = (reader.u8("command")?, None);
         if tag == BLANKED {
             let rejected = RejectReason::from_number(reader.u8("blanked batch")?);

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::extension::{Extensions, Record};
 use super::{DecodeError, Put, Reader};
 use crate::{
     AnswerRule, Clue, Hint, HuntDefinition, LEVEL_EVENT_LOG, LEVEL_RANKS, LEVEL_RULINGS, Lockout,
@@ -10,7 +11,7 @@ use crate::{
 
 /// The mark before the fields of feature level 6, and again before those of level 8. A third one
 /// stands for `has_no_clues`. It stands where a rule of answers can, and is the number of none.
-const EXTENDED: u8 = 0;
+const LATER_FIELDS: u8 = 0;
 
 /// A definition, not yet decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,9 +29,10 @@ impl EncodedDefinition<'_> {
             max_players: reader.varint_u32("most players")?,
             ..HuntDefinition::default()
         };
-        if reader.rest().first() == Some(&EXTENDED) {
-            read_extension(&mut reader, &mut definition)?;
+        if reader.rest().first() == Some(&LATER_FIELDS) {
+            read_later_fields(&mut reader, &mut definition)?;
         }
+        definition.extensions = Extensions::read(&mut reader, Record::Definition)?;
         definition.answer_rule = read_answer_rule(&mut reader)?;
         reader.finish("definition")?;
         Ok(definition)
@@ -59,8 +61,9 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
     }
     out.put_varint(definition.max_players.into());
     if definition.level_of_fields() >= LEVEL_RULINGS {
-        put_extension(out, definition);
+        put_later_fields(out, definition);
     }
+    definition.extensions.put(out);
     // The default rule is omitted, so that the encoding matches that of releases with only one
     // rule.
     if definition.answer_rule != AnswerRule::default() {
@@ -68,8 +71,8 @@ pub(crate) fn put_definition(out: &mut Vec<u8>, definition: &HuntDefinition) {
     }
 }
 
-fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
-    out.put_u8(EXTENDED);
+fn put_later_fields(out: &mut Vec<u8>, definition: &HuntDefinition) {
+    out.put_u8(LATER_FIELDS);
     out.put_option(definition.freeze_at, Put::put_timestamp);
     out.put_varint(definition.time_per_solve_ms);
     for clue in &definition.clues {
@@ -86,22 +89,22 @@ fn put_extension(out: &mut Vec<u8>, definition: &HuntDefinition) {
         });
     }
     if definition.level_of_fields() >= LEVEL_RANKS {
-        out.put_u8(EXTENDED);
+        out.put_u8(LATER_FIELDS);
         out.put_flag(definition.allow_negative_points);
         for clue in &definition.clues {
             out.put_flag(clue.is_exact);
         }
     }
     if definition.has_no_clues {
-        out.put_u8(EXTENDED);
+        out.put_u8(LATER_FIELDS);
     }
 }
 
-fn read_extension(
+fn read_later_fields(
     reader: &mut Reader<'_>,
     definition: &mut HuntDefinition,
 ) -> Result<(), DecodeError> {
-    let what = "extension of a definition";
+    let what = "later fields of a definition";
     reader.u8(what)?;
     definition.freeze_at = reader.option(what, Reader::timestamp)?;
     definition.time_per_solve_ms = reader.varint(what)?;
@@ -123,7 +126,7 @@ fn read_extension(
         })?;
     }
     let mut level = LEVEL_RULINGS;
-    if reader.rest().first() == Some(&EXTENDED) {
+    if reader.rest().first() == Some(&LATER_FIELDS) {
         reader.u8(what)?;
         level = LEVEL_RANKS;
         definition.allow_negative_points = reader.flag(what)?;
@@ -131,11 +134,11 @@ fn read_extension(
             clue.is_exact = reader.flag(what)?;
         }
     }
-    if reader.rest().first() == Some(&EXTENDED) {
+    if reader.rest().first() == Some(&LATER_FIELDS) {
         reader.u8(what)?;
         (level, definition.has_no_clues) = (LEVEL_EVENT_LOG, true);
     }
-    // An empty extension is refused, so that each definition has only one encoding.
+    // Later fields that all have their defaults are refused, so that each definition has only one encoding.
     match definition.level_of_fields() == level {
         true => Ok(()),
         false => Err(DecodeError::Contradiction { what }),

@@ -14,8 +14,9 @@ use std::collections::HashMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::batch::{Body, CommandRef, EncodedCommand};
+use super::batch::{Body, CommandRef, EncodedCommand, split_command};
 use super::event::EventRef;
+use super::extension::Extensions;
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
@@ -282,6 +283,7 @@ impl<'a> EntryRef<'a> {
         for (number, item) in self.commands().enumerate() {
             let mut listed = item.hunts;
             let command = item.decode()?;
+            needs.level = needs.level.max(item.extensions()?.level());
             if let CommandRef::RaiseLevel { level, release } = command
                 && needs.raises.is_none_or(|(highest, _)| highest < level)
             {
@@ -439,6 +441,11 @@ impl<'a> EncodedCommandRef<'a> {
     #[must_use]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
+    }
+
+    #[inline]
+    pub fn extensions(&self) -> Result<Extensions, DecodeError> {
+        split_command(self.bytes).map(|(extensions, _)| extensions)
     }
 
     /// Reads the command's head.

@@ -5,12 +5,15 @@
 //! proportion to the input read.
 //!
 //! Digests depend on the encoded bytes, so an encoding never changes: a new one gets a new
-//! version number, and both stay readable.
+//! version number, and both stay readable. A new field is an [`extension`].
 
 pub(crate) mod batch;
 pub(crate) mod definition;
 pub(crate) mod entry;
 pub(crate) mod event;
+pub(crate) mod extension;
+#[cfg(test)]
+pub(crate) mod extension_tests;
 pub(crate) mod hunts;
 pub(crate) mod metadata;
 pub(crate) mod runs;

@@ -59,7 +59,8 @@ const OF_HUNT: &[Field<HuntDefinition>] = fields!(HuntDefinition {
     answer_rule: "answer_rule",
     time_per_solve_ms: "time_per_solve",
     allow_negative_points: "allow_negative_points",
-    has_no_clues: "no_clues"
+    has_no_clues: "no_clues",
+    extensions: "extensions"
 } except clues, treasures);
 
 const OF_CLUE: &[Field<Clue>] = fields!(Clue {

@@ -10,7 +10,9 @@ pub(crate) use keys::{Key, Part};
 
 use bytes::Bytes;
 
-use crate::{AnswerRule, FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_RANKS, LEVEL_RULINGS, Timestamp};
+use crate::{
+    AnswerRule, Extensions, FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_RANKS, LEVEL_RULINGS, Timestamp,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HuntDefinition {
@@ -37,16 +39,20 @@ pub struct HuntDefinition {
     pub allow_negative_points: bool,
     /// Whether the hunt has no clues on purpose.
     pub has_no_clues: bool,
+    pub extensions: Extensions,
 }
 
 impl HuntDefinition {
     /// Returns the lowest feature level at which a log may hold the definition.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.level_of_fields().max(self.answer_rule.level())
+        self.level_of_fields()
+            .max(self.answer_rule.level())
+            .max(self.extensions.level())
     }
 
-    /// Returns the feature level of the newest field that is set, which decides the encoding.
+    /// Returns the feature level of the newest field that is set, which decides the encoding. Extensions
+    /// do not count.
     pub(crate) fn level_of_fields(&self) -> u32 {
         if self.has_no_clues {
             return LEVEL_EVENT_LOG;
@@ -54,14 +60,14 @@ impl HuntDefinition {
         if self.allow_negative_points || self.clues.iter().any(|clue| clue.is_exact) {
             return LEVEL_RANKS;
         }
-        let is_extended = |clue: &Clue| {
+        let has_later_fields = |clue: &Clue| {
             clue.lockout.is_some()
                 || clue.unlock_after_ms.is_some()
                 || clue.requires_count.is_some()
         };
         match self.freeze_at.is_some()
             || self.time_per_solve_ms > 0
-            || self.clues.iter().any(is_extended)
+            || self.clues.iter().any(has_later_fields)
         {
             true => LEVEL_RULINGS,
             false => FIRST_LEVEL,

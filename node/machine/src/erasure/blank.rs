@@ -167,7 +167,8 @@ pub(crate) fn blank_entry<'v>(
                     _ => None,
                 };
                 let body = blank_body(batch.body, &own, result)?;
-                body.map(|body| encode_blanked(&batch, rejected, &body))
+                let extensions = command.extensions()?;
+                body.map(|body| encode_blanked(&extensions, &batch, rejected, &body))
             }
             _ => None,
         };

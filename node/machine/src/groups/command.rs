@@ -40,7 +40,8 @@ impl Policy {
         };
         let kinds = self.filter.types.iter().map(|kind| kind.level());
         let effects = self.filter.effects.iter().map(|effect| effect.level());
-        kinds.chain(effects).fold(least, u32::max)
+        let level = kinds.chain(effects).fold(least, u32::max);
+        level.max(self.extensions.level())
     }
 }
 

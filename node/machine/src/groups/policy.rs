@@ -3,6 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Key;
+use crate::codec::extension::{Extensions, Record};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::committed::Filter;
 use crate::{EffectType, EventType};
@@ -24,6 +25,7 @@ pub struct Policy {
     pub on_rejected: OnRejected,
     pub max_in_flight: u32,
     pub key_batch: u32,
+    pub extensions: Extensions,
 }
 
 /// The events that a group keeps in order.
@@ -106,6 +108,7 @@ impl Default for Policy {
             on_rejected: OnRejected::Park,
             max_in_flight: 256,
             key_batch: 1,
+            extensions: Extensions::default(),
         }
     }
 }
@@ -135,6 +138,7 @@ impl Policy {
         out.put_list(&filter.players, |out, id| out.put_str(id));
         out.put_list(&filter.types, |out, kind| out.put_u8(kind.number()));
         out.put_list(&filter.effects, |out, kind| out.put_u8(kind.number()));
+        self.extensions.put(out);
         out.put_flag(self.order == KeyOrder::Player);
         // Below feature level 7 this byte is a flag.
         let parks = self.on_exhausted == OnExhausted::ParkEvent;
@@ -173,6 +177,7 @@ impl Policy {
             })?,
             custom_types: Vec::new(),
         };
+        let extensions = Extensions::read(reader, Record::Policy)?;
         let (is_by_player, fates) = (reader.flag(what)?, reader.u8(what)?);
         if fates & HAS_CUSTOM_TYPES != 0 {
             filter.custom_types = reader.list(what, |reader| reader.string(what))?;
@@ -203,6 +208,7 @@ impl Policy {
             },
             max_in_flight: reader.varint_u32(what)?,
             key_batch: reader.varint_u32(what)?,
+            extensions,
         })
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use bytes::{Buf as _, Bytes};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::restore::FrameReader;
+use super::restore::{FrameReader, FrameRef};
 use super::{Frame, MAGIC, RestoreError};
 use crate::codec::{Put, Reader};
 use crate::{Digest, View};
@@ -37,8 +37,15 @@ impl<R: Read> BlankedSnapshot<R> {
     }
 
     fn next_frame(&mut self, mut hasher: Xxh3) -> Result<Vec<u8>, RestoreError> {
-        let (kind, content) = self.frames.next()?;
-        let (mut reader, mut frame) = (Reader::new(content), vec![kind as u8]);
+        let FrameRef {
+            extensions,
+            kind,
+            content,
+        } = self.frames.next()?;
+        let mut reader = Reader::new(content);
+        let mut frame = Vec::new();
+        extensions.put(&mut frame);
+        frame.put_u8(kind as u8);
         match kind {
             Frame::Hunt => Reader::new(content).str("hunt")?.clone_into(&mut self.hunt),
             Frame::Player => {

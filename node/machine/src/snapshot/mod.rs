@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! snapshot = "huntlog machine" version:u8 frame...
-//! frame    = length:varint kind:u8 content
+//! frame    = length:varint extensions kind:u8 content
 //! ```
 //! Version 1 is written at feature level 1, and version 2 from level 2 on. They differ in
 //! how the head frame begins. In version 1 it begins with all the limits. In version 2 it
@@ -10,10 +10,11 @@
 //! limits that are not at their defaults. The head frame ends with the number of partitions if
 //! there are several. From level 5 on it always has that number, and then the first indexed entry.
 //! From level 6 on the first counted entry follows, and the frames of hunts and players are longer:
-//! see `extension`. From level 8 on its first entry follows too, and those frames grow again.
+//! see `later_fields`. From level 8 on its first entry follows too, and those frames grow again.
 //! From level 9 on the head frame ends with the time of the last backup, and the forks. From level 10
 //! on the pools and the reserved names follow, and from level 11 on the marks of erasures. From level 12
 //! on it ends with the number of the next result, and a result's frame ends with its own number.
+//! From level 14 on, a new field is an [extension](crate::codec::extension).
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
 //! winners, its players and its erasures, and that deleted hunts, keys, topics and groups come before the digests. The last frame
@@ -22,7 +23,9 @@
 //! replay or from another snapshot.
 
 mod blank;
-mod extension;
+#[cfg(test)]
+mod extension_tests;
+mod later_fields;
 mod restore;
 mod write;
 

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use imbl::Vector;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::extension;
-use super::extension::index;
+use super::later_fields;
+use super::later_fields::index;
 use super::{
     DEFAULTS, Frame, MAGIC, RestoreError, VERSION_1, VERSION_1_LIMITS, VERSION_2, check_limit_list,
     check_limits, read_result,
 };
 use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
+use crate::codec::extension::{Extensions, Record};
 use crate::codec::{DecodeError, Reader};
 use crate::erasure::{DeletedHunt, Erasures};
 use crate::groups::ConsumerGroup;
@@ -45,15 +46,15 @@ impl Machine {
         let version = frames.version;
         let mut parts = Parts::head(version, frames.next()?, &limits)?;
         loop {
-            let (kind, content) = frames.next()?;
-            if kind == Frame::End {
-                let mut reader = Reader::new(content);
+            let frame = frames.next()?;
+            if frame.kind == Frame::End {
+                let mut reader = Reader::new(frame.content);
                 let theirs = Digest(reader.array("hash")?);
                 reader.finish("hash")?;
                 frames.check(theirs)?;
                 return parts.assemble();
             }
-            parts.add(kind, Reader::new(content))?;
+            parts.add(&frame)?;
         }
     }
 
@@ -80,16 +81,16 @@ impl Hunt {
         let mut parts = Parts::head(version, frames.next()?, limits)?;
         let mut is_wanted = false;
         loop {
-            let (kind, content) = frames.next()?;
+            let frame = frames.next()?;
             let is_of_hunt = matches!(
-                kind,
+                frame.kind,
                 Frame::Hunt | Frame::Winners | Frame::Player | Frame::Erasure
             );
-            if kind == Frame::Hunt {
-                is_wanted = Reader::new(content).str("hunt")? == id;
+            if frame.kind == Frame::Hunt {
+                is_wanted = Reader::new(frame.content).str("hunt")? == id;
             }
             if is_of_hunt && is_wanted {
-                parts.add(kind, Reader::new(content))?;
+                parts.add(&frame)?;
             } else if !is_of_hunt || parts.hunt.is_some() {
                 parts.close_hunt()?;
                 return Ok(parts.hunts.get(id).cloned());
@@ -100,6 +101,14 @@ impl Hunt {
 
 fn contradiction<T>(what: &'static str) -> Result<T, DecodeError> {
     Err(DecodeError::Contradiction { what })
+}
+
+/// Refuses extensions that a snapshot of `level` cannot have.
+fn check_extensions(extensions: &Extensions, level: u32) -> Result<(), DecodeError> {
+    match extensions.level() <= level {
+        true => Ok(()),
+        false => contradiction("extension"),
+    }
 }
 
 /// The parts read so far.
@@ -125,15 +134,11 @@ struct Parts {
 }
 
 impl Parts {
-    fn head(
-        version: u8,
-        (kind, content): (Frame, &[u8]),
-        limits: &Limits,
-    ) -> Result<Self, RestoreError> {
-        if kind != Frame::Head {
+    fn head(version: u8, frame: FrameRef<'_>, limits: &Limits) -> Result<Self, RestoreError> {
+        if frame.kind != Frame::Head {
             return Err(DecodeError::Contradiction { what: "snapshot" }.into());
         }
-        let mut reader = Reader::new(content);
+        let mut reader = Reader::new(frame.content);
         let level = match version {
             VERSION_1 => {
                 let mut theirs = DEFAULTS;
@@ -149,6 +154,7 @@ impl Parts {
                 level
             }
         };
+        check_extensions(&frame.extensions, level)?;
         let mut view = View::new(PartitionId(reader.varint_u32("partition")?), limits.clone());
         view.level = level;
         if reader.flag("flag")? {
@@ -213,9 +219,12 @@ impl Parts {
         Ok(parts)
     }
 
-    fn add(&mut self, kind: Frame, mut reader: Reader<'_>) -> Result<(), DecodeError> {
+    fn add(&mut self, frame: &FrameRef<'_>) -> Result<(), DecodeError> {
+        check_extensions(&frame.extensions, self.view.level)?;
+        let kind = frame.kind;
+        let mut reader = Reader::new(frame.content);
         let is_indexed = self.view.topics.first_index.is_some();
-        let is_extended = self.view.tracked_from.is_some();
+        let has_later_fields = self.view.tracked_from.is_some();
         let in_order = match kind {
             Frame::Head | Frame::End => false,
             Frame::Hunt => matches!(self.stage, Frame::Head | Frame::Hunt | Frame::Player),
@@ -246,11 +255,12 @@ impl Parts {
         match kind {
             Frame::Hunt => {
                 let hunt = self.hunt.insert(read_hunt(&mut reader, is_indexed)?);
-                if is_extended {
-                    self.copy_of = extension::read_hunt(&mut reader, hunt, self.frozen.take())?;
+                check_extensions(&hunt.rules.definition.extensions, self.view.level)?;
+                if has_later_fields {
+                    self.copy_of = later_fields::read_hunt(&mut reader, hunt, self.frozen.take())?;
                 }
                 if self.view.level >= LEVEL_RANKS {
-                    extension::read_ranks(&mut reader, hunt)?;
+                    later_fields::read_ranks(&mut reader, hunt)?;
                 }
                 if self.view.level >= LEVEL_AMENDMENTS {
                     hunt.schedule.is_finished_by_hand = reader.flag("finish")?;
@@ -264,7 +274,11 @@ impl Parts {
                     (reader.varint_u32("topic")?, EntryIndex::read(&mut reader)?);
                 self.view.topics.entries.insert(topic, entries);
             }
-            Frame::Group => self.groups.push(ConsumerGroup::read_head(&mut reader)?),
+            Frame::Group => {
+                let group = ConsumerGroup::read_head(&mut reader)?;
+                check_extensions(&group.policy.extensions, self.view.level)?;
+                self.groups.push(group);
+            }
             Frame::GroupKey => self
                 .groups
                 .last_mut()
@@ -491,7 +505,7 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<()
     let mut player = Player::new(id, display_name, reader.varint("registration")?);
     player.status = status;
     player.points = reader.varint("points")?.into();
-    let last_solve = reader.option("flag", extension::read_solve_time)?;
+    let last_solve = reader.option("flag", later_fields::read_solve_time)?;
     for _ in 0..reader.count("solved clues")? {
         player.add_solved(index(reader, "clue", clues)?);
     }
@@ -520,10 +534,10 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<()
         });
     }
     if level >= LEVEL_RULINGS {
-        extension::read_player(reader, &mut player, clues)?;
+        later_fields::read_player(reader, &mut player, clues)?;
     }
     if level >= LEVEL_RANKS {
-        extension::read_score(reader, &mut player, hunt)?;
+        later_fields::read_score(reader, &mut player, hunt)?;
     }
     if !hunt.add_player(player) {
         return contradiction("players");
@@ -554,6 +568,13 @@ fn read_key(reader: &mut Reader<'_>) -> Result<UsedKey, DecodeError> {
         used_ms: reader.varint("idle clock")?,
         result: read_result(reader)?,
     })
+}
+
+/// A frame, borrowed from its reader.
+pub(super) struct FrameRef<'a> {
+    pub(super) extensions: Extensions,
+    pub(super) kind: Frame,
+    pub(super) content: &'a [u8],
 }
 
 /// Reads a snapshot frame by frame, and hashes the bytes.
@@ -590,7 +611,7 @@ impl<R: Read> FrameReader<R> {
         })
     }
 
-    pub(super) fn next(&mut self) -> Result<(Frame, &[u8]), RestoreError> {
+    pub(super) fn next(&mut self) -> Result<FrameRef<'_>, RestoreError> {
         self.hasher.update(&self.frame);
         self.frame.clear();
         let mut byte = [0];
@@ -607,10 +628,18 @@ impl<R: Read> FrameReader<R> {
         if read as u64 != len {
             return Err(DecodeError::Truncated { what: "snapshot" }.into());
         }
-        let (&tag, content) = self.frame[self.content_at..]
-            .split_first()
-            .ok_or(DecodeError::Truncated { what: "frame" })?;
-        Ok((Frame::from_tag(tag)?, content))
+        let mut reader = Reader::new(&self.frame[self.content_at..]);
+        let extensions = Extensions::read(&mut reader, Record::Frame)?;
+        let kind = Frame::from_tag(reader.u8("frame")?)?;
+        // The hash does not cover the last frame, so that frame can hold nothing else.
+        if kind == Frame::End && extensions != Extensions::default() {
+            contradiction::<()>("extension")?;
+        }
+        Ok(FrameRef {
+            extensions,
+            kind,
+            content: reader.rest(),
+        })
     }
 
     /// Compares the hash of everything before the latest frame with `theirs`.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
-    Frame, MAGIC, VERSION_1, VERSION_2, extension, put_limit_list, put_limits, put_result,
+    Frame, MAGIC, VERSION_1, VERSION_2, later_fields, put_limit_list, put_limits, put_result,
 };
 use crate::codec::Put;
 use crate::codec::definition::put_definition;
@@ -18,7 +18,7 @@ use crate::level::{
 };
 use crate::limits::WINNERS_PER_FRAME_MAX;
 use crate::sessions::Session;
-use crate::{Digest, View};
+use crate::{Digest, Extensions, View};
 
 impl View {
     /// Writes the state as a snapshot, and returns its full-state hash. Only one hunt or player is
@@ -42,10 +42,10 @@ impl View {
                         hunt.changes.put(frame);
                     }
                     if self.tracked_from.is_some() {
-                        extension::put_hunt(frame, hunt, copy);
+                        later_fields::put_hunt(frame, hunt, copy);
                     }
                     if self.ranks_from.is_some() {
-                        extension::put_ranks(frame, hunt);
+                        later_fields::put_ranks(frame, hunt);
                     }
                     if self.amendable_from.is_some() {
                         frame.put_flag(hunt.schedule.is_finished_by_hand);
@@ -58,10 +58,10 @@ impl View {
                     frames.frame(Frame::Player, |frame| {
                         put_player(frame, player);
                         if self.tracked_from.is_some() {
-                            extension::put_player(frame, player);
+                            later_fields::put_player(frame, player);
                         }
                         if self.ranks_from.is_some() {
-                            extension::put_score(frame, player);
+                            later_fields::put_score(frame, player);
                         }
                     })?;
                 }
@@ -254,7 +254,7 @@ fn put_player(out: &mut Vec<u8>, player: &Player) {
     out.put_u8(player.status as u8);
     out.put_varint(player.registration);
     out.put_varint(player.unsigned_points());
-    out.put_option(player.last_solve(), extension::put_solve_time);
+    out.put_option(player.last_solve(), later_fields::put_solve_time);
     out.put_len(player.solved.len());
     for &clue in &player.solved {
         out.put_len(clue);
@@ -288,7 +288,7 @@ fn put_session(out: &mut Vec<u8>, session: &Session) {
 }
 
 /// Gathers frames into larger writes, and hashes them.
-struct FrameWriter<'w, W> {
+pub(super) struct FrameWriter<'w, W> {
     out: &'w mut W,
     hasher: Xxh3,
     frame: Vec<u8>,
@@ -298,7 +298,7 @@ struct FrameWriter<'w, W> {
 const BUFFER_BYTES: usize = 64 << 10;
 
 impl<'w, W: Write> FrameWriter<'w, W> {
-    fn start(out: &'w mut W, version: u8) -> io::Result<Self> {
+    pub(super) fn start(out: &'w mut W, version: u8) -> io::Result<Self> {
         let mut writer = Self {
             out,
             hasher: Xxh3::new(),
@@ -312,7 +312,17 @@ impl<'w, W: Write> FrameWriter<'w, W> {
     }
 
     fn frame(&mut self, kind: Frame, put: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        self.extended_frame(kind, &Extensions::default(), put)
+    }
+
+    pub(super) fn extended_frame(
+        &mut self,
+        kind: Frame,
+        extensions: &Extensions,
+        put: impl FnOnce(&mut Vec<u8>),
+    ) -> io::Result<()> {
         self.frame.clear();
+        extensions.put(&mut self.frame);
         self.frame.put_u8(kind as u8);
         put(&mut self.frame);
         self.buffer.put_len(self.frame.len());
@@ -335,7 +345,7 @@ impl<'w, W: Write> FrameWriter<'w, W> {
         Ok(())
     }
 
-    fn end(mut self) -> io::Result<Digest> {
+    pub(super) fn end(mut self) -> io::Result<Digest> {
         self.flush()?;
         let hash = Digest(self.hasher.digest128().to_le_bytes());
         self.frame(Frame::End, |frame| frame.put_raw(&hash.0))?;

@@ -71,8 +71,8 @@ prop_compose! {
         HuntDefinition {
             title, clues, treasures, starts_at, ends_at, max_players, answer_rule, freeze_at, time_per_solve_ms,
             allow_negative_points,
-has_no_clues: false,
-}
+            ..HuntDefinition::default()
+        }
     }
 }
 

@@ -16,9 +16,6 @@ use crate::{Client, Written, limits};
 /// The number of times that a stream of a replay begins again after it has broken.
 const RESTARTS_MAX: u32 = 8;
 
-/// The highest feature level that has added kinds of events.
-const EVENTS_LEVEL: u32 = 12;
-
 /// The stream of a replay, and the address of the node that sends it.
 type Replay<M> = (Streaming<M>, Arc<str>);
 
@@ -95,9 +92,6 @@ impl Client {
         mut observe: impl FnMut(&v1::AmendResponse),
     ) -> Result<Written<v1::AmendResponse>, CallError> {
         let what_if = request.what_if.get_or_insert_default();
-        if what_if.feature_level == 0 {
-            what_if.feature_level = EVENTS_LEVEL;
-        }
         let partition = self.likely_partition(&what_if.hunt).await?;
         let (mut last, mut restarts) = (v1::AmendResponse::default(), 0);
         let repeat = if request.confirmation.is_empty() {
@@ -196,9 +190,6 @@ impl Client {
         &self,
         mut request: v1::WhatIfRequest,
     ) -> Result<v1::WhatIfResponse, CallError> {
-        if request.feature_level == 0 {
-            request.feature_level = EVENTS_LEVEL;
-        }
         self.fill_consistency(&mut request.consistency);
         self.at(self.likely_partition(&request.hunt).await?)
             .ask(Repeat::Read, request, rpc!(hunts.what_if))

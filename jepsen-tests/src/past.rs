@@ -34,8 +34,6 @@ pub enum Stop {
     /// The outcomes of a batch were no longer kept when it was resent.
     #[error("the outcomes of a batch are unknown")]
     OutcomesDropped,
-    #[error("the amendment is too large for the feature level")]
-    NeedsUpgrade,
 }
 
 impl From<CallError> for Stop {
@@ -150,12 +148,11 @@ pub(crate) async fn amend_by_leader(
 }
 
 /// Returns whether an amendment is too large for a running hunt, as it can be with shrunk thresholds.
-pub(crate) fn needs_pause(what_if: &proto::WhatIfResponse) -> Result<bool, Stop> {
-    let asks_for = |remedy| what_if.refusals.iter().any(|why| why.contains(remedy));
-    match asks_for("finish the upgrade") {
-        true => Err(Stop::NeedsUpgrade),
-        false => Ok(asks_for("pause the hunt")),
-    }
+pub(crate) fn needs_pause(what_if: &proto::WhatIfResponse) -> bool {
+    what_if
+        .refusals
+        .iter()
+        .any(|why| why.contains("pause the hunt"))
 }
 
 /// One hunt, and everything that was acknowledged of it.
@@ -349,13 +346,11 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
         let request = proto::WhatIfRequest {
             hunt: self.hunt.to_owned(),
             change: Some(change),
-            // A node of 0.14.0 lists only the events of this level.
-            feature_level: 12,
             ..Default::default()
         };
         let before = self.open_clues().await?;
         let mut what_if = self.client.what_if(request.clone()).await?;
-        if needs_pause(&what_if)? {
+        if needs_pause(&what_if) {
             let pause = vec![event::hunt_paused(self.hunt)];
             self.producer.append_batch(pause).await?.await?;
             what_if = self.client.what_if(request.clone()).await?;
@@ -370,8 +365,7 @@ impl<'a, R: FnMut(u64) -> u64> Round<'a, R> {
             let append = (self.producer).append_batch_expecting(what_if.events, vec![unchanged]);
             append.await?.await?;
         } else {
-            let last = amend_by_leader(self.client, request, "historian-amends").await?;
-            needs_pause(&last)?;
+            amend_by_leader(self.client, request, "historian-amends").await?;
         }
         let from_offset = what_if.as_of.unwrap_or_default().offset;
         self.check_effects(before, from_offset).await?;

@@ -42,21 +42,17 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// The exit status of `huntlog-node` for unusable data.
 const EXIT_DATA: i32 = 4;
 
-/// Events that create a hunt and a player, for [`NEW_EVENTS`] to name.
-const OLD_EVENTS: [&str; 4] = [
+/// Events that need no finalize. They create hunts and a player, for [`NEW_EVENTS`] to name.
+const OLD_EVENTS: [&str; 6] = [
     r#"{"hunt":"old","hunt_created":{"definition":{"clues":[{"id":"a","answers":["a"]}]}}}"#,
     r#"{"hunt":"old","hunt_opened":{}}"#,
     r#"{"hunt":"old","player":"ada","player_registered":{}}"#,
     r#"{"hunt":"old","player":"ada","player_withdrawn":{}}"#,
+    r#"{"hunt":"old","announced":{"text":"a"},"metadata":{"teller":"7"}}"#,
+    r#"{"hunt":"stream","hunt_created":{"definition":{"no_clues":true}}}"#,
 ];
 /// Batches that need the newest feature level. Spaces separate their events.
-const NEW_EVENTS: [&str; 5] = [
-    r#"{"hunt":"stream","hunt_created":{"definition":{"no_clues":true}}}"#,
-    r#"{"hunt":"old","announced":{"text":"a"},"metadata":{"teller":"7"}}"#,
-    r#"{"hunt":"new","hunt_created":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
-    r#"{"hunt":"old","definition_amended":{"definition":{"answer_rule":4,"clues":[{"id":"a","answers":["-5"]}]}}}"#,
-    r#"{"hunt":"new","amendment_begun":{"definition":{"clues":[{"id":"a","answers":["5"]}]}}} {"hunt":"new","amendment_ended":{}}"#,
-];
+const NEW_EVENTS: [&str; 0] = [];
 /// Commands of huntctl that need the newest feature level. They would change the cluster under the
 /// load, so only their refusal is checked.
 const NEW_COMMANDS: [&str; 0] = [];

@@ -32,7 +32,7 @@ pub fn covers_earlier_attempts(reason: ErrorReason) -> bool {
     )
 }
 
-/// Returns a cause for an error that has none, such as one of release 0.14. Its `message` may state
+/// Returns a cause for an error that has none, such as that of a read. Its `message` may state
 /// an outcome, which must not be taken for that of the whole write.
 #[must_use]
 pub fn quoted_attempt(message: &str) -> String {

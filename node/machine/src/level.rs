@@ -98,7 +98,7 @@ pub(crate) const LEVEL_LATE_CUSTOM: u32 = 13;
 pub(crate) const LEVEL_RECORDED_AMENDMENTS: u32 = 13;
 
 /// Adds metadata, hunts without clues, the fingerprints of sessions, and the index and filter of custom types.
-pub const LEVEL_EVENT_LOG: u32 = 13;
+pub(crate) const LEVEL_EVENT_LOG: u32 = 13;
 
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.

@@ -102,11 +102,13 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use key_usage::KeyShortage;
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LEVEL_ERASURE, LEVEL_EVENT_LOG, LEVEL_INPUT_CHECKS,
-    LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS,
-    LEVEL_RULINGS, LOWEST_SERVED_LEVEL, LevelRange, release_of,
+    FIRST_LEVEL, LATEST_LEVEL, LEVEL_ERASURE, LEVEL_INPUT_CHECKS, LEVEL_KEY_WINDOWS, LEVEL_KEYS,
+    LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LOWEST_SERVED_LEVEL,
+    LevelRange, release_of,
 };
-pub(crate) use level::{LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_GROUPS, LEVEL_RANKS};
+pub(crate) use level::{
+    LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_EVENT_LOG, LEVEL_GROUPS, LEVEL_RANKS,
+};
 pub use limits::Limits;
 pub use log::Timestamp;
 pub use machine::{ApplyError, Machine};

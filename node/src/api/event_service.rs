@@ -78,7 +78,6 @@ impl EventApi {
             .context
             .to_write(PartitionId(request.partition))
             .map_err(refused)?;
-        (partition.check_new_fields(request.fingerprint != 0)).map_err(refused)?;
         match Route::of(&partition, call.forwarded).map_err(refused)? {
             Route::Local => open_session_here(&self.context, &partition, &call, &request)
                 .await

@@ -238,12 +238,12 @@ fn no_message_denies_a_write_after_an_attempt_of_unknown_outcome() {
 }
 
 #[test]
-fn the_message_of_an_older_leader_is_quoted_as_that_of_one_attempt() {
+fn a_message_without_a_cause_is_quoted_as_that_of_one_attempt() {
     let metadata = [(DISPOSITION.to_owned(), "NOT_APPLIED".to_owned())];
     let details = ErrorDetails::with_error_info("NO_LEADER", "huntlog", metadata);
-    let old = Status::with_error_details(Code::Unavailable, "nothing was applied", details);
+    let bare = Status::with_error_details(Code::Unavailable, "nothing was applied", details);
     assert_eq!(
-        after_unknown_attempt(&old).expect("restated").message(),
+        after_unknown_attempt(&bare).expect("restated").message(),
         "the last attempt failed with \"nothing was applied\"; it may or may not be applied"
     );
 }

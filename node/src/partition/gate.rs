@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use huntlog_machine::{EncodedCommand, LEVEL_EVENT_LOG};
+use huntlog_machine::EncodedCommand;
 
 use super::{Partition, WriteError};
 
@@ -62,15 +62,6 @@ impl Partition {
             }
         }
         true
-    }
-
-    /// Checks that a request may have fields of the newest level. A node of the release before would
-    /// ignore them, so this comes before the request is passed on.
-    pub(crate) fn check_new_fields(&self, has_any: bool) -> Result<(), WriteError> {
-        match has_any {
-            true => self.check_level(LEVEL_EVENT_LOG),
-            false => Ok(()),
-        }
     }
 
     /// Checks that the log may hold commands of the feature level `need`.

@@ -15,7 +15,6 @@ from ._config import Options, resolve
 from ._erasure import erase
 from ._fields import check_zone, convert
 from ._stream import Stream
-from .errors import Error
 from .events import Outcome, event
 from .producer import AsyncProducer, build_batch, close_all
 from .reader import AsyncReader, Names, build_filter, selection
@@ -331,8 +330,6 @@ class AsyncClient:
                 stream.cancel()
                 if not timeout:
                     limit.reschedule(now() + cluster.timeout if found else deadline)
-            if public_view and not all(it.as_of.public_view for it in found):
-                raise Error("the node is too old for public_view", "FEATURE_LEVEL")
             return found
 
         return await cluster.retry(0, attempt, timeout, limit)
@@ -399,8 +396,6 @@ class AsyncClient:
     ) -> M:
         timeout = None if timeout is None else self._cluster.timeout_or(timeout)
         result: Any = await self._cluster.call(f"HuntService/{method}", request, response, timeout)
-        if getattr(request, "public_view", False) and not result.as_of.public_view:
-            raise Error("the node is too old for public_view", "FEATURE_LEVEL")
         return cast(M, result)
 
     async def _list(

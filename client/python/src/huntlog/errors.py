@@ -57,7 +57,7 @@ class Error(Exception):
         self.transient = transient
         self.retry_after = retry_after
         if "disposition" in self.metadata:
-            # A node of release 0.14 sends no cause, so its message can only be quoted.
+            # Without a cause, the message may state one attempt's outcome, so it is quoted.
             message = f'the last attempt failed with "{message}"'
         # The message without the words on one attempt's outcome, which `_from` puts in between.
         self._cause = self.metadata.pop("cause", message)

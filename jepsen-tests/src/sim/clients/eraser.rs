@@ -112,14 +112,12 @@ impl Eraser {
         let client = shared.connect(ip, None, random);
         let producer = client.session(NAME).await.ok()?;
         let mut events = play(&hunt, &texts);
-        if shared.has_newest_level(&client).await {
-            // The delivery of the first custom event can be on its way during the erasure.
-            let is_first =
-                |it: &Event| matches!(&it.kind, Some(Kind::Custom(it)) if it.r#type == "first");
-            for event in events.iter_mut().filter(|it| !is_first(it)) {
-                let text = &texts[usize::from(event.player != PLAYERS[0])];
-                event.metadata.insert("device".to_owned(), text.clone());
-            }
+        // The delivery of the first custom event can be on its way during the erasure.
+        let is_first =
+            |it: &Event| matches!(&it.kind, Some(Kind::Custom(it)) if it.r#type == "first");
+        for event in events.iter_mut().filter(|it| !is_first(it)) {
+            let text = &texts[usize::from(event.player != PLAYERS[0])];
+            event.metadata.insert("device".to_owned(), text.clone());
         }
         let played = append(shared, &producer, events).await?;
         let Outcome::Accepted(created) = played.outcomes?.into_iter().next()?.outcome? else {

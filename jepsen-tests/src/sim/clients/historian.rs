@@ -106,6 +106,6 @@ pub(super) fn judge(shared: &Shared, stop: &Stop) {
         },
         Stop::Call(error) => shared.judge_call(error),
         Stop::Append(error) => shared.judge_append(error),
-        Stop::OutcomesDropped | Stop::NeedsUpgrade => {}
+        Stop::OutcomesDropped => {}
     }
 }

@@ -37,7 +37,6 @@ use huntlog_client::{
     AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer, Dialing,
 };
 use huntlog_ids::Layout;
-use huntlog_machine::LEVEL_EVENT_LOG;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -180,13 +179,6 @@ impl Shared {
         if let Some(time) = &appended.committed_at {
             sessions.time(index, millis(time));
         }
-    }
-
-    /// Whether a node says that the partition has reached the level of metadata and custom types.
-    async fn has_newest_level(&self, client: &Client) -> bool {
-        let status = client.at(self.partition).status().await;
-        let mut partitions = status.into_iter().flat_map(|it| it.partitions);
-        partitions.any(|it| it.partition == self.partition && it.feature_level >= LEVEL_EVENT_LOG)
     }
 
     /// Records that the log has an announcement at `index`, in a batch that needs `level`.

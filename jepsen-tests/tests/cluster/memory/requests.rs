@@ -191,7 +191,6 @@ fn what_if(number: usize) -> v1::WhatIfRequest {
             ..Default::default()
         })),
         outcomes_max: 1_000,
-        feature_level: 13,
         ..Default::default()
     }
 }

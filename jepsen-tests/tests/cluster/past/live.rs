@@ -91,7 +91,6 @@ fn seven_points() -> proto::AmendRequest {
     proto::AmendRequest {
         what_if: Some(proto::WhatIfRequest {
             hunt: "big".to_owned(),
-            feature_level: 12,
             change: Some(Change::Definition(changed)),
             ..Default::default()
         }),

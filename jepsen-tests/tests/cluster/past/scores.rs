@@ -113,21 +113,22 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_hunts_get_the_rule_of_signs_once_the_upgrade_is_finalized() {
+async fn new_hunts_get_the_rule_of_signs_and_others_keep_theirs() {
     let mut cluster = on_fixture(12);
     start_nodes(&mut cluster).await;
     let clues = "clues = [{ id = 'c', answers = ['-5'] }]";
-    for (name, rule) in [("open.toml", ""), ("signs.toml", "answer_rule = 4\n")] {
+    for (name, rule) in [
+        ("open.toml", ""),
+        ("folding.toml", "answer_rule = 2\n"),
+        ("signs.toml", "answer_rule = 4\n"),
+    ] {
         std::fs::write(cluster.dir().join(name), format!("{rule}{clues}")).expect("written");
     }
     let steps = "
-        hunt create kept --file open.toml
-        hunt create moved --file open.toml
+        hunt create kept --file folding.toml
+        hunt create moved --file folding.toml
         hunt start kept
         hunt start moved
-        hunt create new --file signs.toml => 3 needs feature level 13
-        hunt amend moved --yes --file signs.toml => 3 needs feature level 13
-        cluster finalize
         hunt create new --file open.toml
         hunt amend kept --yes --file open.toml
         hunt amend moved --yes --file signs.toml

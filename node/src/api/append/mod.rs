@@ -116,7 +116,6 @@ fn admit_append(
     if !batch.idempotency_key.is_empty() || batch.idempotency_window != 0 {
         check_keyed(&batch, &context.partitions().layout())?;
     }
-    partition.check_new_fields(batch.events.iter().any(|it| !it.metadata.is_empty()))?;
     if !has_share {
         let resource = Resource::PartitionAppends;
         return Err(ApiError::TooMuch { resource });

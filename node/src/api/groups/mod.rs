@@ -64,14 +64,8 @@ impl GroupApi {
             let order = check(asked.clone(), &self.context.partitions().layout());
             let order = order.map_err(refused)?;
             let unchecked = self.check_scope(&order, &call).await.map_err(refused)?;
-            let has_custom_types = matches!(&order.request,
-                GroupRequest::Create(asked, _) | GroupRequest::Update(asked)
-                if !asked.policy.filter.custom_types.is_empty());
             let one = async |id: u32| {
                 let partition = self.context.to_write(PartitionId(id)).map_err(refused)?;
-                partition
-                    .check_new_fields(has_custom_types)
-                    .map_err(refused)?;
                 let Route::Forward(leader) =
                     Route::of(&partition, call.forwarded).map_err(refused)?
                 else {

@@ -94,10 +94,6 @@ pub(super) async fn relay_read(
     call: &Call,
     mut request: v1::ReadRequest,
 ) -> Result<PageStream, ApiError> {
-    let is_bounded = request.from_time.or(request.until_time).is_some()
-        || request.until_offset.is_some()
-        || request.last > 0;
-    (hop.partition).check_new_fields(is_bounded || has_custom_types(&request.filter))?;
     let (from_offset, max_events) = (request.from_offset, request.max_events);
     // The holder would also count events that are hidden from the caller, so this node enforces
     // `max_events` itself.
@@ -118,8 +114,6 @@ pub(super) async fn relay_subscription(
     call: &Call,
     request: v1::SubscribeRequest,
 ) -> Result<PageStream, ApiError> {
-    (hop.partition)
-        .check_new_fields(request.from_time.is_some() || has_custom_types(&request.filter))?;
     let mut pages = open(&mut hop, call, request.clone(), subscribe).await?;
     let from_offset = match request.start {
         Some(Start::FromOffset(offset)) => offset,
@@ -138,12 +132,6 @@ pub(super) async fn relay_subscription(
     let (replica, watch) = (relay.replica(), relay.queue.watch());
     slot.spawn(call, replica, watch, relay.follow(pages, request));
     Ok(stream)
-}
-
-fn has_custom_types(filter: &Option<v1::Filter>) -> bool {
-    filter
-        .as_ref()
-        .is_some_and(|it| !it.custom_types.is_empty())
 }
 
 async fn subscribe(

@@ -34,7 +34,7 @@ const OUTDATED: LevelRange = up_to(LOWEST_SERVED_LEVEL - 1);
 const OLD: LevelRange = up_to(LOWEST_SERVED_LEVEL);
 const NEW: LevelRange = LevelRange::SUPPORTED;
 /// The first release that reads the latest level.
-const RELEASE: &str = "0.15.0";
+const RELEASE: &str = "0.16.0";
 
 async fn start(levels: &[LevelRange]) -> Nodes {
     let platforms = (1..).zip(levels).map(|(id, levels)| {

@@ -12,8 +12,8 @@ const LATEST: u32 = SERVED + 1;
 /// A release's version, and the highest level that it supports.
 type Release = (&'static str, u32);
 
-const OLD: Release = ("0.14.0", SERVED);
-const NEW: Release = ("0.15.0", LATEST);
+const OLD: Release = ("0.15.0", SERVED);
+const NEW: Release = ("0.16.0", LATEST);
 
 fn report(id: u64, (version, level_max): Release) -> NodeReport {
     let member = |node_id| proto::Member {
@@ -75,7 +75,7 @@ fn upgrade_order_skips_upgraded_nodes_and_puts_the_leader_last() {
 fn finalize_requires_every_member_to_support_the_level() {
     let line = |reports: &[NodeReport]| Levels::of(reports).line();
     let told = line(&cluster([NEW, OLD, NEW]));
-    let obstacle = format!("node 2 (0.14.0) supports 1-{SERVED}");
+    let obstacle = format!("node 2 (0.15.0) supports 1-{SERVED}");
     let words = format!("level {LATEST} is not possible yet: {obstacle}");
     assert!(told.contains(&words), "{told}");
     let reports = cluster([NEW, NEW, NEW]);

@@ -383,7 +383,8 @@ fn with_answers(puzzles: Vec<Named>, guesses: &[Guess], notes: &mut Vec<String>)
         points: 1,
     };
     let mut puzzles = Vec::from_iter(puzzles.into_iter().map(puzzle));
-    // The cluster's feature level decides between these rules, so the verdicts must hold by both.
+    // New hunts get the second rule. The first counts too, so that a replay which the previous release
+    // has begun continues with the same definition.
     let forms = |guess: &Guess| {
         [AnswerRule::CaseFolding, AnswerRule::Signs]
             .map(|rule| (guess.puzzle, rule.number(), rule.normalise(&guess.text)))

@@ -37,7 +37,7 @@ pub(super) fn draw(count: usize, twins: &Twins, random: &mut Random) -> Vec<Sele
                 .then_some(EffectType::ClueSolved as i32)
                 .into_iter()
                 .collect();
-            let has_custom_type = twins.created_at.is_some() && random.one_in(3);
+            let has_custom_type = random.one_in(3);
             filter.custom_types =
                 Vec::from_iter(has_custom_type.then(|| CUSTOM_TYPES[1].to_owned()));
         }

@@ -104,12 +104,10 @@ impl Game {
         }
         self.disk.lock().last_played = Some((twins.twin.clone(), twins.start_offset));
         twins.check_entries(&client, &log).await?;
-        if twins.created_at.is_some() {
-            let client = shared.connect_for(TIMEOUT, ip, Some(node), &mut random);
-            for selection in filters::draw(FOLLOWERS, &twins, &mut random) {
-                ranges::check(&client, selection, &log, &mut random).await?;
-                shared.coverage.lock().bounded_reads += 1;
-            }
+        let client = shared.connect_for(TIMEOUT, ip, Some(node), &mut random);
+        for selection in filters::draw(FOLLOWERS, &twins, &mut random) {
+            ranges::check(&client, selection, &log, &mut random).await?;
+            shared.coverage.lock().bounded_reads += 1;
         }
         Ok(())
     }

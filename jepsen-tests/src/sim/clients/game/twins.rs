@@ -29,7 +29,7 @@ pub(super) struct Twins {
     pub(super) twin: String,
     /// The offset of the first event of either.
     pub(super) start_offset: u64,
-    /// The log's time of that event, if the partition can be read by time and by custom type.
+    /// The log's time of that event.
     pub(super) created_at: Option<prost_types::Timestamp>,
     amended: proto::HuntDefinition,
     producer: Producer,
@@ -118,7 +118,6 @@ impl Twins {
             events.extend(PLAYERS.map(|player| event::player_registered(id, player, "")));
         }
         let producer = client.session("game").await?;
-        let has_newest_level = shared.has_newest_level(client).await;
         let appended = producer.append_batch(events).await?.await?;
         let outcomes = appended.outcomes.ok_or(Stop::OutcomesDropped)?;
         let Some(Outcome::Accepted(first)) = &outcomes[0].outcome else {
@@ -130,7 +129,7 @@ impl Twins {
             hunt,
             twin,
             start_offset: first.offset,
-            created_at: appended.committed_at.filter(|_| has_newest_level),
+            created_at: appended.committed_at,
             amended,
             producer,
         })
@@ -189,7 +188,7 @@ impl Twins {
             ..Default::default()
         };
         let mut last = amend_by_leader(client, request.clone(), SESSION).await?;
-        if needs_pause(&last)? {
+        if needs_pause(&last) {
             self.steer(event::hunt_paused).await?;
             last = amend_by_leader(client, request, SESSION).await?;
             self.steer(event::hunt_resumed).await?;

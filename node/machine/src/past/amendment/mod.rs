@@ -3,7 +3,7 @@
 //! The rulings lead from the real state to a target, so computing them again after a part of them
 //! was applied gives the rest. A change of the whole definition comes between the rulings that take and
 //! those that give, since each needs the clue or treasure that it names. Changes of single settings come
-//! last. From feature level 13, the first and the last ruling record the beginning and the end.
+//! last. The first and the last ruling record the beginning and the end.
 //!
 //! The rulings correct the facts behind the points: attempts, hints, treasures and the worth of each
 //! solve. So later play goes on as in the target, and nothing is paid twice.
@@ -139,17 +139,15 @@ impl<'a> Trial<'a> {
         if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
             return;
         }
-        if comparison.records_amendments {
-            let target = Box::new(comparison.question.definition.clone());
-            self.rule("", "", None, RulingKind::AmendmentBegun(target));
-        }
+        let target = Box::new(comparison.question.definition.clone());
+        self.rule("", "", None, RulingKind::AmendmentBegun(target));
         self.restate_settings();
         let head = self.amendment.event_count;
         self.correct();
         let changes_nothing = self.amendment.event_count == head && comparison.outcomes.count == 0;
         if changes_nothing && !self.is_full() {
             (self.amendment.events, self.amendment.event_count) = (Vec::new(), 0);
-        } else if comparison.records_amendments {
+        } else {
             self.rule("", "", None, RulingKind::AmendmentEnded);
         }
 
@@ -158,14 +156,12 @@ impl<'a> Trial<'a> {
             self.refuse(why.to_owned());
         } else if self.is_beyond_entry() {
             crossed!(AMENDMENT_ENTRY_EVENTS_MAX);
-            let remedy = match comparison.real.state {
-                _ if !comparison.records_amendments => "finish the upgrade to feature level 13",
-                HuntState::Running if !planted!(AmendmentInSteps) => "pause the hunt",
-                _ => return,
-            };
+            if comparison.real.state != HuntState::Running || planted!(AmendmentInSteps) {
+                return;
+            }
             let (count, max) = (self.amendment.event_count, self.events_max);
             self.refuse(format!(
-                "hunt: the change takes {count} events, and one step holds at most {max} and 4 MiB; {remedy} first"
+                "hunt: the change takes {count} events, and one step holds at most {max} and 4 MiB; pause the hunt first"
             ));
         }
     }
@@ -390,10 +386,6 @@ impl<'a> Trial<'a> {
             of_amendment: true,
             ..Ruling::new(clue, kind)
         };
-        self.try_ruling(player, occurred_at, ruling);
-    }
-
-    fn try_ruling(&mut self, player: &str, occurred_at: Option<Timestamp>, ruling: Ruling) {
         if self.is_full()
             || self
                 .folded

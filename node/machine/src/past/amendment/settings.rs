@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Trial;
 use crate::definition::{Key, Part};
-use crate::{Clue, Ruling, RulingKind};
+use crate::{Clue, RulingKind};
 
 impl Trial<'_> {
     /// Repeats the settings that the question names and the hunt has already. They change nothing, but
@@ -69,11 +69,7 @@ impl Trial<'_> {
             max_attempts,
         };
         if points.or(max_attempts).is_some() {
-            self.rule("", &clue.id, None, changed.clone());
-        }
-        // Below feature level 13, the solves keep their own worth only after a change by hand.
-        if points.is_some() && !self.comparison.records_amendments {
-            self.try_ruling("", None, Ruling::new(&clue.id, changed));
+            self.rule("", &clue.id, None, changed);
         }
     }
 }

@@ -46,7 +46,6 @@ pub struct Comparison {
     /// The question that is answered. During an unfinished amendment, it is that amendment's.
     pub(super) question: Question,
     pub(super) limits: Limits,
-    pub(super) records_amendments: bool,
     pub(super) survey: Survey,
     needs_replay: bool,
     /// The numbers of changes of the timeline, and of erasures, that the replay supposes.
@@ -109,8 +108,7 @@ impl<A: Archive> Past<A> {
         if !faults.is_empty() {
             return Err(PastError::Definition(faults));
         }
-        let records_amendments = self.recorded_from <= point.next_index;
-        let mut survey = Survey::new(real, asked, end_of(point, records_amendments));
+        let mut survey = Survey::new(real, asked, end_of(point));
         let needs_replay = asked.needs_replay(real, point.time_ms);
         if needs_replay && !self.is_whole() {
             return Err(self.too_early()?);
@@ -146,7 +144,6 @@ impl<A: Archive> Past<A> {
         Ok(Comparison {
             asked: asked.clone(),
             limits: self.limits.clone(),
-            records_amendments,
             needs_replay,
             timeline_changes: survey.timeline_changes,
             erasures: self.hunt.erased.offsets.len(),
@@ -264,7 +261,7 @@ impl<A: Archive> Past<A> {
 }
 
 /// Returns the position of an event after `point`.
-fn end_of(point: Point, records_amendments: bool) -> Position {
+fn end_of(point: Point) -> Position {
     Position {
         offset: point.end_offset,
         revision: point.revision + 1,
@@ -273,7 +270,7 @@ fn end_of(point: Point, records_amendments: bool) -> Position {
         tracks_changes: true,
         has_ranks: true,
         is_amendable: true,
-        records_amendments,
+        records_amendments: true,
     }
 }
 
@@ -403,6 +400,6 @@ impl Comparison {
 
     /// Returns the position of an event after the latest point.
     pub(super) fn end(&self) -> Position {
-        end_of(self.point, self.records_amendments)
+        end_of(self.point)
     }
 }

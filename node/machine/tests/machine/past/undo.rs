@@ -2,7 +2,8 @@
 
 use huntlog_machine::past::Caveat;
 use huntlog_machine::{
-    Event, HuntDefinition, LATEST_LEVEL, RulingKind, Setting, answer_hash, encode_raise_level,
+    Event, EventOutcome, HuntDefinition, LATEST_LEVEL, RulingKind, Setting, answer_hash,
+    encode_raise_level,
 };
 
 use super::by_hand::redefinition;
@@ -13,9 +14,22 @@ use crate::support::{attempt, clue};
 /// The last level whose amendments could stop halfway without a record.
 const UNRECORDED: u32 = 12;
 
+/// Returns the events of an amendment at that level, which has none for its beginning and its end.
+fn unrecorded_events(game: &Game, wanted: &HuntDefinition) -> Vec<Event> {
+    let events = what_if(&game.replica, HUNT, wanted, &[]).amendment.events;
+    events[1..events.len() - 1].to_vec()
+}
+
+fn amend_unrecorded(game: &mut Game, wanted: &HuntDefinition) {
+    let events = unrecorded_events(game, wanted);
+    let outcomes = game.append(0, events);
+    let is_accepted = |outcome| matches!(outcome, EventOutcome::Accepted { .. });
+    assert!(outcomes.iter().all(is_accepted));
+}
+
 /// Appends the first `count` events of an amendment, and then raises the level.
 fn amend_half(game: &mut Game, wanted: &HuntDefinition, count: usize) {
-    let events = what_if(&game.replica, HUNT, wanted, &[]).amendment.events;
+    let events = unrecorded_events(game, wanted);
     game.append(0, events[..count].to_vec());
     game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
 }
@@ -173,7 +187,7 @@ fn an_unrelated_amendment_keeps_the_solves_before_an_old_definition_by_hand() {
     // This reassesses every player, which is no sign of an unfinished amendment.
     game.append(5_000, Vec::new());
     changed.clues.push(clue("f", &[]));
-    amend(&mut game, &changed, &[]);
+    amend_unrecorded(&mut game, &changed);
     changed.clues[0].answer_hashes = vec![answer_hash(b"salt", "new")];
     let events = [
         attempt(HUNT, "p", "a", "a"),
@@ -181,6 +195,7 @@ fn an_unrelated_amendment_keeps_the_solves_before_an_old_definition_by_hand() {
         attempt(HUNT, "p", "b", "b"),
     ];
     game.append(5_000, events.into());
+    game.replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
     changed.clues[2].points += 1;
     amend(&mut game, &changed, &[]);
     assert_eq!(points_of(&game, "p"), 20);
@@ -233,14 +248,14 @@ fn half_an_undo_of_a_return_to_a_limit_by_hand_is_undone() {
     let strict = game.hunt().definition();
     let mut loose = strict.clone();
     loose.clues[0].max_attempts = 5;
-    amend(&mut game, &loose, &[]);
+    amend_unrecorded(&mut game, &loose);
     game.append(
         0,
         ["no", "a"]
             .map(|answer| attempt(HUNT, "p", "a", answer))
             .into(),
     );
-    amend(&mut game, &strict, &[]);
+    amend_unrecorded(&mut game, &strict);
     assert_eq!(points_of(&game, "p"), 0);
     amend_half(&mut game, &loose, 1);
     assert_eq!(points_of(&game, "p"), 10);
@@ -261,8 +276,8 @@ fn half_an_undo_of_a_limit_that_revoked_nothing_is_undone() {
     guess(&mut game, 5_000, &[("a", "no"), ("a", "x")]);
     let [mut limited, mut strict] = [definition(), accepting_x()];
     (limited.clues[0].max_attempts, strict.clues[0].max_attempts) = (1, 1);
-    amend(&mut game, &limited, &[]);
-    amend(&mut game, &strict, &[]);
+    amend_unrecorded(&mut game, &limited);
+    amend_unrecorded(&mut game, &strict);
     amend_half(&mut game, &accepting_x(), 1);
     assert_eq!(points_of(&game, "p"), 10);
     amend(&mut game, &strict, &[]);

@@ -229,6 +229,8 @@ fn an_apply_record_copies_the_extensions_of_a_definition() {
     let mut log = Log::at(LEVEL);
     let created = EventKind::HuntCreated(definition(only(OF_DEFINITION)));
     let command = log.batch(created.clone());
+    // A record has copies only if they are a small part of the entry.
+    let command = command.with_extension(OF_COMMAND, &[0; 256]);
     let record = log.apply(&command).unwrap().record;
     let mut changes = Changes {
         reader: Reader::new(changes::of_record(&record).unwrap().unwrap()),

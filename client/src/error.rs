@@ -178,7 +178,7 @@ impl std::error::Error for Refusal {}
 /// The cause of a batch's failure.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Cause {
-    /// A node or this client refused the batch, and trying again cannot help.
+    /// A node or this client refused the batch, and trying again at once cannot help.
     #[error("{}", .0.without_disposition())]
     Refused(Arc<Refusal>),
     /// The batch's deadline passed.
@@ -333,7 +333,7 @@ impl AppendError {
 /// [`disposition`](Refusal::disposition) says whether it may have done so.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// A node or this client refused the call, and trying again cannot help.
+    /// A node or this client refused the call, and trying again at once cannot help.
     #[error("{0}")]
     Refused(Arc<Refusal>),
     /// No node responded in time.

@@ -23,6 +23,9 @@ pub(crate) enum Handling {
     Overloaded,
     /// The client has used up its quota: continue at a lower rate once the quota allows it.
     Quota,
+    /// The cluster has no room for the write, which has not used up its sequence. Room can take
+    /// hours to appear, so the caller gets the error, and can try again later.
+    Full,
     /// The request's sequence does not follow the last one that the node has applied.
     Gap,
     /// A higher epoch has fenced the request.
@@ -62,6 +65,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::NodeFailed => Handling::Unavailable,
         Known::Overloaded | Known::SessionsFull => Handling::Overloaded,
         Known::Quota => Handling::Quota,
+        Known::KeysFull | Known::NoRoom => Handling::Full,
         Known::SequenceGap => Handling::Gap,
         Known::Fenced => Handling::Fenced,
         Known::HistoryForked => Handling::Forked,
@@ -75,8 +79,6 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::NotFound
         | Known::UnknownPartition
         | Known::HuntTooLarge
-        // Room for keys can take hours to appear.
-        | Known::KeysFull
         | Known::FeatureLevel => Handling::Invalid,
         // The change of members or of the feature level may still be in progress, and a retry
         // would then be refused. So the call is not repeated.

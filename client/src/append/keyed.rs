@@ -42,8 +42,8 @@ impl Client {
     ///
     /// # Errors
     /// INVALID for a key that is empty, has control characters or exceeds [`limits::KEY_BYTES`], and
-    /// for hunts of several partitions; KEY_REUSED; KEYS_FULL; a batch that is empty or too large;
-    /// no response in time. After [`AppendError::Unknown`], repeat the call.
+    /// for hunts of several partitions; KEY_REUSED; KEYS_FULL; NO_ROOM; a batch that is empty or too
+    /// large; no response in time. After [`AppendError::Unknown`], repeat the call.
     pub async fn append_keyed(
         &self,
         key: &str,

@@ -157,10 +157,9 @@ impl OpenSession {
 
     /// Returns whether the session has to be opened, and is still needed.
     pub(super) fn wants_opening(&self) -> bool {
-        // A first opening fences other producers, so retry it only if a caller or a batch is
-        // waiting.
-        let is_needed =
-            self.first_opening.is_some() || !self.replies.is_empty() || !self.is_empty();
+        // An opening can fence other producers, and a full cluster refuses it at once. So it is
+        // tried only while a caller or a batch is waiting.
+        let is_needed = !self.replies.is_empty() || !self.is_empty();
         self.sequencer.wants_opening() && self.opening.is_none() && is_needed && !self.is_done()
     }
 
@@ -201,8 +200,8 @@ impl OpenSession {
         }
     }
 
-    /// Handles the response to `OpenSession`. After a transient failure, [`Self::wants_opening`]
-    /// decides on another attempt.
+    /// Handles the response to `OpenSession`. After a failure that does not end the session,
+    /// [`Self::wants_opening`] decides on another attempt.
     pub(super) fn opened(&mut self, result: Opened) {
         self.opening = None;
         match &result {

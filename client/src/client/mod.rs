@@ -190,8 +190,8 @@ impl Client {
     /// [`Self::at`], or `open_all_partitions`, waits for the whole time-out instead.
     ///
     /// # Errors
-    /// When no node opens the session in time, its name is refused, or this client has it open
-    /// already.
+    /// When no node opens the session in time, its name is refused, the cluster has no room for it,
+    /// or this client has it open already.
     pub async fn session(&self, name: &str) -> Result<Producer, CallError> {
         self.session_with(name, SessionOptions::default()).await
     }

@@ -18,7 +18,7 @@ use super::{Notice, Shared, Turn, Warning};
 use crate::backoff::Backoff;
 use crate::error::{CallError, Refusal};
 use crate::limits;
-use crate::status::{is_transient, transport_refusal};
+use crate::status::{Handling, handling, is_transient, transport_refusal};
 
 /// A delivery that is not settled yet.
 struct InFlightDelivery {
@@ -312,7 +312,10 @@ impl PartitionWorker {
         let awaits_group = refusal.reason == v1::ErrorReason::GroupUnknown
             && self.partition >= self.shared.partitions_at_start
             && self.deadline.is_some_and(|deadline| now < deadline);
-        if !(is_transient(&refusal) || awaits_group) || cluster.is_final(&refusal, self.attempts) {
+        // A worker has no caller who could try again, so it waits for room as for the end of an outage.
+        let awaits_room = handling(&refusal) == Handling::Full;
+        let can_succeed = is_transient(&refusal) || awaits_group || awaits_room;
+        if !can_succeed || cluster.is_final(&refusal, self.attempts) {
             return Err(CallError::Refused(Arc::new(refusal)));
         }
         if !self.shared.has_attached.load(Relaxed)

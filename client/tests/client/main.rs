@@ -1,6 +1,7 @@
 //! Tests of the library against a fake cluster that injects faults.
 
 mod documented;
+mod full_cluster;
 mod keyed;
 mod partitions;
 mod peer;

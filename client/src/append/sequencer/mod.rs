@@ -384,12 +384,19 @@ impl<P, R> Sequencer<P, R> {
         self.cursor = 0;
     }
 
-    /// Records that the session cannot be opened, for a permanent reason.
+    /// Records that the cluster refuses to open the session. That ends the session, unless the
+    /// cluster is only full.
     pub(crate) fn open_refused(&mut self, refusal: Arc<Refusal>) {
-        self.die(match handling(&refusal) {
-            Handling::Fenced => Cause::Fenced,
-            _ => Cause::Refused(refusal),
-        });
+        match handling(&refusal) {
+            Handling::Full => {
+                // The failed batches leave no hole: nothing is sent before the next opening, which
+                // fences their copies and reports the last sequence.
+                self.resolve_all(&Cause::Refused(refusal));
+                self.next_sequence = self.acknowledged + 1;
+            }
+            Handling::Fenced => self.die(Cause::Fenced),
+            _ => self.die(Cause::Refused(refusal)),
+        }
     }
 
     /// Fails every batch whose deadline has passed. Returns true when the oldest batch in

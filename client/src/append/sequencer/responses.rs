@@ -98,7 +98,7 @@ impl<P, R> Sequencer<P, R> {
                     AppendError::new(self.pending[index].disposition(), Cause::Refused(refusal));
                 self.resolve(index, Err(error));
             }
-            Handling::Invalid => self.abandon(index, Cause::Refused(refusal)),
+            Handling::Invalid | Handling::Full => self.abandon(index, Cause::Refused(refusal)),
             Handling::Unsure => {
                 self.abandon(index, Cause::Refused(refusal));
                 self.reopen = true;

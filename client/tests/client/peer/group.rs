@@ -7,7 +7,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(super) struct RefusingGroup;
+use super::service::{Service, status};
+use super::state::{State, no_room};
 
 type Responses = UnboundedReceiverStream<Result<proto::WorkResponse, Status>>;
 
@@ -24,7 +25,7 @@ macro_rules! unimplemented_rpcs {
 }
 
 #[tonic::async_trait]
-impl proto::group_service_server::GroupService for RefusingGroup {
+impl proto::group_service_server::GroupService for Service {
     type WorkStream = Responses;
 
     unimplemented_rpcs! {
@@ -44,14 +45,30 @@ impl proto::group_service_server::GroupService for RefusingGroup {
     ) -> Result<Response<Responses>, Status> {
         let mut requests = request.into_inner();
         let (responses, received) = mpsc::unbounded_channel();
+        let shared = self.shared.clone();
         tokio::spawn(async move {
             while let Ok(Some(request)) = requests.message().await
                 && !request.leave
-                && responses.send(Ok(respond(request))).is_ok()
-            {}
+            {
+                let taken = take_settlements(&mut shared.state(), &request);
+                shared.touch();
+                let is_refused = taken.is_err();
+                if responses.send(taken.map(|()| respond(request))).is_err() || is_refused {
+                    return;
+                }
+            }
         });
         Ok(Response::new(received.into()))
     }
+}
+
+fn take_settlements(state: &mut State, request: &proto::WorkRequest) -> Result<(), Status> {
+    if !request.settlements.is_empty() && state.settlements_to_refuse > 0 {
+        state.settlements_to_refuse -= 1;
+        return Err(status(&no_room()));
+    }
+    state.settlements.extend_from_slice(&request.settlements);
+    Ok(())
 }
 
 fn respond(request: proto::WorkRequest) -> proto::WorkResponse {

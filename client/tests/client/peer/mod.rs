@@ -116,7 +116,7 @@ impl Peers {
                 .add_service(EventServiceServer::new(service.clone()))
                 .add_service(AmendmentServiceServer::new(service.clone()))
                 .add_service(HuntServiceServer::new(service.clone()))
-                .add_service(GroupServiceServer::new(group::RefusingGroup))
+                .add_service(GroupServiceServer::new(service.clone()))
                 .add_service(AdminServiceServer::new(service))
                 .serve_with_incoming(incoming)
                 .await

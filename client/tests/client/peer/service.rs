@@ -30,7 +30,7 @@ fn invalid_field(failure: &Failure) -> Option<String> {
     field.map(|(_, field)| field.clone())
 }
 
-fn status(failure: &Failure) -> Status {
+pub(super) fn status(failure: &Failure) -> Status {
     let mut metadata: HashMap<String, String> = failure
         .metadata
         .iter()

@@ -54,6 +54,23 @@ pub(crate) fn failure(code: Code, reason: &'static str, not_applied: bool) -> Fa
     }
 }
 
+/// Creates the refusal of a full cluster.
+pub(crate) fn no_room() -> Failure {
+    let mut no_room = failure(Code::ResourceExhausted, "NO_ROOM", true);
+    no_room
+        .metadata
+        .push(("advice", "delete a hunt".to_owned()));
+    no_room
+}
+
+/// Refuses one append as a full cluster does.
+pub(crate) fn refuse_for_room() -> Fault {
+    Fault::Refuse {
+        applied: false,
+        failure: no_room(),
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     epoch: u64,
@@ -90,6 +107,13 @@ pub(crate) struct State {
     pub faults: VecDeque<Option<Fault>>,
     /// The generator of random faults, and the share of appends that they hit.
     pub chaos: Option<(StdRng, f64)>,
+    /// Whether openings of sessions are refused as NO_ROOM, and how many have been.
+    pub refuses_openings: bool,
+    pub refused_openings: usize,
+    /// The number of messages with settlements that are still to be refused as NO_ROOM.
+    pub settlements_to_refuse: usize,
+    /// The settlements that the group has received, apart from those.
+    pub settlements: Vec<proto::Settlement>,
     /// Whether answers are held back.
     pub hold: bool,
     /// The node that holds back all its responses.
@@ -139,6 +163,10 @@ impl State {
             hunts: Hunts::default(),
             faults: VecDeque::new(),
             chaos: None,
+            refuses_openings: false,
+            refused_openings: 0,
+            settlements_to_refuse: 0,
+            settlements: Vec::new(),
             hold: false,
             hung: None,
             draining: None,
@@ -262,6 +290,10 @@ impl State {
         &mut self,
         request: &proto::OpenSessionRequest,
     ) -> Result<proto::OpenSessionResponse, Failure> {
+        if self.refuses_openings {
+            self.refused_openings += 1;
+            return Err(no_room());
+        }
         self.index += 1;
         let name = request.session.as_str();
         let nonce = &request.nonce;

@@ -48,7 +48,7 @@ NO_LEADER = NotApplied("an election", "NO_LEADER", transient=True)
         (NO_LEADER, NO_LEADER, NotApplied, "DEADLINE"),
         (LOST, NO_LEADER, OutcomeUnknown, "DEADLINE"),
         (LOST, NotApplied("", "FORBIDDEN"), OutcomeUnknown, "FORBIDDEN"),
-        (NotApplied("", "KEYS_FULL", transient=True), LOST, huntlog.KeysFull, "KEYS_FULL"),
+        (NotApplied("", "KEYS_FULL"), LOST, huntlog.KeysFull, "KEYS_FULL"),
     ],
 )
 def test_failure_says_whether_it_may_be_applied(client, intercept, first, later, kind, reason):

@@ -237,9 +237,8 @@ class Cluster:
             unanswered += 1
             try:
                 return await self.send(node, partition, method, request, response, timeout)
-            except NotApplied as refusal:
+            except NotApplied:
                 unanswered -= 1
-                refusal.transient &= refusal.reason != "KEYS_FULL"  # Keys take hours to expire.
                 raise
 
         try:
@@ -554,7 +553,7 @@ class Cluster:
         redials = is_old and error.reason in ("DRAINING", "STARTING")
         if (redials or error.reason == "WRONG_CLUSTER") and connection is node.connection:
             self._retire(node)
-        if error.transient and error.reason not in ("OVERLOADED", "QUOTA", "KEYS_FULL"):
+        if error.transient and error.reason not in ("OVERLOADED", "QUOTA"):
             self._avoid(node, is_silent=error.reason in ("", "DEADLINE", "WRONG_CLUSTER"))
         raise error from None
 

@@ -73,9 +73,11 @@ class WorkStream:
                         and self._is_of_new_pool
                         and time.monotonic() - since <= self._cluster.timeout
                     )
-                    if not (error.transient or awaits_group):
+                    # A worker has no caller who could try again, so a full cluster is an outage.
+                    awaits_room = error.reason == "NO_ROOM"
+                    if not (error.transient or awaits_group or awaits_room):
                         raise
-                    if self._is_attached:
+                    if self._is_attached and not awaits_room:
                         backoff, is_failing, since = Backoff(), False, time.monotonic()
                     elif not is_failing:
                         is_failing = True

@@ -22,6 +22,9 @@ _TRANSIENT_CODES = {
     "UNKNOWN",
 }
 
+# Room can take hours to appear, so the caller gets these refusals although they have a retry delay.
+_FULL = ("KEYS_FULL", "NO_ROOM")
+
 _OUTCOMES = {"NOT_APPLIED": "nothing was applied", "UNKNOWN": "it may or may not be applied"}
 
 
@@ -38,7 +41,7 @@ class Error(Exception):
     """A failed call. A failed append is always a `NotApplied` or an `OutcomeUnknown`.
 
     `reason` is a stable name such as "NOT_FOUND", or empty if no node responded. `metadata` has
-    the details that error.proto lists for it. `transient` says whether a retry can help.
+    the details that error.proto lists for it. `transient` says whether a retry can help soon.
     """
 
     def __init__(
@@ -136,6 +139,7 @@ def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:
         return Error(message, transient=status.code().name in _TRANSIENT_CODES)
     # The other endpoints may belong to the right cluster.
     transient = retry.HasField("retry_delay") or info.reason in ("WRONG_CLUSTER", "DEADLINE")
+    transient &= info.reason not in _FULL
     delay = retry.retry_delay.ToTimedelta().total_seconds()
     message = status.details() or ""
     return kind(message, info.reason, info.metadata, transient=transient, retry_after=delay)

@@ -30,16 +30,42 @@ pub(crate) async fn append_one(
     let ticket = producer.append_batch_expecting(events, expected).await?;
     let appended = ticket.await?;
     let rejected = print_outcomes(format, &appended, count)?;
-    let result = check_none_rejected(rejected, total);
-    if is_about_hunt
-        && let Some(Reason::IllegalTransition | Reason::HuntNotRunning | Reason::HuntOver) =
-            appended.outcomes.iter().flatten().find_map(reason_of)
-        && let Ok(found) = lookup::hunt(client, &hunt).await
+    match check_none_rejected(rejected, total) {
+        Err(failure) if is_about_hunt => Err(name_state(client, &hunt, &appended, failure).await),
+        result => result,
+    }
+}
+
+/// Appends the event that finishes or cancels a hunt, and prints its outcome. A full cluster opens
+/// no new session, but takes such an event with a key, so that the hunt can then be deleted.
+pub(crate) async fn append_ending(
+    client: &Client,
+    format: Format,
+    ending: proto::Event,
+) -> Result<(), Failure> {
+    let hunt = ending.hunt.clone();
+    let count = client.layout().await?.total();
+    // Only this command's own retries repeat the key.
+    let client = &client.with_short_keys();
+    let key = format!("huntctl-{:016x}", rand::random::<u64>());
+    let appended = client.append_keyed(&key, vec![ending]).await?;
+    let rejected = print_outcomes(format, &appended, count)?;
+    match check_none_rejected(rejected, 1) {
+        Err(failure) => Err(name_state(client, &hunt, &appended, failure).await),
+        Ok(()) => Ok(()),
+    }
+}
+
+/// Adds the state of `hunt` to `failure`, if an event was rejected because of that state.
+async fn name_state(client: &Client, hunt: &str, appended: &Appended, failure: Failure) -> Failure {
+    if let Some(Reason::IllegalTransition | Reason::HuntNotRunning | Reason::HuntOver) =
+        appended.outcomes.iter().flatten().find_map(reason_of)
+        && let Ok(found) = lookup::hunt(client, hunt).await
     {
         let state = huntlog_json::hunt_state(found.state);
-        return result.map_err(|failure| failure.during(&format!("{hunt} is in state {state}")));
+        return failure.during(&format!("{hunt} is in state {state}"));
     }
-    result
+    failure
 }
 
 /// Appends a batch under an idempotency key and prints the outcomes.

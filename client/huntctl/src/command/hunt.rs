@@ -12,7 +12,7 @@ use super::args::HuntCommand;
 use super::pool::{missing_pool_warning, shard_warning};
 use super::scoreboard::{self, note_moment};
 use super::{erasure, guesses};
-use crate::append::append_one;
+use crate::append::{append_ending, append_one};
 use crate::definition_file::{DefinitionFile, submit_definition};
 use crate::destination::Destination;
 use crate::failure::Failure;
@@ -103,10 +103,12 @@ pub(crate) async fn run(
         HuntCommand::Delete { hunt } => {
             return erasure::run(client, format, &hunt, None, yes).await;
         }
-        HuntCommand::Finish { hunt } => event::hunt_finished(&hunt),
+        HuntCommand::Finish { hunt } => {
+            return append_ending(client, format, event::hunt_finished(&hunt)).await;
+        }
         HuntCommand::Cancel { hunt, reason } => {
             let cancelled = event::hunt_cancelled(&hunt, &reason);
-            append_one(client, format, session, vec![cancelled], Vec::new()).await?;
+            append_ending(client, format, cancelled).await?;
             output::warn(shard_warning(client, &hunt).await.as_slice());
             return Ok(());
         }

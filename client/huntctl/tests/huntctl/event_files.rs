@@ -12,7 +12,7 @@ use tokio::process::{Child, Command};
 use crate::assert_says;
 use crate::commands::{Workspace, code, command, huntctl, huntctl_given, json, stdout};
 use crate::peer::Peers;
-use crate::peer::state::{Fault, failure, refuse};
+use crate::peer::state::{Fault, failure, refuse, refuse_for_room};
 
 /// The events of a file that takes three batches.
 const EVENTS: usize = 2 * BATCH_EVENTS + 1;
@@ -107,7 +107,11 @@ async fn no_line_overtakes_a_batch_that_fails_and_the_rest_can_follow() {
         failure: quota,
         applied: false,
     };
-    for (fault, status) in [(waits, 4), (refuse("INVALID", true), 3)] {
+    for (fault, status) in [
+        (waits, 4),
+        (refuse("INVALID", true), 3),
+        (refuse_for_room(), 3),
+    ] {
         let (peers, space) = (Peers::start(1), Workspace::new());
         let file = event_file(&peers, &space, 1).await;
         peers.state().faults = [None, Some(fault)].into();
@@ -142,6 +146,20 @@ async fn a_resumable_file_with_an_invalid_batch_says_where_to_go_on() {
     .await;
     assert_eq!((code(&output), applied(&peers)), (3, BATCH_EVENTS));
     assert_says(&output, "give --skip 4096");
+}
+
+#[tokio::test]
+async fn a_resumable_file_stops_at_a_full_cluster_and_goes_on_later() {
+    let (peers, space) = (Peers::start(1), Workspace::new());
+    let file = event_file(&peers, &space, 1).await;
+    peers.state().faults = [None, Some(refuse_for_room())].into();
+    let arguments = ["event", "append", "--file", &file, "--resume", "r"];
+    let output = huntctl(&peers, &arguments).await;
+    assert_eq!((code(&output), applied(&peers)), (3, BATCH_EVENTS));
+    assert_says(&output, "if you repeat the command");
+
+    let output = huntctl(&peers, &arguments).await;
+    assert_eq!((code(&output), applied(&peers)), (0, EVENTS));
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 mod bench;
 mod commands;
 mod event_files;
+mod full_cluster;
 mod local;
 #[path = "../../../tests/client/peer/mod.rs"]
 mod peer;

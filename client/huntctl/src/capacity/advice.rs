@@ -164,7 +164,8 @@ impl Plan {
 
     /// Returns the longest retention that leaves a disk its headroom under a load that does not end.
     pub(crate) fn retention_max(&self) -> Duration {
-        let seconds = self.load.machine.disk_bytes / HEADROOM / self.model(self.down()).growth(1.0);
+        let model = self.model(self.down());
+        let seconds = model.log_bytes_max() / HEADROOM / model.growth(1.0);
         Duration::try_from_secs_f64(seconds.floor()).unwrap_or(Duration::MAX)
     }
 

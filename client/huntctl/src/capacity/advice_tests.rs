@@ -34,7 +34,6 @@ fn profile() -> Profile {
             ..Terms::from_values([1e7; 11])
         },
         payload_bytes_max: 1e3,
-        memory_bytes: 1e8,
         player_bytes: 1e3,
         append_seconds: 0.002,
         disk_bytes_per_second: 1e8,
@@ -84,12 +83,6 @@ fn the_scarcest_resource_is_the_bottleneck() {
             "[machine]\nnetwork = '6 MB/s'".to_owned(),
             Resource::Network,
             2.0,
-        ),
-        (
-            "",
-            "[machine]\nmemory = '2150483648 bytes'".to_owned(),
-            Resource::Memory,
-            3.0,
         ),
         (
             "",
@@ -161,7 +154,51 @@ fn workers_and_retention_have_headroom() {
     assert_eq!((plan.workers[0], plan.load.groups[0].workers), (8, Some(6)));
     let growth = plan.model(0).growth(1.0);
     assert!((1e5..1e5 + 1_001.0 * 570.0).contains(&growth), "{growth}");
-    assert!((plan.retention_max().as_secs_f64() * growth * HEADROOM / 100e9 - 1.0).abs() < 0.01);
+    // A node warns when 1 GiB of its 100 GB is left.
+    let log_bytes = plan.retention_max().as_secs_f64() * growth * HEADROOM;
+    assert!((log_bytes / 98.93e9 - 1.0).abs() < 0.001, "{log_bytes}");
+}
+
+fn limit_of(plan: &Plan, resource: &Resource) -> Limit {
+    let mut limits = plan.model(0).limits().into_iter();
+    limits.find(|it| it.resource == *resource).expect("planned")
+}
+
+#[test]
+fn memory_is_exhausted_where_a_node_warns() {
+    // The players take 1 MB. Of 256 MiB, a node may use 125, and has 56 in use without them.
+    for (memory, multiple) in [("256 MiB", 72.8), ("2 GiB", 873.0), ("64 GiB", 38_150.0)] {
+        let plan = plan("", 1, &format!("[machine]\nmemory = '{memory}'"));
+        assert_eq!(plan.misses(), [""; 0]);
+        let limit = limit_of(&plan, &Resource::Memory);
+        assert_limit(limit, Resource::Memory, multiple);
+    }
+}
+
+#[test]
+fn disk_space_is_exhausted_where_a_node_warns() {
+    for (disk, log_bytes) in [("400 MB", 300e6), ("10 GB", 8.93e9)] {
+        let plan = plan("duration = '1h'", 1, &format!("[machine]\ndisk = '{disk}'"));
+        let limit = limit_of(&plan, &Resource::DiskSpace);
+        let grown_bytes = plan.model(0).growth(limit.multiple) * 3_600.0;
+        assert!(
+            (grown_bytes / log_bytes - 1.0).abs() < 0.01,
+            "{grown_bytes}"
+        );
+    }
+}
+
+#[test]
+fn the_smallest_cluster_names_the_memory_that_suffices() {
+    let with_memory = |bytes: f64| {
+        let rest = format!("[machine]\nmemory = '{bytes} B'");
+        plan("duration = '1d'", 1, &rest)
+    };
+    let (cluster, needs) = with_memory(2e8).smallest();
+    assert_eq!(needs[0].resource, Resource::Memory);
+    let needed = needs[0].capacity;
+    assert_eq!(with_memory(needed).recommended, Some(cluster));
+    assert_ne!(with_memory(0.9 * needed).recommended, Some(cluster));
 }
 
 /// `scripts/measure/ageing entries` measures 700 bytes more than for a single guess, and slow arrival adds some.

@@ -9,6 +9,7 @@ mod load;
 mod load_file;
 mod model;
 mod profile;
+mod room;
 
 pub(crate) use advice::{Plan, TRACK_POOL};
 pub(crate) use fit::fit_profile;

@@ -4,11 +4,11 @@
 //! leader puts all waiting requests into one entry, so the busier a resource is, the fewer entries
 //! there are for each request. A resource is exhausted when even the fewest entries leave no room.
 
-use huntlog_validation::limits::{BUFFERS_BYTES_MAX, PAST_BYTES_MIN};
 use serde::Serialize;
 
 use super::load::{Group, HuntLoad};
 use super::profile::{Costs, Profile, Terms};
+use super::room::{disk_for_log, disk_needed, memory_needed};
 
 pub(super) const NODES_MAX: u32 = 14;
 pub(super) const WORKERS_MAX: u32 = 256;
@@ -26,6 +26,8 @@ const MEMORY_BYTES_PER_ENTRY: f64 = 2.0;
 /// The same for an entry whose repeated guesses are too large for a block of the index.
 const MEMORY_BYTES_PER_LARGE_ENTRY: f64 = 40.0;
 const BLOCK_REPEATED_BYTES_MAX: f64 = 464.0;
+/// The size of a registered player in a snapshot.
+const SNAPSHOT_BYTES_PER_PLAYER: f64 = 43.0;
 /// The share of a machine's cores that its node can keep busy.
 pub(super) const CORES_USABLE: f64 = 0.9;
 /// The highest multiple of a load that is told apart from no limit.
@@ -110,7 +112,7 @@ pub(super) fn entries_at(work: &Terms, most: f64) -> f64 {
 }
 
 /// Returns the highest value up to `most` that `is_fine`, which must hold for all below it.
-fn bisect(most: f64, is_fine: impl Fn(f64) -> bool) -> f64 {
+pub(super) fn bisect(most: f64, is_fine: impl Fn(f64) -> bool) -> f64 {
     let (mut low, mut high) = (0.0, most);
     for _ in 0..40 {
         let middle = f64::midpoint(low, high);
@@ -262,6 +264,17 @@ impl Model<'_> {
         self.busiest().1 * (log_bytes + index_bytes)
     }
 
+    /// Returns the players of the node that holds the most.
+    fn players(&self) -> f64 {
+        self.busiest().1 * f64::from(self.load.players)
+    }
+
+    /// Returns the bytes to which the log and its index can grow on the fullest disk.
+    pub(super) fn log_bytes_max(&self) -> f64 {
+        let snapshot_bytes = self.players() * SNAPSHOT_BYTES_PER_PLAYER;
+        disk_for_log(self.load.machine.disk_bytes, snapshot_bytes).max(0.0)
+    }
+
     /// Returns the bytes per second of guesses among `custom` events, which the index repeats. A load
     /// does not say which kinds are `custom`, so this counts all but the one with the most bytes.
     fn repeated_bytes(&self) -> f64 {
@@ -287,7 +300,7 @@ impl Model<'_> {
         let (load, profile, mut uses) = (self.load, self.profile, Vec::new());
         // A trial on one machine is too short to fill either.
         if !self.deployment.is_shared {
-            let players = self.busiest().1 * f64::from(load.players) * multiple;
+            let players = self.players() * multiple;
             let kept = load.duration.into_iter().chain(load.retention).min();
             let entry_rate = self.average_work(multiple).entry;
             let entries = self.busiest().1 * entry_rate * kept.unwrap_or_default().as_secs_f64();
@@ -296,13 +309,12 @@ impl Model<'_> {
                 true => MEMORY_BYTES_PER_LARGE_ENTRY,
                 false => MEMORY_BYTES_PER_ENTRY,
             };
-            // Requests can fill every budget, whatever the usual load takes.
-            let budgets = (profile.memory_bytes).max((BUFFERS_BYTES_MAX + PAST_BYTES_MIN) as f64);
-            let memory = budgets + players * profile.player_bytes + entries * entry_bytes;
+            let memory = memory_needed(players * profile.player_bytes + entries * entry_bytes);
             uses.push(use_of(Resource::Memory, memory, load.machine.memory_bytes));
             if let Some(kept) = kept {
-                let bytes = self.growth(multiple) * kept.as_secs_f64();
-                uses.push(use_of(Resource::DiskSpace, bytes, load.machine.disk_bytes));
+                let log_bytes = self.growth(multiple) * kept.as_secs_f64();
+                let disk = disk_needed(log_bytes, players * SNAPSHOT_BYTES_PER_PLAYER);
+                uses.push(use_of(Resource::DiskSpace, disk, load.machine.disk_bytes));
             }
         }
         uses.extend(load.groups.iter().map(|group| {

@@ -154,6 +154,7 @@ async fn a_load_that_no_cluster_carries_gets_no_recommendation_and_no_files() {
     let city = fs::read_to_string(dir.path().join("city.toml")).expect("copied");
     let endless = city
         .replace("\nduration =", "\n# duration =")
+        .replace("512 MiB", "6 GB")
         .replace("40 GB", "20 GB");
     fs::write(dir.path().join("load.toml"), endless).expect("written");
     let output = huntctl(&dir, "plan load.toml --write out", 3).await;

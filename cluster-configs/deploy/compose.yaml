@@ -17,6 +17,8 @@ x-node: &node
   environment:
     # A published port does not reach a listener on loopback.
     HUNTLOG_SECURITY__INSECURE: "true"
+  # Without a limit, each node would count on the whole machine's memory.
+  mem_limit: 512m
   stop_grace_period: 20s
   read_only: true
   # `huntlog-node inspect --verify` copies the index there.

@@ -121,9 +121,9 @@ spec:
             periodSeconds: 5
           # There is no CPU limit, because a throttled leader misses heartbeats.
           resources:
-            requests: { cpu: 500m, memory: 3Gi }
-            # The budgets take 2 GiB, which leaves 1 GiB for the state. A node sizes itself by this limit.
-            limits: { memory: 3Gi }
+            requests: { cpu: 500m, memory: 1Gi }
+            # A node sizes itself by this limit. `huntctl plan` says how much a load needs.
+            limits: { memory: 1Gi }
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -37,7 +37,10 @@ func retry(ctx context.Context, call func(pb.EventServiceClient) error) error {
 	return ctx.Err()
 }
 
+// appendOnce gives up after 30 s, because a full cluster can refuse for hours. The batch may then have been applied.
 func appendOnce(ctx context.Context, key string, events ...*pb.Event) (response *pb.AppendResponse, err error) {
+	ctx, giveUp := context.WithTimeout(ctx, 30*time.Second)
+	defer giveUp()
 	err = retry(ctx, func(node pb.EventServiceClient) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

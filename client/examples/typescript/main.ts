@@ -38,13 +38,13 @@ const metadata = new Metadata();
 metadata.set("authorization", `Bearer ${process.env.TOKEN}`);
 
 /** Repeats a call on one node after another. Later calls start at the node that responded. */
-async function retry<T>(call: (node: EventServiceClient) => Promise<T>): Promise<T> {
+async function retry<T>(giveUpAt: number, call: (node: EventServiceClient) => Promise<T>): Promise<T> {
   for (;;) {
     const index = preferred;
     try {
       return await call(nodes[index]);
     } catch (error) {
-      if (!RETRIED.includes((error as ServiceError).code)) throw error;
+      if (!RETRIED.includes((error as ServiceError).code) || Date.now() > giveUpAt) throw error;
       console.error(`retrying: ${error}`);
       if (preferred === index) preferred = (index + 1) % nodes.length;
       await sleep(100);
@@ -52,9 +52,10 @@ async function retry<T>(call: (node: EventServiceClient) => Promise<T>): Promise
   }
 }
 
+/** Gives up after 30 s, because a full cluster can refuse for hours. The batch may then have been applied. */
 function appendOnce(key: string, ...events: Event[]): Promise<AppendResponse__Output> {
   const request = { batch: { idempotencyKey: key, events } };
-  return retry((node) => {
+  return retry(Date.now() + 30_000, (node) => {
     const options = { deadline: Date.now() + 1000 };
     return new Promise((resolve, reject) => {
       node.append(request, metadata, options, (error, response) => (response ? resolve(response) : reject(error)));
@@ -64,7 +65,7 @@ function appendOnce(key: string, ...events: Event[]): Promise<AppendResponse__Ou
 
 function follow(): Promise<void> {
   let fromOffset = "0";
-  return retry(async (node) => {
+  return retry(Infinity, async (node) => {
     const stream = node.subscribe({ partition: 0, fromOffset }, metadata);
     // A working node sends a message every second.
     const watchdog = setTimeout(() => stream.cancel(), 1500);

@@ -9,6 +9,7 @@ import huntlog.v1.EventServiceOuterClass.*;
 import io.grpc.*;
 import io.grpc.stub.MetadataUtils;
 import java.io.File;
+import java.time.Instant;
 import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -25,13 +26,13 @@ public class Example {
   }
 
   /** Repeats a call on one node after another. Later calls start at the node that responded. */
-  static <T> T retry(Call<T> call) throws StatusException, InterruptedException {
+  static <T> T retry(Instant giveUpAt, Call<T> call) throws StatusException, InterruptedException {
     while (true) {
       int index = preferred.get();
       try {
         return call.on(nodes.get(index));
       } catch (StatusException error) {
-        if (!RETRIED.contains(error.getStatus().getCode())) throw error;
+        if (!RETRIED.contains(error.getStatus().getCode()) || Instant.now().isAfter(giveUpAt)) throw error;
         System.err.println("retrying: " + error.getMessage() + ", cause: " + error.getCause());
         preferred.compareAndSet(index, (index + 1) % nodes.size());
         Thread.sleep(100);
@@ -39,16 +40,17 @@ public class Example {
     }
   }
 
+  /** Gives up after 30 s, because a full cluster can refuse for hours. The batch may then have been applied. */
   static AppendResponse appendOnce(String key, Event event) throws StatusException, InterruptedException {
     var batch = Batch.newBuilder().setIdempotencyKey(key).addEvents(event);
     var request = AppendRequest.newBuilder().setBatch(batch).build();
-    return retry(node -> node.withDeadlineAfter(1000, MILLISECONDS).append(request));
+    return retry(Instant.now().plusSeconds(30), node -> node.withDeadlineAfter(1000, MILLISECONDS).append(request));
   }
 
   static void follow() {
     var request = SubscribeRequest.newBuilder().setPartition(0).setFromOffset(0);
     try {
-      retry(node -> {
+      retry(Instant.MAX, node -> {
         var stream = node.subscribe(request.build());
         try {
           while (true) {

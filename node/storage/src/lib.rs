@@ -75,6 +75,7 @@ pub use data_version::FIRST_DATA_VERSION;
 pub use engine::SegmentContents;
 pub use entry::{LogEntry, Vote};
 pub use error::{FatalError, IdentityError, OpenError, ReadError, SnapshotError, WriteError};
+pub use files::DiskSpace;
 #[cfg(feature = "simulation")]
 pub use files::{Crash, SimFiles};
 pub use huntlog_ids::{LogId, NodeId, PartitionId};

@@ -8,12 +8,11 @@ pub const ENTRY_BYTES_MAX: usize = 16 << 20;
 pub const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Largest batch ahead of which zeros are written. Larger ones bypass the page cache, where they can.
 pub(crate) const SMALL_BATCH_BYTES_MAX: usize = 32 << 10;
-/// Limit on the bytes queued and not yet durable; above it, `PartitionLog::when_room`
-/// waits.
+/// The default of [`crate::Options::queue_bytes`].
 pub const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Limit on the entries that wait for the index; above it, the writer pauses.
 pub(crate) const UNINDEXED_ENTRIES_MAX: usize = 64 << 10;
-/// Limit on the bytes of entries and records that wait for the index; above it, adding more blocks.
+/// The default of [`crate::Options::unindexed_bytes`].
 pub const UNINDEXED_BYTES_MAX: usize = 256 << 20;
 /// Number of keys changed in one atomic step of the index. Readers wait during each step, so
 /// steps must be short.
@@ -52,6 +51,8 @@ pub(crate) const SNAPSHOT_META_BYTES_MAX: usize = 16 << 20;
 pub(crate) const SNAPSHOT_SYNC_BYTES: u64 = 1 << 20;
 /// Disk space that must stay free for the log. A snapshot that would leave less is abandoned.
 pub(crate) const SNAPSHOT_ROOM_LEFT_BYTES: u64 = 16 << 20;
+/// The ratio of the free disk space to the most that a new segment sets aside.
+pub(crate) const FREE_PER_RESERVED_BYTE_MIN: u64 = 8;
 /// Number of removed files that can wait to be freed step by step; any more are freed at
 /// once. This is a terabyte of segments.
 pub(crate) const REMOVED_FILES_MAX: usize = 16 << 10;

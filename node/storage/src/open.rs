@@ -7,7 +7,7 @@ use crate::files::{Files, OsFiles};
 use crate::identity::Identity;
 use crate::index::keys::claims;
 use crate::index::{self, Index, IndexError, KeyValue, Maintenance, ShrinkingStore};
-use crate::indexer::Indexer;
+use crate::indexer::{IndexQueue, Indexer};
 use crate::live::{Live, Partitions};
 use crate::options::{IndexReport, OpenReport, OpenStep, Options};
 use crate::owner::Owner;
@@ -222,12 +222,13 @@ fn open_once(
     let claimed = logs.iter().map(|(id, log)| (*id, log.claims.clone()));
     let kept_starts = logs.iter().map(|(id, log)| (*id, log.state.kept_start()));
     let maintenance = Maintenance::resume(kept_starts.collect());
-    let indexer = Indexer::new(index, claimed.collect(), maintenance, lock.is_some());
+    let queue = IndexQueue::new(lock.is_some(), options.unindexed_bytes);
+    let indexer = Indexer::new(index, claimed.collect(), maintenance, queue);
     let segments = SegmentFiles::new(files.clone(), version.salt);
     let pipeline = Pipeline::new(
         files,
         Partitions::new(logs, options.tail_bytes),
-        Writer::new(recovered.engine, segments),
+        Writer::new(recovered.engine, segments, options.queue_bytes),
         indexer,
         driver,
         options,

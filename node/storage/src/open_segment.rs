@@ -6,6 +6,7 @@
 
 use crate::error::FatalError;
 use crate::files::{BLOCK_BYTES, File, Files, with_descriptor};
+use crate::limits::FREE_PER_RESERVED_BYTE_MIN;
 use crate::segment::{
     BatchBuilder, BatchBytes, BatchHeader, DIR, FRAME_HEADER_BYTES, Footer, Frame, FrameKind,
     LastHeader, Position, Seed, file_name,
@@ -52,8 +53,13 @@ impl OpenSegment {
         let file = with_descriptor(|| files.create(&name)).map_err(failed)?;
         // Preallocation makes every sync cheaper: on ext4, an fdatasync took 30% less time. The log
         // also works without it, but then a write can fail on a full disk.
-        let mut unwritten = 0..segment_bytes;
-        if let Err(error) = file.reserve(segment_bytes) {
+        // On a small disk it must leave room for the index and the snapshots.
+        let free_bytes = files.space().map_or(u64::MAX, |space| space.free_bytes);
+        let reserved_bytes = segment_bytes.min(free_bytes / FREE_PER_RESERVED_BYTE_MIN);
+        let mut unwritten = 0..reserved_bytes;
+        if reserved_bytes > 0
+            && let Err(error) = file.reserve(reserved_bytes)
+        {
             unwritten.end = 0;
             tracing::warn!(file = %files.path(&name).display(), %error, "no space was set aside for the segment");
         }

@@ -2,6 +2,7 @@
 
 use crate::data_version::FIRST_DATA_VERSION;
 use crate::error::FatalError;
+use crate::limits::{QUEUE_BYTES_MAX, UNINDEXED_BYTES_MAX};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,10 @@ pub struct Options {
     /// Memory for the newest entries of all partitions together, in bytes. Entries that are
     /// not yet durable and indexed stay in memory even beyond this limit.
     pub tail_bytes: usize,
+    /// The bytes that may wait for the disk; above it, `PartitionLog::when_room` waits.
+    pub queue_bytes: usize,
+    /// The bytes of entries and records that may wait for the index; above it, adding more blocks.
+    pub unindexed_bytes: usize,
     /// Size of the reserve file in bytes. On a full disk, a start deletes that file to make
     /// room.
     pub reserve_bytes: u64,
@@ -57,6 +62,8 @@ impl Default for Options {
         Self {
             segment_bytes: 64 << 20,
             tail_bytes: 32 << 20,
+            queue_bytes: QUEUE_BYTES_MAX,
+            unindexed_bytes: UNINDEXED_BYTES_MAX,
             reserve_bytes: 8 << 20,
             // Entries are read from the segments. The index is read mostly in ascending
             // order, so a page is rarely needed again. In measurements, a larger cache cost

@@ -6,7 +6,6 @@
 use crate::engine::Engine;
 use crate::error::{FatalError, WriteError};
 use crate::indexer::UnindexedBatch;
-use crate::limits::QUEUE_BYTES_MAX;
 use crate::live::Partitions;
 use crate::options::BatchStats;
 use crate::segment::{Frame, FrameKind};
@@ -59,6 +58,7 @@ struct QueueState {
     waiting: Vec<Room>,
     /// Bytes queued or being written.
     bytes: usize,
+    bytes_max: usize,
     stamps: u64,
     refusing: bool,
     /// Whether the last batch left the oldest operation in the queue.
@@ -77,7 +77,18 @@ struct Taken {
 }
 
 impl WriteQueue {
-    /// Calls `room` once no more than [`QUEUE_BYTES_MAX`] is queued: at once if there is
+    fn new(bytes_max: usize) -> Self {
+        let state = QueueState {
+            bytes_max,
+            ..QueueState::default()
+        };
+        Self {
+            state: Mutex::new(state),
+            ..Self::default()
+        }
+    }
+
+    /// Calls `room` once no more than the limit is queued: at once if there is
     /// room now, otherwise as soon as the writer has made room.
     pub(crate) fn when_room(&self, room: Room) {
         let mut state = self.state.lock();
@@ -244,7 +255,7 @@ impl QueueState {
     }
 
     fn has_room(&self) -> bool {
-        self.refusing || self.bytes <= QUEUE_BYTES_MAX
+        self.refusing || self.bytes <= self.bytes_max
     }
 }
 
@@ -267,9 +278,9 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    pub(crate) fn new(engine: Engine, segments: SegmentFiles) -> Self {
+    pub(crate) fn new(engine: Engine, segments: SegmentFiles, queue_bytes: usize) -> Self {
         Self {
-            queue: WriteQueue::default(),
+            queue: WriteQueue::new(queue_bytes),
             engine: Mutex::new(engine),
             segments,
             has_released: AtomicBool::new(false),

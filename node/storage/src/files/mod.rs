@@ -173,7 +173,8 @@ fn list(dir: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_type()?.is_file()
+        // A link counts as a file. An operator makes room on a full disk by moving a segment away.
+        if !entry.file_type()?.is_dir()
             && let Ok(name) = entry.file_name().into_string()
         {
             names.push(name);

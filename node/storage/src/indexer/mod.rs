@@ -2,14 +2,14 @@
 
 mod queue;
 
-pub(crate) use queue::UnindexedBatch;
+pub(crate) use queue::{IndexQueue, UnindexedBatch};
 
 use crate::index::keys::{claims, committed};
 use crate::index::{Index, IndexError, IndexOperation, IndexWriter, Maintenance};
 use crate::live::Partitions;
 use huntlog_ids::PartitionId;
 use parking_lot::{Mutex, RwLock};
-use queue::{IndexQueue, Work};
+use queue::Work;
 use rangemap::RangeSet;
 use std::collections::BTreeMap;
 
@@ -25,14 +25,12 @@ pub(crate) struct Indexer {
 }
 
 impl Indexer {
-    /// Creates the indexer; `attended` says whether a thread drains its queue.
     pub(crate) fn new(
         index: Index,
         claimed: BTreeMap<PartitionId, RangeSet<u64>>,
         maintenance: Maintenance,
-        attended: bool,
+        queue: IndexQueue,
     ) -> Self {
-        let queue = IndexQueue::new(attended);
         queue.hold_back(index.writes_blocks());
         queue.request_maintenance();
         Self {

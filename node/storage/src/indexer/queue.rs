@@ -5,7 +5,7 @@
 //! are replayed from the log. Committed ids cannot be replayed, so they never wait for a block.
 
 use crate::index::{IndexOperation, IndexUpdates};
-use crate::limits::{BLOCK_ENTRIES, UNINDEXED_BYTES_MAX, UNINDEXED_ENTRIES_MAX};
+use crate::limits::{BLOCK_ENTRIES, UNINDEXED_ENTRIES_MAX};
 use bytes::Bytes;
 use huntlog_ids::PartitionId;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -31,6 +31,7 @@ pub(crate) struct IndexQueue {
     state: Mutex<QueueState>,
     work: Condvar,
     room: Condvar,
+    bytes_max: usize,
 }
 
 #[derive(Default)]
@@ -94,7 +95,7 @@ pub(super) struct Work {
 
 impl IndexQueue {
     /// Creates the queue; `attended` says whether a thread drains it.
-    pub(super) fn new(attended: bool) -> Self {
+    pub(crate) fn new(attended: bool, bytes_max: usize) -> Self {
         let state = QueueState {
             attended,
             ..QueueState::default()
@@ -103,6 +104,7 @@ impl IndexQueue {
             state: Mutex::new(state),
             work: Condvar::new(),
             room: Condvar::new(),
+            bytes_max,
         }
     }
 
@@ -123,7 +125,7 @@ impl IndexQueue {
     }
 
     /// Locks the state. If a thread drains the queue, waits first while the queue is full.
-    fn lock_with_room(&self, is_full: fn(&QueueState) -> bool) -> MutexGuard<'_, QueueState> {
+    fn lock_with_room(&self, is_full: impl Fn(&QueueState) -> bool) -> MutexGuard<'_, QueueState> {
         let mut state = self.state.lock();
         while state.attended && is_full(&state) {
             state.make_all_due();
@@ -152,7 +154,7 @@ impl IndexQueue {
     /// Queues the changes from a batch, once there is room.
     pub(crate) fn push_batch(&self, batch: UnindexedBatch) {
         let mut state = self.lock_with_room(|state| {
-            state.entries > UNINDEXED_ENTRIES_MAX || state.bytes > UNINDEXED_BYTES_MAX
+            state.entries > UNINDEXED_ENTRIES_MAX || state.bytes > self.bytes_max
         });
         self.change(&mut state, |state| {
             state.numbers += 1;
@@ -172,12 +174,12 @@ impl IndexQueue {
 
     /// Whether [`Self::push_records`] would wait for room.
     pub(crate) fn is_full(&self) -> bool {
-        self.state.lock().bytes > UNINDEXED_BYTES_MAX
+        self.state.lock().bytes > self.bytes_max
     }
 
     /// Queues records, once there is room.
     pub(crate) fn push_records(&self, partition: PartitionId, records: &[(u64, Bytes)]) {
-        let mut state = self.lock_with_room(|state| state.bytes > UNINDEXED_BYTES_MAX);
+        let mut state = self.lock_with_room(|state| state.bytes > self.bytes_max);
         self.change(&mut state, |state| {
             for (index, record) in records {
                 state.numbers += 1;

@@ -128,7 +128,7 @@ impl PartitionLog {
         self.release_history(0, done);
     }
 
-    /// Calls `room` when the write queue holds at most [`crate::limits::QUEUE_BYTES_MAX`]
+    /// Calls `room` when the write queue holds at most [`crate::Options::queue_bytes`]
     /// bytes, or the storage has failed or is closed. If that is already the case, `room` runs
     /// at once on this thread. Otherwise it runs later, on the thread that makes room.
     pub fn when_room(&self, room: Room) {

@@ -14,7 +14,7 @@ impl PartitionLog {
     ///
     /// The records are readable at once and durable after [`Self::sync_records`]; they
     /// overwrite existing ones. Blocks only while more than
-    /// [`crate::limits::UNINDEXED_BYTES_MAX`] bytes are queued for the index.
+    /// [`crate::Options::unindexed_bytes`] bytes are queued for the index.
     ///
     /// # Errors
     /// Only when the storage has failed or was closed.

@@ -163,6 +163,15 @@ impl Catalogue {
             .collect()
     }
 
+    pub(super) fn newest_bytes(&self) -> u64 {
+        let snapshots = self.snapshots.lock();
+        let mut later = None;
+        let newest_first = snapshots.values().rev();
+        let newest =
+            newest_first.filter(|info| later.replace(info.partition) != Some(info.partition));
+        newest.map(|info| info.size_bytes).sum()
+    }
+
     /// Gives a synced file its final name, makes that durable, and removes snapshots that
     /// are now surplus.
     pub(super) fn publish(

@@ -95,6 +95,11 @@ impl SnapshotStore {
         self.list(partition).pop()
     }
 
+    /// Returns the size of each partition's newest snapshot, added up.
+    pub fn newest_bytes(&self) -> u64 {
+        self.catalogue.newest_bytes()
+    }
+
     /// All snapshots of the partition, ascending by log index.
     pub fn list(&self, partition: PartitionId) -> Vec<SnapshotInfo> {
         self.catalogue.list(partition)

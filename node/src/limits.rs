@@ -13,6 +13,9 @@
 //! `huntlog_storage::limits`. Limits between peers are in `huntlog_raft::limits`, and are
 //! re-exported here.
 //!
+//! A node's budgets for buffers and caches are shares of its memory. This file has their greatest
+//! sizes, and `partition/room/shares.rs` the shares.
+//!
 //! Sizes are bytes of the encoded protobuf message unless said otherwise.
 //!
 //! Some limits follow from those of a request:
@@ -146,13 +149,11 @@ pub(crate) const UNSENT_BYTES_COUNTED_MIN: usize = 64 * KIB;
 /// Maximum size of the unsent responses of one connection: those that the client has not
 /// received yet. A response that would exceed it is refused.
 pub(crate) const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 32 * MIB;
-/// Maximum size of all responses that a node's clients have not read yet. Pages of events
-/// count towards it, but only their own budgets limit them. This total includes those
-/// budgets.
-pub(crate) const UNSENT_BYTES_MAX: usize =
-    128 * MIB + READ_BUFFERS_BYTES_MAX + SUBSCRIBER_BUFFERS_BYTES_MAX;
+/// Maximum size of all responses that a node's clients have not read yet. Pages of events come
+/// on top of it, since they have budgets of their own.
+pub(crate) const UNSENT_BYTES_MAX: usize = 128 * MIB;
 
-const _: () = assert!(RESPONSE_BYTES_MAX <= UNSENT_BYTES_PER_CONNECTION_MAX);
+const _: () = assert!(RESPONSE_BYTES_MAX <= MESSAGE_BUDGET_BYTES_MIN);
 const _: () = assert!(4 * UNSENT_BYTES_PER_CONNECTION_MAX <= UNSENT_BYTES_MAX);
 
 // --- Connections and requests -----------------------------------------------
@@ -291,9 +292,6 @@ pub const IN_FLIGHT_BYTES_MAX: usize = 64 * MIB;
 /// Maximum size of the appends in flight of one connection, so that one client cannot take
 /// the whole budget.
 pub(crate) const IN_FLIGHT_BYTES_PER_CONNECTION_MAX: usize = 8 * MIB;
-/// Maximum size of one partition's appends in flight on a node, if there are several
-/// partitions.
-pub(crate) const IN_FLIGHT_BYTES_PER_PARTITION_MAX: usize = IN_FLIGHT_BYTES_MAX / 2;
 /// Minimum number of bytes charged to the budget for one append. A small append's bookkeeping
 /// (waiter, queue slots, spans) takes more memory than its payload.
 pub(crate) const IN_FLIGHT_BYTES_PER_APPEND_MIN: usize = KIB;
@@ -388,7 +386,7 @@ const _: () =
     assert!(huntlog_machine::limits::RECORD_BYTES_MAX <= huntlog_storage::limits::RECORD_BYTES_MAX);
 // The largest append fits the share of one connection.
 const _: () = assert!(CLIENT_MESSAGE_BYTES_MAX <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
-const _: () = assert!(IN_FLIGHT_BYTES_PER_CONNECTION_MAX <= IN_FLIGHT_BYTES_PER_PARTITION_MAX);
+const _: () = assert!(IN_FLIGHT_BYTES_PER_CONNECTION_MAX <= MESSAGE_BUDGET_BYTES_MIN);
 // A connection's flow-control window does not exceed its share of the append budget.
 const _: () =
     assert!(CLIENT_CONNECTION_WINDOW_BYTES as usize <= IN_FLIGHT_BYTES_PER_CONNECTION_MAX);
@@ -695,6 +693,8 @@ pub(crate) const RETRY_DELAY_NO_LEADER: Duration = Duration::from_millis(20);
 /// Retry delay when the session limit is reached. No new session can be opened until an
 /// existing one becomes idle.
 pub(crate) const RETRY_DELAY_SESSIONS_FULL: Duration = Duration::from_secs(10);
+/// Retry delay while no quorum has room. Only an operator, retention or an expiry makes room.
+pub(crate) const RETRY_DELAY_NO_ROOM: Duration = Duration::from_secs(1);
 /// Maximum total size of the field paths and fault texts in one error. These details are sent
 /// in headers, and clients accept only 8 KiB of headers.
 pub(crate) const FAULT_DETAILS_BYTES_MAX: usize = 2 * KIB;
@@ -750,7 +750,7 @@ pub(crate) const HTTP_DISCARD_TIME_MAX: Duration = Duration::from_secs(1);
 pub(crate) const HTTP_IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Size above which the rest of a page goes into the next chunk of server-sent events.
 pub(crate) const STREAM_CHUNK_BYTES_TARGET: usize = 2 * MIB;
-const _: () = assert!(4 * STREAM_CHUNK_BYTES_TARGET <= UNSENT_BYTES_PER_CONNECTION_MAX);
+const _: () = assert!(4 * STREAM_CHUNK_BYTES_TARGET <= MESSAGE_BUDGET_BYTES_MIN);
 /// Maximum size of a message that is converted to or from JSON without waiting for a turn.
 pub(crate) const HTTP_SMALL_BYTES_MAX: usize = 16 * KIB;
 /// Maximum number of larger messages of appends that are converted at once.
@@ -827,7 +827,7 @@ pub(crate) const READ_RUN_ENTRIES: u64 = 4_096;
 /// longest measured sync is under a tenth of this time.
 pub(crate) const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 pub(crate) const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Free disk space below which the node warns. A busy log fills it in a few minutes.
+/// Free disk space that a copy of a replica has to leave. A busy log fills it in a few minutes.
 pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
 
 /// Speed at which a scrub reads sealed segments. It is low, to leave the disk to the log
@@ -838,32 +838,56 @@ pub(crate) const SCRUB_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(huntlog_storage::limits::SCRUB_STEP_BYTES < SCRUB_BYTES_PER_SECOND);
 
+// --- Memory and disk --------------------------------------------------------
+
+/// The least size of a budget for messages, however little memory a node has.
+pub(crate) const MESSAGE_BUDGET_BYTES_MIN: usize = 8 * MIB;
+/// Maximum size of the page cache of the storage's index.
+pub(crate) const INDEX_CACHE_BYTES_MAX: usize = 16 * MIB;
+/// The size that the indexes of players' events keep on a full node.
+pub(crate) const PLAYER_INDEXES_BYTES_MIN: usize = MIB;
+/// The memory that a node needs for each connection that it allows on its client port.
+pub(crate) const MEMORY_PER_CONNECTION_BYTES: u64 = 48 << 10;
+/// The memory for each subscriber that a node still accepts when its memory is critical.
+pub(crate) const MEMORY_PER_LAST_SUBSCRIBER_BYTES: u64 = 1 << 20;
+/// The memory for each session that a full node keeps however idle it is. They take about a tenth.
+pub(crate) const MEMORY_PER_KEPT_SESSION_BYTES: u64 = 8 << 10;
+/// Interval at which the leader of a full cluster looks for sessions to evict.
+pub(crate) const SESSION_EVICTION_INTERVAL: Duration = Duration::from_secs(1);
+/// The most memory that a byte of the log or of a snapshot is expected to add to the state. A
+/// registration of 25 bytes adds 650.
+pub(crate) const STATE_PER_LOG_BYTE_MAX: u64 = 32;
+/// The least memory that a byte of a snapshot is expected to take. A session of 190 bytes takes 710.
+pub(crate) const STATE_PER_SNAPSHOT_BYTE_MIN: u64 = 4;
+/// The most disk space that a byte of the log is expected to take, with its part of the index.
+pub(crate) const DISK_PER_LOG_BYTE_MAX: u64 = 2;
+/// Interval at which an idle node measures its room.
+pub(crate) const ROOM_REVIEW_INTERVAL: Duration = Duration::from_millis(250);
+/// The least time between two requests of a leader for its members' room.
+pub(crate) const ROOM_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// Time for which a follower waits for apply to make room, before it takes another entry anyway.
+pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// Time for which a follower delays its refusal of entries. The others commit them meanwhile, if
+/// they can.
+pub(crate) const INTAKE_REFUSAL_PAUSE: Duration = Duration::from_millis(500);
+/// Interval at which a leader offers a snapshot to a member whose memory is exhausted.
+pub(crate) const SNAPSHOT_OFFER_INTERVAL: Duration = Duration::from_secs(5);
+/// Time for which the leader waits for that snapshot to be written.
+pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+// The largest message of each kind fits its budget. Messages to readers need half of theirs.
+const _: () = assert!(WORK_MESSAGE_BYTES_MAX <= MESSAGE_BUDGET_BYTES_MIN);
+const _: () = assert!(2 * READ_MESSAGE_BYTES_MAX <= MESSAGE_BUDGET_BYTES_MIN);
+const _: () = assert!(ENTRY_BYTES_MAX <= MESSAGE_BUDGET_BYTES_MIN);
+
 // --- The past of hunts ------------------------------------------------------
 
-pub(crate) use huntlog_validation::limits::{BUFFERS_BYTES_MAX, PAST_BYTES_MIN};
-
-// The buffers' budgets add up, and leave room for the process itself.
-const _: () = {
-    use huntlog_storage::limits as storage;
-    let appends =
-        IN_FLIGHT_BYTES_MAX + 2 * ARRIVING_BYTES_MAX + REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX;
-    let log = storage::QUEUE_BYTES_MAX + storage::UNINDEXED_BYTES_MAX + 2 * TAIL_CACHE_BYTES;
-    let disk_reads = ENTRIES_KEPT_BYTES_MAX + DISK_READS_MAX * RECORDS_READ_BYTES_MAX;
-    let readers = UNSENT_BYTES_MAX + PLAYER_INDEXES_BYTES_MAX + LOOK_AHEAD_NODE_BYTES_MAX;
-    assert!((appends + log + disk_reads + readers + 32 * MIB) as u64 <= BUFFERS_BYTES_MAX);
-};
-
-/// The memory that a busy node takes besides its state, with its caches of the newest entries.
-pub(crate) const PROCESS_BYTES: u64 = 64 << 20;
-/// The estimated memory of a session, and of an idempotency key, in the state.
-pub(crate) const SESSION_BYTES: u64 = 1_000;
-pub(crate) const IDEMPOTENCY_KEY_STATE_BYTES: u64 = 200;
-/// The size that is assumed of a hunt that is smaller, or has not been measured yet.
-pub(crate) const HUNT_BYTES_MIN: u64 = 64 << 10;
-/// The least time between two measurements of the state.
-pub(crate) const STATE_MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-/// The ratio of that time to the time of a measurement, so that a large state costs no more CPU.
-pub(crate) const STATE_MEASURE_PAUSE_RATIO: u32 = 200;
+/// The budget for the past of a node that does not know its memory.
+pub(crate) const PAST_BYTES_DEFAULT: u64 = 512 << 20;
+/// The number of players from which on a hunt's size is remembered, since measuring it takes a while.
+pub(crate) const SIZE_KEPT_PLAYERS_MIN: u64 = 1_000;
+/// Time for which that size is remembered.
+pub(crate) const SIZE_KEPT_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of folds that run at once.
 pub(crate) const FOLDS_MAX: usize = 2;
 /// Maximum number of questions about the past that wait for a turn to fold.

@@ -21,20 +21,7 @@ use huntlog_node::telemetry::{LogQueue, Metrics, init_logs};
 use rustix::fs::Mode;
 use tokio::signal::unix::Signal;
 
-/// jemalloc. Most of a node's memory is freed out of order, and not by the thread that
-/// allocated it, which makes glibc's allocator slow.
-#[cfg(all(feature = "jemalloc", target_os = "linux"))]
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
-
-/// jemalloc's options: unused memory goes back to the system after three seconds instead of ten.
-/// A shorter time costs page faults under load. They are in the source because `cargo install` ignores
-/// `.cargo/config.toml`. `_RJEM_MALLOC_CONF` overrides them at run time.
-#[cfg(all(feature = "jemalloc", target_os = "linux"))]
-#[expect(unsafe_code, reason = "jemalloc finds its options by this name")]
-// SAFETY: jemalloc declares the symbol as a weak pointer to a C string, for programs to define.
-#[unsafe(export_name = "_rjem_malloc_conf")]
-static ALLOCATOR_OPTIONS: &[u8; 20] = b"dirty_decay_ms:3000\0";
+mod allocator;
 
 /// Longest time that background work may keep the process from ending.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -217,7 +204,7 @@ async fn run_node(
         );
     }
     let started = tokio::select! {
-        started = Node::start(config, metrics) => started,
+        started = Node::start(config, metrics, allocator::COUNTER) => started,
         () = signals.recv() => return ExitStatus::Success,
     };
     let mut node = match started {

@@ -146,6 +146,7 @@ pub(super) fn config(id: u64, initial: &[u64], setup: &Setup) -> Config {
     let address = |text: String| text.parse().expect("an address of a node");
     Config {
         node: NodeConfig {
+            memory_bytes: 0,
             id,
             data_dir: PathBuf::from("/simulated"),
             zone: setup.zone_of(id),

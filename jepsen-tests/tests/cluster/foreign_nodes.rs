@@ -208,6 +208,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
             .into_inner();
         refused(answers.message().await.map(drop), words);
         let start = SnapshotStart {
+            memory_bytes: 0,
             header: header.clone(),
             vote,
             ..SnapshotStart::default()
@@ -326,6 +327,7 @@ async fn impossible_terms_and_indexes_from_a_member_change_nothing() {
         };
         impossible(peer.transfer_leader(transfer).await.map(drop));
         let start = SnapshotStart {
+            memory_bytes: 0,
             header: header.clone(),
             vote: ballot(far, true),
             meta: Some(SnapshotMeta {

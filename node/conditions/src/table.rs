@@ -110,8 +110,8 @@ conditions! {
         meaning: "A node hears its leader, but does not get what the partition commits",
         impact: "The node ends the partition's subscriptions and refuses its linearizable reads, \
             and is no use to the quorum. It stays ready while another partition is current.",
-        next_step: "Check its disk, and that the link from the leader passes packets of the full \
-            size (MTU).",
+        next_step: "Check its memory and its disk, and that the link from the leader passes packets \
+            of the full size (MTU).",
         command: "huntctl cluster health",
     }
     CatchingUp = "catching_up", Warning as Reason {
@@ -199,9 +199,26 @@ conditions! {
             log. If no voter has the hunt's history, only an `amendment_ended` event ends it.",
         command: "huntctl cluster status",
     }
+    NodeFull = "node_full", Critical as Warning {
+        meaning: "A node has no room for growth, in its memory or on its disk",
+        impact: "Writes that need that room get `NO_ROOM`, unless a majority of the nodes has it. \
+            Reads, deletions and repeats go on. A node that fills up further stops taking entries.",
+        next_step: "For memory, delete hunts or groups that are no longer needed, wait until \
+            idempotency keys and sessions expire, or give the node more. For the disk, set \
+            `retention.max_bytes` and restart the node, or enlarge the disk. Writes resume by \
+            themselves.",
+        command: "huntctl top",
+    }
+    MemoryNearLimit = "memory_near_limit", Warning as Warning {
+        meaning: "A node uses four fifths of the memory at which it is full",
+        impact: "A full cluster refuses whatever adds state, and every replica holds the same state.",
+        next_step: "Delete hunts that are no longer needed, or give the nodes more memory. Their \
+            state grows with hunts, players, sessions and idempotency keys.",
+        command: "huntctl top",
+    }
     DiskNearlyFull = "disk_nearly_full", Critical as Warning {
-        meaning: "A node's disk has less than 1 GiB left, or only minutes",
-        impact: "The node stops when the disk is full, and the other replicas grow as fast.",
+        meaning: "A node's disk is near its floor of free space, or has only minutes left",
+        impact: "A full cluster refuses new events, and the other replicas grow as fast.",
         next_step: "Free space or enlarge the disk, or set `retention.max_bytes` and restart \
             the node. Delete nothing in the data directory.",
         command: "df -h {data_dir}",
@@ -645,7 +662,7 @@ conditions! {
     // A node's host.
     DiskFilling = "disk_filling", Warning {
         meaning: "At its present rate a node's disk is full within a day",
-        impact: "The node stops when the disk is full, and the other replicas grow as fast.",
+        impact: "A full cluster refuses new events, and the other replicas grow as fast.",
         next_step: "Enlarge the disk, or set `retention.max_bytes` and restart the node.",
         command: "df -h {data_dir}",
     }
@@ -698,13 +715,6 @@ conditions! {
             configuration, and start it again. Do so for one node at a time. With placement, run \
             `huntctl placement set --heal-after off` first, and set it back afterwards.",
         command: "df -h {data_dir}",
-    }
-    MemoryNearLimit = "memory_near_limit", Warning {
-        meaning: "A node uses most of the memory that its machine or cgroup has",
-        impact: "The kernel kills it at the limit, and every replica holds the same state.",
-        next_step: "Give the nodes more memory. Their state grows with hunts, players, \
-            sessions and idempotency keys.",
-        command: "huntctl top",
     }
     DescriptorsNearLimit = "descriptors_near_limit", Warning {
         meaning: "A node is near its limit of open files and connections",

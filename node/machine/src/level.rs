@@ -100,6 +100,9 @@ pub(crate) const LEVEL_RECORDED_AMENDMENTS: u32 = 13;
 /// Adds metadata, hunts without clues, the fingerprints of sessions, and the index and filter of custom types.
 pub(crate) const LEVEL_EVENT_LOG: u32 = 13;
 
+/// Adds the command that evicts idle sessions.
+pub(crate) const LEVEL_EVICTION: u32 = 14;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

@@ -45,6 +45,7 @@ mod bookmark;
 mod codec;
 pub mod committed;
 mod definition;
+mod demand;
 mod digest;
 mod effect;
 mod erasure;
@@ -79,8 +80,8 @@ pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
 pub use bookmark::Bookmark;
 pub use codec::DecodeError;
 pub use codec::batch::{
-    CommandRef, EncodedCommand, encode_backup_time, encode_batch, encode_fork,
-    encode_group_command, encode_open_session, encode_partitions, encode_pool_command,
+    CommandRef, EncodedCommand, encode_backup_time, encode_batch, encode_evict_sessions,
+    encode_fork, encode_group_command, encode_open_session, encode_partitions, encode_pool_command,
     encode_raise_level, encode_reopen_session, encode_settled_batch,
 };
 pub use codec::entry::{EntryBuilder, EntryRef};
@@ -89,6 +90,7 @@ pub use codec::extension::{Extension, Extensions};
 pub use codec::metadata::MetadataRef;
 pub(crate) use definition::DefinitionFault;
 pub use definition::{Clue, Hint, HuntDefinition, Lockout, RequiredCount, Setting, Treasure};
+pub use demand::Demand;
 pub use digest::{Digest, DigestCheck};
 pub use effect::{Effect, EffectType, Effects};
 pub use erasure::Blanker;

@@ -196,6 +196,16 @@ impl Machine {
         }
     }
 
+    /// Returns whether the command that evicts sessions would find one.
+    #[must_use]
+    pub fn has_evictable_session(&self) -> bool {
+        let idle_ms = self.view.limits.evictable_idle_ms;
+        let sessions = &self.view.sessions;
+        sessions
+            .oldest_idle_for(&self.session_index, idle_ms)
+            .is_some()
+    }
+
     /// Returns whether the idempotency key with this [`key_session`](crate::key_session) is used, and
     /// will be remembered for a minute yet. A batch that is proposed under it now is not applied.
     #[must_use]

@@ -206,13 +206,20 @@ impl View {
             // One entry forgets only some keys, so a backlog needs the next entry at once. Otherwise
             // the entry is due early enough that a small delay costs the idle clock nothing.
             let is_overdue = age_ms >= window.kept_ms(&self.limits);
-            Some(if is_overdue {
-                1
-            } else {
-                (self.limits.idle_step_ms_max * 9).div_ceil(10)
-            })
+            Some(if is_overdue { 1 } else { self.idle_step_ms() })
         });
         Some(self.time_ms.saturating_add(waits.min()?))
+    }
+
+    /// Returns the time at which the log needs another entry for its sessions to age, if it has any.
+    #[must_use]
+    pub fn sessions_due_ms(&self) -> Option<u64> {
+        let due_ms = self.time_ms.saturating_add(self.idle_step_ms());
+        (self.sessions.len() > 0).then_some(due_ms)
+    }
+
+    fn idle_step_ms(&self) -> u64 {
+        (self.limits.idle_step_ms_max * 9).div_ceil(10)
     }
 
     #[must_use]

@@ -75,7 +75,7 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
 /// The number of [`long_write`]s in this process.
 static LONG_WRITES: AtomicUsize = AtomicUsize::new(0);
 
-/// Runs `work`, which holds a write lock for about as long as an election timeout. Neither this thread
+/// Runs `work`, which holds a write lock for an election timeout or longer. Neither this thread
 /// nor those that wait in [`read`] keep the runtime from sending heartbeats.
 pub(crate) fn long_write<T>(work: impl FnOnce() -> T) -> T {
     LONG_WRITES.fetch_add(1, Ordering::SeqCst);

@@ -12,6 +12,8 @@ use crate::limits;
 /// A node's budgets for the data that leaders send it. All its Raft groups share them.
 #[derive(Debug, Clone)]
 pub(crate) struct InboundBudget {
+    /// The most bytes of entries that one stream may hold. A stalled stream leaves half of the budget.
+    pub(crate) stream_bytes: u32,
     /// Permits for the bytes of entries.
     pub(crate) bytes: Arc<Semaphore>,
     /// Permits for receiving snapshots.
@@ -29,6 +31,15 @@ pub(crate) enum SnapshotStep {
 }
 
 impl InboundBudget {
+    pub(crate) fn new(bytes: usize) -> Self {
+        Self {
+            stream_bytes: u32::try_from(bytes / 2).unwrap_or(u32::MAX),
+            bytes: Arc::new(Semaphore::new(bytes)),
+            installs: Arc::new(Semaphore::new(limits::SNAPSHOT_INSTALLS_MAX)),
+            snapshot_step: Arc::default(),
+        }
+    }
+
     /// Whether a snapshot is arriving, or being installed.
     pub(crate) fn snapshot_advances(&self) -> bool {
         self.snapshot_step.lock().is_some_and(|step| match step {
@@ -40,13 +51,7 @@ impl InboundBudget {
 
 impl Default for InboundBudget {
     fn default() -> Self {
-        Self {
-            bytes: Arc::new(Semaphore::new(
-                limits::REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX,
-            )),
-            installs: Arc::new(Semaphore::new(limits::SNAPSHOT_INSTALLS_MAX)),
-            snapshot_step: Arc::default(),
-        }
+        Self::new(limits::REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX)
     }
 }
 

@@ -22,10 +22,8 @@ pub(crate) const REPLICATION_BYTES_MAX: usize = LOG_READ_BYTES_MAX;
 /// Entry bytes that are sent to a follower before it is known to have the entry before them.
 pub(crate) const PROBE_BYTES_MAX: usize = 16 * KIB;
 pub(crate) const REPLICATION_ENTRIES_MAX: u64 = 4096;
-/// Entry bytes that a follower has received from its leader and not yet synced; the rest
-/// waits at the leader.
-pub(crate) const REPLICATION_IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
-/// Entry bytes that a node has received from the leaders of all partitions and not yet synced.
+/// Entry bytes that a node has received from the leaders of all partitions and not yet synced, if its
+/// memory allows that many. The rest waits at the leaders.
 pub const REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX: usize = 64 * MIB;
 /// The largest entry that waits for apply in memory. A larger one is read again in its turn.
 pub(crate) const APPLY_QUEUED_ENTRY_BYTES_MAX: usize = 4 * KIB;
@@ -107,13 +105,9 @@ const _: () = assert!(ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 // The in-flight budget is large enough for a follower to receive entries while it syncs earlier
 // ones. It is small enough not to fill the storage's queue, since a full queue would stall
 // Raft.
-const _: () = assert!(4 * ENTRY_BYTES_MAX <= REPLICATION_IN_FLIGHT_BYTES_MAX as usize);
+const _: () = assert!(8 * ENTRY_BYTES_MAX <= REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX);
 const _: () = assert!(
     2 * REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX <= huntlog_storage::limits::QUEUE_BYTES_MAX
-);
-// One stalled stream leaves half of the node's budget to the others.
-const _: () = assert!(
-    2 * REPLICATION_IN_FLIGHT_BYTES_MAX as usize <= REPLICATION_IN_FLIGHT_BYTES_PER_NODE_MAX
 );
 const _: () = assert!(PEER_STREAM_WINDOW_BYTES <= PEER_CONNECTION_WINDOW_BYTES);
 // With one partition, a full message fits into the stream window. If it did not fit, every full

@@ -7,14 +7,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use huntlog_machine::Machine;
+use huntlog_machine::{LogId, Machine};
 use huntlog_storage::{SnapshotInfo, Storage};
 use parking_lot::RwLock;
 use tokio::sync::{Mutex, MutexGuard, watch};
 
-use crate::blocking::spawn_blocking;
+use crate::blocking::{long_write, spawn_blocking};
 use crate::machine_rules::MachineRules;
 use crate::snapshot::SnapshotFile;
+use crate::state_machine::ApplyObserver;
 
 /// The owner of a machine's state in memory.
 pub struct Loader {
@@ -101,25 +102,55 @@ impl Loader {
 
     async fn replace(&self, info: SnapshotInfo, is_whole: bool) -> io::Result<()> {
         let store = self.storage.snapshots();
-        let restored = self.restore(SnapshotFile::from_store(store, info), is_whole);
-        let old = self.put(restored.await?, is_whole);
-        // Freeing a large state takes a while.
-        drop(spawn_blocking(move || drop(old)).await);
-        Ok(())
+        let last = Some(info.log_id);
+        let restore = self.restorer(SnapshotFile::from_store(store, info), last, is_whole);
+        self.replace_beside(restore, is_whole).await
     }
 
-    /// Replaces the machine with the state of `snapshot`, which is checked by `accept` first.
+    /// Replaces the machine with the state of `snapshot`, which has to end with the entry `last`.
     pub(crate) async fn install(
         &self,
         snapshot: SnapshotFile,
-        accept: impl FnOnce(&Machine) -> io::Result<()>,
+        last: Option<LogId>,
+        observer: &Arc<dyn ApplyObserver>,
     ) -> io::Result<()> {
         let _turn = self.turn.lock().await;
         // Raft installs a snapshot of the catalogue only when it starts.
-        let is_whole = self.is_loaded() || snapshot.info().is_none();
-        let machine = self.restore(snapshot, is_whole).await?;
-        accept(&machine)?;
-        self.put(machine, is_whole);
+        let is_received = snapshot.info().is_none();
+        let is_whole = self.is_loaded() || is_received;
+        let fits_beside = !is_received || observer.fits_beside(snapshot.size_bytes());
+        let restore = self.restorer(snapshot, last, is_whole);
+        if fits_beside {
+            return self.replace_beside(restore, is_whole).await;
+        }
+
+        // Readers wait for the lock meanwhile, so none of them sees the empty machine.
+        let machine = self.machine.clone();
+        let rules = self.rules.clone();
+        let observer = observer.clone();
+        let replace = move || {
+            let mut machine = machine.write();
+            *machine = rules.empty(machine.view().partition());
+            observer.state_dropped();
+            *machine = restore()?;
+            Ok::<_, io::Error>(())
+        };
+        let replaced = spawn_blocking(move || long_write(replace));
+        replaced.await.map_err(io::Error::other)??;
+        self.is_loaded.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Restores a machine while the present one still serves, and then exchanges the two.
+    async fn replace_beside(
+        &self,
+        restore: impl FnOnce() -> io::Result<Machine> + Send + 'static,
+        is_whole: bool,
+    ) -> io::Result<()> {
+        let restored = spawn_blocking(restore).await.map_err(io::Error::other)??;
+        let old = self.put(restored, is_whole);
+        // Freeing a large state takes a while.
+        drop(spawn_blocking(move || drop(old)).await);
         Ok(())
     }
 
@@ -129,19 +160,30 @@ impl Loader {
         std::mem::replace(&mut current, machine)
     }
 
-    async fn restore(&self, snapshot: SnapshotFile, is_whole: bool) -> io::Result<Machine> {
-        let (rules, storage) = (self.rules.clone(), self.storage.clone());
-        let restored = spawn_blocking(move || {
+    /// Returns a function that reads `snapshot`, which has to end with the entry `last`. It blocks.
+    fn restorer(
+        &self,
+        snapshot: SnapshotFile,
+        last: Option<LogId>,
+        is_whole: bool,
+    ) -> impl FnOnce() -> io::Result<Machine> + use<> {
+        let rules = self.rules.clone();
+        let storage = self.storage.clone();
+        let invalid = |message| io::Error::new(io::ErrorKind::InvalidData, message);
+        move || {
             let mut reader = snapshot.open(&storage)?;
             let machine = match is_whole {
                 true => rules.restore(&mut reader),
                 false => Machine::restore_head(reader, &rules.limits),
             };
-            machine.map_err(|error| {
-                let message = format!("the snapshot does not restore: {error}");
-                io::Error::new(io::ErrorKind::InvalidData, message)
-            })
-        });
-        restored.await.map_err(io::Error::other)?
+            let machine = machine
+                .map_err(|error| invalid(format!("the snapshot does not restore: {error}")))?;
+            match machine.view().last_applied() {
+                applied if applied == last => Ok(machine),
+                applied => Err(invalid(format!(
+                    "the snapshot holds the state at {applied:?}, its description says {last:?}"
+                ))),
+            }
+        }
     }
 }

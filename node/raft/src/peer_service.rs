@@ -199,7 +199,7 @@ impl PeerRaft {
         rest: impl Stream<Item = Result<peer::AppendEntriesRequest, Status>> + Send + 'static,
     ) -> BoxStream<'static, Result<peer::AppendEntriesResponse, Status>> {
         let in_flight = InFlight::new(
-            limits::REPLICATION_IN_FLIGHT_BYTES_MAX,
+            self.peers.inbound.stream_bytes,
             self.peers.inbound.bytes.clone(),
         );
         // A message that does not parse, or a broken connection, ends the

@@ -116,6 +116,15 @@ impl Peers {
         }
     }
 
+    /// Limits the entries that this node has received from its leaders and not yet synced.
+    #[must_use]
+    pub fn with_inbound_bytes(self, bytes: usize) -> Self {
+        Self {
+            inbound: InboundBudget::new(bytes),
+            ..self
+        }
+    }
+
     pub fn identity(&self) -> LocalIdentity {
         self.identity.read().clone()
     }

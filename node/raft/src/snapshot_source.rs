@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use huntlog_storage::{PartitionLog, SnapshotError, SnapshotInfo, SnapshotStore};
 use parking_lot::Mutex;
 
-use super::snapshot::decode_meta;
+use super::snapshot::{Snapshot, SnapshotFile, decode_meta};
 use super::types::SnapshotMeta;
 
 /// A snapshot in the catalogue, with openraft's metadata.
@@ -92,6 +92,16 @@ impl SnapshotSource {
             }
         }
         Ok(None)
+    }
+
+    /// Returns the newest snapshot, if its description can be read. Blocks.
+    pub(super) fn newest(&self) -> Option<Snapshot> {
+        let info = self.store.newest(self.log.id())?;
+        let reader = self.store.open(&info).ok()?;
+        Some(Snapshot {
+            meta: decode_meta(reader.meta()).ok()?,
+            snapshot: SnapshotFile::from_store(self.store.clone(), info),
+        })
     }
 
     fn choose(&self) -> Option<SnapshotInfo> {

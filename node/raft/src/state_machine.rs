@@ -74,6 +74,16 @@ pub trait ApplyObserver: Send + Sync + 'static {
     fn snapshot_built(&self, log_id: &LogId, size_bytes: u64, took: std::time::Duration);
     /// Called when a snapshot could not be written. The previous snapshot remains.
     fn snapshot_failed(&self, error: &io::Error);
+    /// Estimates the memory of the state in one of this node's snapshots; 0 if that is unknown.
+    fn memory_of_snapshot(&self, _size_bytes: u64) -> u64 {
+        0
+    }
+    /// Returns whether a snapshot of this size can be loaded beside the present state.
+    fn fits_beside(&self, _size_bytes: u64) -> bool {
+        true
+    }
+    /// Called when the state was dropped to make room for a snapshot. The machine is locked meanwhile.
+    fn state_dropped(&self) {}
 }
 
 /// One partition's replicated state.
@@ -311,17 +321,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             self.observer.failed(&error);
             return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
-        let accept = |machine: &Machine| match machine.view().last_applied() {
-            applied if applied.map(raft_log_id) == meta.last_log_id => Ok(()),
-            applied => Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!(
-                    "the snapshot holds the state at {applied:?}, its description says {:?}",
-                    meta.last_log_id
-                ),
-            )),
-        };
-        self.loader.install(snapshot, accept).await?;
+        let last = meta.last_log_id.as_ref().map(plain_log_id);
+        self.loader.install(snapshot, last, &self.observer).await?;
         *self.membership.lock() = meta.last_membership.clone();
         self.observer.installed(&self.machine.read());
         Ok(())
@@ -426,7 +427,7 @@ impl Builder {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use std::time::Duration;
 
     use huntlog_machine::{LevelRange, Limits};
@@ -434,7 +435,7 @@ mod tests {
 
     use super::*;
 
-    struct Nobody;
+    pub(crate) struct Nobody;
 
     impl ApplyObserver for Nobody {
         fn applied(&self, _: AppliedEntry, _: &Machine, _: Duration) {}

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use huntlog_validation::room::Shortage;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
@@ -9,10 +10,11 @@ use super::message_budget::MessageBudget;
 use super::unsent_bytes::UnsentBytes;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
-use crate::partition::AppendBudget;
+use crate::partition::{AppendBudget, Room, Shares};
 
 /// The budgets for appends, reads, subscriptions and their responses.
 pub(crate) struct RequestBudgets {
+    room: Arc<Room>,
     append_budget: AppendBudget,
     /// A permit for each byte of the large requests that are arriving, or wait for their conversion from JSON.
     pub(crate) arriving_bytes: Arc<Semaphore>,
@@ -45,23 +47,29 @@ impl ReadSlots {
 }
 
 impl RequestBudgets {
-    pub(crate) fn new() -> Self {
-        let unsent = UnsentBytes::default();
+    pub(crate) fn new(room: Arc<Room>) -> Self {
+        let shares = *room.shares();
+        let unsent = UnsentBytes::new(&shares);
         let budget = |bytes_max| MessageBudget::new(bytes_max, unsent.clone());
         Self {
-            append_budget: AppendBudget::default(),
-            arriving_bytes: Arc::new(Semaphore::new(limits::ARRIVING_BYTES_MAX)),
+            room,
+            append_budget: AppendBudget::new(shares.appends),
+            arriving_bytes: Arc::new(Semaphore::new(shares.arriving)),
             pool_queue: Arc::new(Semaphore::new(limits::READS_QUEUED_MAX)),
             scans: ReadSlots::new(limits::SCANS_MAX),
             lookups: ReadSlots::new(limits::LOOKUPS_MAX),
-            read_budget: budget(limits::READ_BUFFERS_BYTES_MAX),
+            read_budget: budget(shares.read_messages),
             subscribers: Arc::new(Semaphore::new(limits::SUBSCRIBERS_MAX)),
-            subscriber_budget: budget(threshold!(SUBSCRIBER_BUFFERS_BYTES_MAX)),
+            subscriber_budget: budget(shares.subscriber_messages),
             relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
             long_conversions: Arc::new(Semaphore::new(limits::LONG_CONVERSIONS_MAX)),
             unsent,
         }
+    }
+
+    pub(crate) fn shares(&self) -> &Shares {
+        self.room.shares()
     }
 
     /// Returns the node's budget for appends, forwarded ones included.
@@ -115,6 +123,15 @@ impl RequestBudgets {
     }
 
     pub(crate) fn reserve_subscriber(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        // Each subscriber takes memory, so a node that has little left accepts only a few.
+        if self.room.shortages().memory >= Some(Shortage::Critical) {
+            let memory_bytes = self.room.reading().memory_bytes().unwrap_or(u64::MAX);
+            let open = limits::SUBSCRIBERS_MAX - self.subscribers.available_permits();
+            if open as u64 >= memory_bytes / limits::MEMORY_PER_LAST_SUBSCRIBER_BYTES {
+                let resource = Resource::SubscriberMemory;
+                return Err(ApiError::TooMuch { resource });
+            }
+        }
         reserve(&self.subscribers, Resource::Subscribers)
     }
 

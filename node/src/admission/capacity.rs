@@ -1,5 +1,5 @@
 //! The number of connections that a node accepts. It is bounded by the process's file
-//! descriptor limit, minus a reserve for the log and the peers.
+//! descriptor limit, minus a reserve for the log and the peers, and by its memory.
 
 use crate::limits;
 
@@ -35,6 +35,16 @@ impl Capacity {
             peers,
             admin,
         })
+    }
+
+    /// Limits the clients to those whose connections fit into `memory_bytes`.
+    pub(crate) fn within_memory(self, memory_bytes: Option<u64>) -> Self {
+        let fitting = memory_bytes.unwrap_or(u64::MAX) / limits::MEMORY_PER_CONNECTION_BYTES;
+        let fitting = usize::try_from(fitting).unwrap_or(usize::MAX);
+        Self {
+            clients: self.clients.min(fitting),
+            ..self
+        }
     }
 }
 

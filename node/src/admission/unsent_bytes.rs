@@ -16,10 +16,15 @@ use tokio::time::Instant;
 
 use super::Usage;
 use crate::limits;
+use crate::partition::Shares;
 
 /// The large frames on their way to clients.
-#[derive(Clone, Default)]
-pub(crate) struct UnsentBytes(Arc<Mutex<Frames>>);
+#[derive(Clone)]
+pub(crate) struct UnsentBytes {
+    frames: Arc<Mutex<Frames>>,
+    node_bytes_max: usize,
+    connection_bytes_max: usize,
+}
 
 /// The frames, in the order in which they were made.
 #[derive(Default)]
@@ -54,14 +59,24 @@ struct CountedFrame {
 }
 
 impl UnsentBytes {
+    pub(crate) fn new(shares: &Shares) -> Self {
+        let least = limits::MESSAGE_BUDGET_BYTES_MIN;
+        let most = limits::UNSENT_BYTES_PER_CONNECTION_MAX;
+        Self {
+            frames: Arc::default(),
+            node_bytes_max: shares.responses + shares.read_messages + shares.subscriber_messages,
+            connection_bytes_max: (shares.responses / 4).clamp(least, most),
+        }
+    }
+
     /// Whether there is room for a response of `bytes` on this connection.
     pub(crate) fn has_room(&self, connection: &Arc<Usage>, bytes: usize) -> bool {
         let held = self.held(connection);
-        if held.on_node + bytes > limits::UNSENT_BYTES_MAX {
+        if held.on_node + bytes > self.node_bytes_max {
             self.close_stalled();
             return false;
         }
-        held.on_connection + bytes <= limits::UNSENT_BYTES_PER_CONNECTION_MAX
+        held.on_connection + bytes <= self.connection_bytes_max
     }
 
     /// Whether a client may append over this connection. The check comes before the append,
@@ -73,11 +88,11 @@ impl UnsentBytes {
         if held.on_connection == 0 {
             return true;
         }
-        if held.on_node >= limits::UNSENT_BYTES_MAX {
+        if held.on_node >= self.node_bytes_max {
             self.close_stalled();
             return false;
         }
-        held.on_connection < limits::UNSENT_BYTES_PER_CONNECTION_MAX
+        held.on_connection < self.connection_bytes_max
     }
 
     /// Makes room for the response to an append, which cannot be refused any more. If the response
@@ -86,10 +101,10 @@ impl UnsentBytes {
     /// safe because a client may retry an append without a response.
     pub(crate) fn make_room(&self, connection: &Arc<Usage>, bytes: usize) {
         let held = self.held(connection);
-        if held.on_connection + bytes > limits::UNSENT_BYTES_PER_CONNECTION_MAX {
+        if held.on_connection + bytes > self.connection_bytes_max {
             connection.close();
-        } else if held.on_node + bytes > limits::UNSENT_BYTES_MAX {
-            let frames = self.0.lock();
+        } else if held.on_node + bytes > self.node_bytes_max {
+            let frames = self.frames.lock();
             let mut unread = BTreeMap::new();
             let responses = frames.by_number.values().filter(|frame| !frame.is_page);
             for frame in responses.clone() {
@@ -106,7 +121,7 @@ impl UnsentBytes {
 
     fn held(&self, connection: &Arc<Usage>) -> Held {
         let mut held = Held::default();
-        for frame in self.0.lock().by_number.values() {
+        for frame in self.frames.lock().by_number.values() {
             held.on_node += frame.bytes;
             if !frame.is_page && Arc::ptr_eq(&frame.connection, connection) {
                 held.on_connection += frame.bytes;
@@ -129,7 +144,7 @@ impl UnsentBytes {
             is_page: budget.is_some(),
             since: Instant::now(),
         };
-        let mut frames = self.0.lock();
+        let mut frames = self.frames.lock();
         let number = frames.next_number;
         frames.next_number += 1;
         frames.by_number.insert(number, frame);
@@ -146,7 +161,7 @@ impl UnsentBytes {
     /// frees the memory that the transport holds for such a client. Called when other clients
     /// need room.
     pub(crate) fn close_stalled(&self) {
-        let frames = self.0.lock();
+        let frames = self.frames.lock();
         let stalled = |frame: &&Frame| frame.since.elapsed() >= limits::READER_STALL_MAX;
         for frame in frames.by_number.values().take_while(stalled) {
             frame.connection.close();
@@ -162,7 +177,7 @@ impl AsRef<[u8]> for CountedFrame {
 
 impl Drop for CountedFrame {
     fn drop(&mut self) {
-        self.unsent.0.lock().by_number.remove(&self.number);
+        self.unsent.frames.lock().by_number.remove(&self.number);
     }
 }
 
@@ -175,7 +190,7 @@ mod tests {
     async fn unread_responses_block_appends_only_on_their_own_connection() {
         const MAX: usize = limits::UNSENT_BYTES_PER_CONNECTION_MAX;
         let slots = ConnectionSlots::new(64);
-        let unsent = UnsentBytes::default();
+        let unsent = UnsentBytes::new(&Shares::default());
         let bystander = slots.take_slot().await;
         // All frames share one buffer.
         let response = Bytes::from(vec![0; MAX]);

@@ -88,7 +88,9 @@ fn options() -> Options {
 }
 
 fn open(config: &Config) -> Result<Storage, NodeError> {
-    Ok(OsPlatform.open_storage(&config.node, options())?.0)
+    Ok(OsPlatform::default()
+        .open_storage(&config.node, options())?
+        .0)
 }
 
 impl CompactArgs {
@@ -114,7 +116,7 @@ impl CompactArgs {
         );
         let identity = identity.map_err(NodeError::from)?;
         let rules = |id: PartitionId| MachineRules {
-            limits: OsPlatform.machine_limits(),
+            limits: OsPlatform::default().machine_limits(),
             ignore_digests_through: config.raft.ignored_digests(id.0),
             levels: LevelRange::SUPPORTED,
         };
@@ -230,7 +232,7 @@ async fn confirm_drops(
     );
     let peers = Arc::new(Peers::new(
         identity.local(),
-        secure_dialer(OsPlatform.dialer(), security),
+        secure_dialer(OsPlatform::default().dialer(), security),
     ));
     let members = identity.members().map_err(NodeError::from)?;
     let mut dropped = BTreeMap::new();

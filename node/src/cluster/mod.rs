@@ -41,6 +41,7 @@ pub use identity::load_or_mint;
 pub(crate) use identity::{IdentityFault, NodeIdentity, RemovedFromCluster, UuidMismatch};
 pub(crate) use identity::{mint, mint_member, new_uuid};
 pub(crate) use leadership::balance::balance_leaders;
+pub(crate) use leadership::room::{lead_with_room, offer_snapshots};
 pub(crate) use leadership::transfer::{drain_partitions, transfer_leader};
 pub(crate) use liveness::probe_clocks_on_demand;
 pub(crate) use liveness::test_calls_to_leaders;

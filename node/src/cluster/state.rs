@@ -15,7 +15,7 @@ use tonic::Status;
 use super::identity::{NodeIdentity, UuidMismatch};
 use super::liveness::Liveness;
 use super::peer_memory::PeerMemory;
-use crate::partition::{Absent, LogClock, Partition, Partitions};
+use crate::partition::{Absent, LogClock, Partition, Partitions, Room};
 use crate::telemetry::{Health, Metrics};
 
 /// The facts about this node that it reports to the others, besides its identity.
@@ -26,6 +26,7 @@ pub(crate) struct OwnNode {
     pub pools: Vec<String>,
     pub retention: peer::Retention,
     pub storage: Storage,
+    pub room: Arc<Room>,
     pub disk: Mutex<Option<peer::DiskReport>>,
     pub clock: Arc<LogClock>,
     pub health: Health,

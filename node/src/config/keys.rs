@@ -7,6 +7,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use huntlog_ids::{PARTITIONS_MAX, POOL_NAME_RULE, is_pool_name};
+use huntlog_validation::room::MEMORY_BYTES_MIN;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -139,6 +140,10 @@ keys! {
         /// that the cluster was formed with. Empty: the node takes partitions of any pool that has
         /// too few dedicated nodes.
         pools: Vec<String> = Ok(Vec::new()), pool_names;
+        /// The memory that the node may use, at least 134217728 (128 MiB). Set it if the node
+        /// shares its machine, or cannot see its container's limit. A lower limit of the machine
+        /// or the cgroup still applies. 0 uses only those.
+        memory_bytes: u64 = Ok(0), zero_or_at_least(MEMORY_BYTES_MIN);
     }
     /// The cluster that the node belongs to.
     cluster: ClusterConfig {
@@ -271,7 +276,7 @@ keys! {
         /// MiB). The log can exceed the limit by a tenth and two segments of 64 MiB. After a
         /// restore, a join, a move or a wrong clock, it can reach about twice the limit. 0 sets no
         /// limit.
-        max_bytes: u64 = Ok(0), retention_bytes;
+        max_bytes: u64 = Ok(0), zero_or_at_least(RETENTION_BYTES_MIN);
     }
     /// The filter and the format of log lines.
     log: LogConfig {
@@ -385,10 +390,11 @@ fn variant<T: DeserializeOwned>(name: &str) -> Option<T> {
 }
 
 /// Reads the retention's size limit, which must be 0 or at least the size of two segments.
-fn retention_bytes(raw: &RawValue<'_>, findings: &mut Findings) -> Option<u64> {
-    match number(0, 1 << 50)(raw, findings)? {
-        1..RETENTION_BYTES_MIN => {
-            raw.must_be(format!("0, or at least {RETENTION_BYTES_MIN}"), findings)
+/// Returns the reader of a size in bytes that is either 0 or at least `least`.
+fn zero_or_at_least(least: u64) -> impl Fn(&RawValue<'_>, &mut Findings) -> Option<u64> {
+    move |raw, findings| match number(0, 1 << 50)(raw, findings)? {
+        bytes if (1..least).contains(&bytes) => {
+            raw.must_be(format!("0, or at least {least}"), findings)
         }
         bytes => Some(bytes),
     }

@@ -105,6 +105,14 @@ impl Config {
     }
 }
 
+impl NodeConfig {
+    /// Returns the memory that the node may use, given the limit that it has `found` itself.
+    pub(crate) fn memory_within(&self, found: Option<u64>) -> Option<u64> {
+        let configured = Some(self.memory_bytes).filter(|bytes| *bytes > 0);
+        configured.into_iter().chain(found).min()
+    }
+}
+
 impl RaftConfig {
     /// Returns the last log index of `partition` whose digest is ignored; 0 if there is none.
     pub(crate) fn ignored_digests(&self, partition: u32) -> u64 {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use huntlog_machine::groups::{GroupChange, GroupCommand, GroupRefusal, Settle};
-use huntlog_machine::{CommandResult, encode_group_command};
+use huntlog_machine::{CommandResult, Demand, encode_group_command};
 use huntlog_proto::encoded::WorkPage;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -19,7 +19,7 @@ use super::lag::measure_stats;
 use super::source::{Source, SourceError};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{Partition, WriteError};
+use crate::partition::{Partition, Shortages, WriteError};
 use crate::routing::NodeContext;
 use crate::telemetry::GroupMetrics;
 use crate::wire::{Attach, Outcome, WorkerMessage};
@@ -152,9 +152,13 @@ impl Coordinator {
     ) -> Result<Infallible, ApiError> {
         let mut source = Source::new(self.context.clone(), self.partition.clone(), true);
         let mut reading = None;
+        let room = self.partition.room();
+        let mut shortages = room.watch();
         loop {
-            let budget_bytes =
-                limits::LOOK_AHEAD_NODE_BYTES_MAX / readers.load(Ordering::Relaxed).max(1);
+            // Each event that is read can add a failing key to the state. Those in flight are settled.
+            let has_room = |now: &Shortages| now.lack_for(Demand::Upkeep).is_none();
+            drop(shortages.wait_for(has_room).await);
+            let budget_bytes = room.shares().look_ahead / readers.load(Ordering::Relaxed).max(1);
             let budget_bytes = budget_bytes.min(look_ahead_bytes);
             let (fetch, policy, caught_up_at) = {
                 let mut dispatcher = self.dispatcher()?;

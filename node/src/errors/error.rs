@@ -336,15 +336,13 @@ pub(crate) enum Resource {
     ScoreboardHistories,
     ArrivingBytes,
     LongConversions,
+    SubscriberMemory,
 }
 
 impl Resource {
     fn shortage(self) -> String {
         match self {
-            Self::AppendBytes => format!(
-                "this node has {} MiB of appends in flight, its limit",
-                limits::IN_FLIGHT_BYTES_MAX >> 20
-            ),
+            Self::AppendBytes => "this node has used up its budget for appends in flight".to_owned(),
             Self::ConnectionBytes => format!(
                 "this connection has {} MiB of appends in flight, its limit",
                 limits::IN_FLIGHT_BYTES_PER_CONNECTION_MAX >> 20
@@ -354,7 +352,7 @@ impl Resource {
             Self::LongConversions => format!("this node is normalising the texts of {} large batches, its limit", limits::LONG_CONVERSIONS_MAX),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
-            Self::ArrivingBytes => format!("this node has {} MiB of large messages in progress, its limit", limits::ARRIVING_BYTES_MAX >> 20),
+            Self::ArrivingBytes => "this node has used up its budget for large messages in progress".to_owned(),
             Self::ScoreboardHistories => format!("this node is sending {} scoreboard histories, its limit", limits::HISTORIES_MAX),
             Self::Watchers => format!(
                 "this node accepts at most {} watchers of the cluster, and {} on one connection",
@@ -375,12 +373,9 @@ impl Resource {
                 "this node has {} subscribers, its limit; use another node, or one subscription for many players",
                 limits::SUBSCRIBERS_MAX
             ),
-            Self::SubscribingConnections => "subscribers hold all the connections that this node allows them; one connection can carry many subscriptions, and a higher limit of open files allows more connections".to_owned(),
-            Self::Responses => format!(
-                "clients are not reading their responses; the limit of unread responses is {} MiB on this connection and {} MiB on this node",
-                limits::UNSENT_BYTES_PER_CONNECTION_MAX >> 20,
-                limits::UNSENT_BYTES_MAX >> 20
-            ),
+            Self::SubscribingConnections => "subscribers hold all the connections that this node allows them; one connection can carry many subscriptions, and more memory and a higher limit of open files allow more connections".to_owned(),
+            Self::Responses => "clients are not reading their responses, which have used up the budget of this connection or this node".to_owned(),
+            Self::SubscriberMemory => "this node has too little memory left for further subscribers; use another node".to_owned(),
         }
     }
 }

@@ -11,7 +11,8 @@ use super::error::{ApiError, by_partition};
 use super::table::{self, Row};
 use crate::cluster::{FormationError, InitError, MemberError};
 use crate::partition::{
-    AdminError, ReadEventsError, ReadIndexError, TimeJump, WriteError, time_in_words,
+    AdminError, Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, WriteError,
+    time_in_words,
 };
 use crate::wire::stale_name;
 
@@ -272,10 +273,16 @@ impl ErrorMapping {
             WriteError::NotLeader { leader, node } => {
                 Self::leader(*leader, node.as_ref().map(client_address).as_deref())
             }
-            WriteError::NoLeader => table::NO_LEADER.into(),
-            WriteError::Overloaded { .. } | WriteError::PartitionOverloaded => {
-                table::OVERLOADED.into()
+            WriteError::NoLeader | WriteError::HandingOver(_) => table::NO_LEADER.into(),
+            WriteError::Overloaded { .. }
+            | WriteError::PartitionOverloaded
+            | WriteError::RoomUncertain => table::OVERLOADED.into(),
+            WriteError::NoRoom(Lack { node, resource }) => match resource {
+                RoomResource::Memory => table::NO_MEMORY,
+                RoomResource::Disk => table::NO_DISK,
             }
+            .with("node_id", node)
+            .with("resource", resource),
             WriteError::Stopping => table::DRAINING.into(),
             WriteError::FeatureLevel { have, need } => {
                 Self::level(table::LEVEL_TOO_LOW, *have, *need)

@@ -31,6 +31,7 @@ const SOON: Option<Duration> = Some(limits::RETRY_DELAY_NO_LEADER);
 const LATER: Option<Duration> = Some(limits::RETRY_DELAY_UNAVAILABLE);
 const OVERLOAD: Option<Duration> = Some(limits::RETRY_DELAY_OVERLOADED);
 const SESSIONS: Option<Duration> = Some(limits::RETRY_DELAY_SESSIONS_FULL);
+const ROOM: Option<Duration> = Some(limits::RETRY_DELAY_NO_ROOM);
 const NEVER: Option<Duration> = None;
 
 /// No advice beyond a retry. The words for that depend on the disposition, so `response.rs` adds them.
@@ -84,6 +85,8 @@ table! {
     KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "retry later, when old keys have expired";
     DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys (in HTTP, `Idempotency-Window: short`)";
     SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
+    NO_MEMORY: NoRoom, ResourceExhausted, NOT, ROOM, "delete a hunt or a group that is no longer needed, wait until idempotency keys and idle sessions expire, or give the nodes more memory";
+    NO_DISK: NoRoom, ResourceExhausted, NOT, ROOM, "set or lower `retention.max_bytes` and restart the nodes, or give them more disk space";
     KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key for a new batch";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "open it again";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "this producer must stop";

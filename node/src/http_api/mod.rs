@@ -31,6 +31,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::body::Body;
 use tower::{ServiceExt as _, service_fn};
 
+use crate::admission::RequestBudgets;
 use crate::auth::AuditLine;
 use crate::errors::{ApiError, Operation, Resource, Unauthenticated};
 use crate::limits;
@@ -58,14 +59,14 @@ struct HttpApi {
 pub(crate) fn with_http(
     grpc: PortService,
     access: AccessLayer,
-    waiting_bytes: Arc<Semaphore>,
+    budgets: &RequestBudgets,
 ) -> PortService {
     let api = Arc::new(HttpApi {
         access,
         grpc,
         conversions: Arc::new(Semaphore::new(limits::HTTP_CONVERSIONS_MAX)),
-        waiting_bytes,
-        waiting_read_bytes: Semaphore::new(limits::ARRIVING_BYTES_MAX),
+        waiting_bytes: budgets.arriving_bytes.clone(),
+        waiting_read_bytes: Semaphore::new(budgets.shares().arriving),
     });
     PortService::new(service_fn(move |request| match is_grpc(&request) {
         true => api.grpc.clone().oneshot(request).left_future(),

@@ -10,12 +10,14 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use super::activity::Activity;
 use super::read::{Folds, PlayerIndexes, ReadPool, Tails};
 use super::retention::ExpiredEntries;
+use super::room::Room;
 use super::snapshot_turns::SnapshotTurns;
 use crate::limits;
 
 /// The budgets of one node. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Budgets {
+    pub(super) room: Arc<Room>,
     /// The newest applied entries.
     pub(super) tails: Tails,
     /// Permits to read a log from the disk.
@@ -40,14 +42,22 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    /// Creates the budgets of a node that may use `memory_bytes`.
-    pub(crate) fn new(read_pool: ReadPool, memory_bytes: Option<u64>) -> Self {
-        let share = memory_bytes.and_then(|bytes| usize::try_from(bytes / 8).ok());
-        let index_bytes = threshold!(PLAYER_INDEXES_BYTES_MAX).min(share.unwrap_or(usize::MAX));
+    pub(crate) fn new(read_pool: ReadPool, room: Arc<Room>) -> Self {
+        let permits = |count| Arc::new(Semaphore::new(count));
         Self {
+            tails: Tails::new(room.shares().tail),
+            disk_reads: permits(limits::DISK_READS_MAX),
+            urgent_disk_reads: permits(limits::DISK_READS_MAX),
+            short_steps_on_disk: permits(limits::SHORT_STEPS_ON_DISK_MAX),
             read_pool,
-            player_indexes: PlayerIndexes::new(index_bytes),
-            ..Self::default()
+            player_indexes: room.player_indexes.clone(),
+            entries_kept: permits(room.shares().entries_kept),
+            activity: Arc::default(),
+            snapshots: Arc::default(),
+            folds: Arc::new(Folds::new(room.past.clone())),
+            expired: Arc::default(),
+            created: Instant::now(),
+            room,
         }
     }
 
@@ -65,22 +75,9 @@ impl Budgets {
     }
 }
 
+#[cfg(test)]
 impl Default for Budgets {
     fn default() -> Self {
-        let permits = |count| Arc::new(Semaphore::new(count));
-        Self {
-            tails: Tails::default(),
-            disk_reads: permits(limits::DISK_READS_MAX),
-            urgent_disk_reads: permits(limits::DISK_READS_MAX),
-            short_steps_on_disk: permits(limits::SHORT_STEPS_ON_DISK_MAX),
-            read_pool: ReadPool::default(),
-            player_indexes: PlayerIndexes::new(threshold!(PLAYER_INDEXES_BYTES_MAX)),
-            entries_kept: permits(threshold!(ENTRIES_KEPT_BYTES_MAX)),
-            activity: Arc::default(),
-            snapshots: Arc::default(),
-            folds: Arc::default(),
-            expired: Arc::default(),
-            created: Instant::now(),
-        }
+        Self::new(ReadPool::default(), Arc::default())
     }
 }

@@ -5,6 +5,7 @@
 //! | `registry` | the partitions that run on this node |
 //! | `hosting` | whether a replica serves or is dormant |
 //! | `gate` | which commands the partition accepts |
+//! | `room` | the memory and disk that are left, and what is refused without them |
 //! | `write` | proposing of commands, and the log's time |
 //! | `read` | reading of events, and read indexes |
 //! | `leadership` | leadership |
@@ -23,6 +24,7 @@ mod read;
 mod registry;
 mod replica;
 mod retention;
+mod room;
 mod snapshot_turns;
 mod start;
 mod write;
@@ -60,6 +62,9 @@ pub(crate) use retention::{
     RebuildRecordsError, Retention, SnapshotEvery, SnapshotTaken, advance_watermark, apply_stored,
     fill_records, replay_stored, snapshot_fault, verify_snapshot,
 };
+pub(crate) use room::{
+    Lack, Reading, Report, Resource as RoomResource, Room, Shares, Shortages, evict_sessions,
+};
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{
     AppendBudget, AppendRoom, ClockRecord, Committed, LogClock, TimeJump, WriteError, WriteResult,
@@ -75,6 +80,7 @@ use write::Proposer;
 pub(crate) struct Partition {
     id: PartitionId,
     count: u32,
+    total: PartitionTotal,
     lowest_served_level: u32,
     /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
     /// machine's lock.
@@ -117,6 +123,11 @@ impl Partition {
         &self.replica
     }
 
+    /// Returns the node's room, which its partitions share.
+    pub(crate) fn room(&self) -> &Room {
+        &self.replica.budgets.room
+    }
+
     pub(crate) fn metrics(&self) -> &PartitionMetrics {
         &self.metrics
     }
@@ -150,6 +161,7 @@ impl Partition {
         trace: Option<Box<AppendTrace>>,
     ) -> Result<oneshot::Receiver<WriteResult>, WriteError> {
         self.check_level(command.level())?;
+        self.check_room(&command)?;
         self.proposer.submit(command, trace)
     }
 
@@ -161,6 +173,7 @@ impl Partition {
         delay_max: Duration,
     ) -> WriteResult {
         self.check_level(command.level())?;
+        self.check_room(&command)?;
         self.proposer.write_piggybacked(command, delay_max).await
     }
 
@@ -253,6 +266,16 @@ impl Partition {
     pub(crate) fn snapshot_log_index(&self) -> Option<u64> {
         let newest = self.storage.snapshots().newest(self.id);
         newest.map(|info| info.log_id.index)
+    }
+
+    /// Checks that there is memory for a peer's state of `memory_bytes` in place of this replica's.
+    ///
+    /// # Errors
+    /// The cause, in words.
+    pub(crate) fn check_memory_for_snapshot(&self, memory_bytes: u64) -> Result<(), String> {
+        let newest = self.storage.snapshots().newest(self.id);
+        let own_bytes = newest.map_or(0, |info| info.size_bytes);
+        self.replica.check_memory_for(memory_bytes, own_bytes)
     }
 
     /// Records how far back the history of another member reaches.

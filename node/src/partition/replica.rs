@@ -15,6 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use super::budgets::Budgets;
 use super::hosting::Elsewhere;
 use super::read::{AppliedMark, FanOut, Tail};
+use super::room::Unapplied;
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
@@ -33,6 +34,11 @@ pub(crate) struct Replica {
     bytes_since_snapshot: Arc<AtomicU64>,
     /// Payload bytes that the snapshot being built covers.
     bytes_in_snapshot: AtomicU64,
+    /// The memory of the node's state when this partition's newest snapshot was taken or loaded.
+    state_at_snapshot: AtomicU64,
+    /// The same for the snapshot that is being built.
+    state_in_snapshot: AtomicU64,
+    pub(super) unapplied: Unapplied,
     level: AtomicU32,
     failure: OnceLock<ApplyError>,
     /// The error of the last attempt to write a snapshot; cleared by a success.
@@ -85,6 +91,9 @@ impl Replica {
             metrics,
             bytes_since_snapshot,
             bytes_in_snapshot: AtomicU64::new(0),
+            state_at_snapshot: AtomicU64::new(0),
+            state_in_snapshot: AtomicU64::new(0),
+            unapplied: Unapplied::new(budgets.room.clone()),
             level: AtomicU32::new(level),
             failure: OnceLock::new(),
             snapshot_failure: watch::Sender::new(None),
@@ -106,6 +115,7 @@ impl Replica {
     /// Called once the replica applies no more entries.
     pub(super) fn release_budgets(&self) {
         self.tail.reset(self.tail.mark());
+        self.unapplied.remove_through(u64::MAX);
         self.budgets.snapshots.forget_partition(self.log.id());
         self.clock.forget_partition(self.log.id());
     }
@@ -247,6 +257,16 @@ impl Replica {
 
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {
         self.bytes_since_snapshot.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn state_at_snapshot(&self) -> u64 {
+        self.state_at_snapshot.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether a new snapshot would have much less state than the newest one.
+    pub(crate) fn has_shrunk(&self) -> bool {
+        let state_bytes = self.budgets.room.reading().state_bytes();
+        state_bytes < self.state_at_snapshot() / 8 * 7
     }
 
     /// Waits until the log is applied through `index`.
@@ -417,6 +437,8 @@ impl ApplyObserver for Replica {
                 }
             }
         }
+        self.budgets.room.note_applied(entry.data.len());
+        self.unapplied.remove_through(entry.index());
         self.tail.push(entry, mark_of(machine));
         if machine.last_had_topics() {
             self.topics_end.send_replace(machine.view().end_offset());
@@ -438,13 +460,18 @@ impl ApplyObserver for Replica {
         self.bytes_since_snapshot.store(0, Ordering::Relaxed);
         self.bytes_in_snapshot.store(0, Ordering::Relaxed);
         self.metrics.snapshot(SnapshotKind::Installed).inc();
+        self.unapplied.remove_through(u64::MAX);
         self.tail.reset(mark_of(machine));
+        let state_bytes = self.budgets.room.measure().state_bytes();
+        self.state_at_snapshot.store(state_bytes, Ordering::Relaxed);
         self.group_versions.send_replace(());
     }
 
     fn snapshot_begun(&self) {
         self.bytes_in_snapshot
             .store(self.bytes_since_snapshot(), Ordering::Relaxed);
+        let state_bytes = self.budgets.room.measure().state_bytes();
+        self.state_in_snapshot.store(state_bytes, Ordering::Relaxed);
     }
 
     fn snapshot_built(&self, log_id: &LogId, size_bytes: u64, took: Duration) {
@@ -452,6 +479,8 @@ impl ApplyObserver for Replica {
         let covered = self.bytes_in_snapshot.swap(0, Ordering::Relaxed);
         self.bytes_since_snapshot
             .fetch_sub(covered, Ordering::Relaxed);
+        let state_bytes = self.state_in_snapshot.load(Ordering::Relaxed);
+        self.state_at_snapshot.store(state_bytes, Ordering::Relaxed);
         self.metrics.snapshot(SnapshotKind::Built).inc();
         self.metrics.replica.snapshot_bytes.set(size_bytes);
         self.metrics.replica.snapshot_build_seconds.observe(took);
@@ -464,5 +493,17 @@ impl ApplyObserver for Replica {
         self.metrics.snapshot(SnapshotKind::Failed).inc();
         tracing::warn!(partition = self.log.id().0, %error, "a snapshot could not be written; the previous one is kept, and the node will retry");
         self.snapshot_failure.send_replace(Some(error.to_string()));
+    }
+
+    fn memory_of_snapshot(&self, size_bytes: u64) -> u64 {
+        self.estimate_memory(size_bytes)
+    }
+
+    fn fits_beside(&self, size_bytes: u64) -> bool {
+        self.budgets.room.fits_beside(size_bytes)
+    }
+
+    fn state_dropped(&self) {
+        self.budgets.room.release_memory();
     }
 }

@@ -187,6 +187,7 @@ impl Partition {
 
         let proposer = Proposer::new(
             parts.append_budget.clone(),
+            parts.budgets.room.clone(),
             parts.total.clone(),
             metrics.clone(),
         );
@@ -194,6 +195,7 @@ impl Partition {
         let partition = Arc::new(Self {
             id: parts.id,
             count: parts.count,
+            total: parts.total.clone(),
             lowest_served_level: parts.rules.levels.lowest_served(),
             founded: AtomicBool::new(false),
             definitions_in_flight: Default::default(),

@@ -2,6 +2,7 @@
 //! its partition.
 
 mod heartbeats;
+mod intake;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -25,6 +26,7 @@ use crate::partition::{Partition, Partitions, ReadIndexError};
 
 use crate::transport::{ConnectionInfo, handlers};
 use huntlog_raft::{NodeId, PROTOCOL_VERSION, PartitionId, PeerRaft, member_to_proto};
+use intake::Parts;
 
 #[derive(Clone)]
 pub(crate) struct PeerServer {
@@ -209,7 +211,7 @@ impl PeerServer {
             let request = request?;
             check_sender(&sender, &request.header, &request.vote)?;
             if !request.entries.is_empty() {
-                state.check_room(PartitionId(request.partition))?;
+                state.check_room_for_copy(PartitionId(request.partition))?;
             }
             Ok(request)
         });
@@ -225,7 +227,12 @@ impl PeerServer {
             let raft = this
                 .raft_for(&caller, &first.header, &first.vote, first.partition)
                 .await?;
-            Ok(raft.append_stream(connection, first, requests))
+            let partition = this.state.partition(PartitionId(first.partition))?;
+            let requests = futures::stream::iter([Ok(first)]).chain(requests);
+            let parts = Parts::default();
+            let mut requests = Box::pin(parts.cut(partition.replica().clone(), requests));
+            let first = requests.try_next().await?.expect("there is a request");
+            Ok(parts.join(raft.append_stream(connection, first, requests)))
         });
         Ok(Response::new(Box::pin(
             self.counted(responses.try_flatten()),
@@ -282,7 +289,11 @@ impl PeerServer {
         let raft = self
             .raft_for(&caller, &start.header, &start.vote, start.partition)
             .await?;
-        self.state.check_room(PartitionId(start.partition))?;
+        self.state
+            .check_room_for_copy(PartitionId(start.partition))?;
+        let partition = self.state.partition(PartitionId(start.partition))?;
+        let fits = partition.check_memory_for_snapshot(start.memory_bytes);
+        fits.map_err(Status::resource_exhausted)?;
         raft.install_snapshot(start, parts).await.map(Response::new)
     }
 

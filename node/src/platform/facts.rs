@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::{fs, io};
 
+use procfs_core::FromRead as _;
 use procfs_core::process::{MountInfo, MountInfos};
-use procfs_core::{FromRead as _, Meminfo, ProcessCGroup, ProcessCGroups};
 use rustix::fs::{StatVfsMountFlags, statvfs};
 
 use crate::limits;
@@ -20,36 +20,6 @@ const DESCRIBING: [&str; 7] = [
     "/proc/pressure/io",
     "/proc/pressure/memory",
 ];
-
-/// Returns the host's memory, capped by the limits of the process's cgroups and by `ulimit -m`.
-pub(super) fn memory_bytes() -> Option<u64> {
-    let total = Meminfo::from_file("/proc/meminfo").ok()?.mem_total;
-    let groups = ProcessCGroups::from_file("/proc/self/cgroup")
-        .into_iter()
-        .flatten();
-    let limits = groups.filter_map(|group| memory_limit("/sys/fs/cgroup", &group));
-    let resident = rustix::process::getrlimit(rustix::process::Resource::Rss).current;
-    limits.chain(resident).chain([total]).min()
-}
-
-/// Returns the lowest limit of a cgroup and its ancestors. Above `memory.high`, the kernel throttles.
-fn memory_limit(root: &str, group: &ProcessCGroup) -> Option<u64> {
-    // cgroup v2 has a single hierarchy, number 0. cgroup v1 has one for each controller.
-    let (controller, files) = match group.hierarchy {
-        0 => ("", &["memory.max", "memory.high"][..]),
-        _ if group.controllers == ["memory"] => ("/memory", &["memory.limit_in_bytes"][..]),
-        _ => return None,
-    };
-    let dirs = Path::new(&group.pathname).ancestors().map(Path::display);
-    let paths = dirs.flat_map(|dir| {
-        files
-            .iter()
-            .map(move |file| format!("{root}{controller}{dir}/{file}"))
-    });
-    paths
-        .filter_map(|path| fs::read_to_string(path).ok()?.trim().parse().ok())
-        .min()
-}
 
 /// Returns the mount that holds `dir`. The longest matching mount point wins, and on a tie the
 /// one listed last.
@@ -123,30 +93,4 @@ fn list_files(dir: &Path, extension: &str) -> io::Result<String> {
         .collect();
     lines.sort_unstable();
     Ok(lines[lines.len().saturating_sub(limits::DESCRIBED_FILES_MAX)..].concat())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lowest_memory_limit_of_a_cgroup_and_its_ancestors_counts() {
-        let root = tempfile::tempdir().expect("a directory");
-        fs::create_dir_all(root.path().join("slice/unit")).expect("made");
-        let group = ProcessCGroup {
-            hierarchy: 0,
-            controllers: Vec::new(),
-            pathname: "/slice/unit".to_owned(),
-        };
-        for (file, text, limit) in [
-            ("slice/unit/memory.max", "max\n", None),
-            ("slice/memory.max", "3000\n", Some(3000)),
-            ("slice/unit/memory.high", "2000\n", Some(2000)),
-            ("slice/memory.high", "2500\n", Some(2000)),
-        ] {
-            fs::write(root.path().join(file), text).expect("written");
-            let root = root.path().to_str().expect("UTF-8");
-            assert_eq!(memory_limit(root, &group), limit, "{file}");
-        }
-    }
 }

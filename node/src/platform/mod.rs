@@ -7,6 +7,7 @@
 mod boot;
 mod data_dir;
 mod facts;
+mod memory_limit;
 mod ports;
 mod threads;
 
@@ -188,9 +189,28 @@ fn listen_on(address: SocketAddr, port: Port) -> io::Result<TcpListener> {
     socket.listen(backlog.try_into().expect("a few thousand"))
 }
 
+/// The program's allocator, which only the program itself knows. See the methods of [`Platform`].
+#[derive(Debug, Clone, Copy)]
+pub struct Allocator {
+    pub memory_use: fn() -> MemoryUse,
+    pub release_memory: fn(),
+}
+
+/// An allocator that counts nothing. It suits offline commands, and tests whose nodes share a process.
+impl Default for Allocator {
+    fn default() -> Self {
+        Self {
+            memory_use: MemoryUse::default,
+            release_memory: || (),
+        }
+    }
+}
+
 /// The host that this process runs on.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct OsPlatform;
+pub(crate) struct OsPlatform {
+    pub(crate) allocator: Allocator,
+}
 
 impl Platform for OsPlatform {
     fn forms_at_once(&self) -> bool {
@@ -208,7 +228,15 @@ impl Platform for OsPlatform {
     }
 
     fn memory_bytes(&self) -> Option<u64> {
-        facts::memory_bytes()
+        memory_limit::find()
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        (self.allocator.memory_use)()
+    }
+
+    fn release_memory(&self) {
+        (self.allocator.release_memory)();
     }
 
     fn file_system(&self, dir: &Path) -> Option<String> {

@@ -152,7 +152,7 @@ mod tests {
             peer: any,
             admin,
         };
-        OsPlatform.bind(&listen, Port::Admin).await
+        OsPlatform::default().bind(&listen, Port::Admin).await
     }
 
     #[tokio::test]

@@ -9,7 +9,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use super::call::Call;
 use crate::admission::RequestBudgets;
 use crate::errors::ApiError;
-use crate::partition::{Partition, Partitions, ReadPool};
+use crate::partition::{Partition, Partitions, ReadPool, Room};
 use crate::telemetry::{Condition, Health, Metrics, OldConsumer, UnreadyReason};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +49,7 @@ impl NodeContext {
         metrics: Arc<Metrics>,
         health: Health,
         read_pool: ReadPool,
+        room: Arc<Room>,
     ) -> Self {
         Self {
             peers,
@@ -57,7 +58,7 @@ impl NodeContext {
             health,
             service: watch::Sender::new(Service::Starting),
             changing: tokio::sync::Mutex::default(),
-            budgets: RequestBudgets::new(),
+            budgets: RequestBudgets::new(room),
             read_pool,
         }
     }

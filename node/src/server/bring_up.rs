@@ -15,22 +15,23 @@ use super::supervise::{report_quarantine, supervise_partition};
 use super::tasks::Tasks;
 use super::watchers::{
     await_partitions, become_ready, evict_player_indexes, keep_earlier_metrics, measure_directory,
-    measure_log, measure_state, sample, store_clock, watch_clock, watch_digests, watch_jobs,
-    watch_keys, watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_tasks,
+    measure_log, sample, store_clock, watch_clock, watch_digests, watch_jobs, watch_keys,
+    watch_leader, watch_members, watch_names, watch_platform, watch_raft, watch_room, watch_tasks,
     watch_writes,
 };
 use crate::api::finish_amendments;
 use crate::cluster::{
     MemberChanger, balance_leaders, finish_forming, finish_restoring, follow_hosting,
-    follow_members, follow_pools, form, found_partition, greet_first_nodes, measure_disk,
-    pace_heartbeats, probe_clocks_on_demand, probe_members, reconcile_members,
-    refuse_stale_directory, remember_peers, test_calls_to_leaders, watch_placement,
-    write_first_members,
+    follow_members, follow_pools, form, found_partition, greet_first_nodes, lead_with_room,
+    measure_disk, offer_snapshots, pace_heartbeats, probe_clocks_on_demand, probe_members,
+    reconcile_members, refuse_stale_directory, remember_peers, test_calls_to_leaders,
+    watch_placement, write_first_members,
 };
 use crate::config::Config;
 use crate::consumer::{Coordinators, watch_groups};
 use crate::partition::{
     Budgets, LogClock, Partition, PartitionParts, Retention, SnapshotEvery, advance_watermark,
+    evict_sessions,
 };
 use crate::platform::Platform;
 use crate::routing::NodeContext;
@@ -59,10 +60,8 @@ impl BringUp {
         }
         self.join_cluster().await?;
         let clock = self.changer.state().own().clock.clone();
-        let budgets = Budgets::new(
-            self.context.read_pool().clone(),
-            self.platform.memory_bytes(),
-        );
+        let room = self.changer.state().own().room.clone();
+        let budgets = Budgets::new(self.context.read_pool().clone(), room.clone());
         let (cluster, partitions) = (self.changer.state(), self.context.partitions());
         if cluster.identity().is_alone() {
             tasks.spawn(watch_former_peers(cluster.clone(), self.context.clone()));
@@ -71,11 +70,8 @@ impl BringUp {
         // Partition 0 has applied its log by now, and lists the pools.
         partitions.refresh_layout();
         self.start_partitions(&budgets).await?;
-        tasks.spawn(measure_state(
-            budgets.clone(),
-            self.context.clone(),
-            self.platform.clone(),
-        ));
+        let health = self.context.health().clone();
+        tasks.spawn(watch_room(room, health, self.context.metrics().clone()));
         self.begin_service();
 
         for partition in partitions.all().values() {
@@ -207,6 +203,8 @@ impl BringUp {
         tasks.spawn(watch_tasks(partition()));
         tasks.spawn(remember_peers(partition(), cluster.memory().clone()));
         tasks.spawn(found_partition(cluster.clone(), partition()));
+        tasks.spawn(offer_snapshots(partition()));
+        tasks.spawn(evict_sessions(partition()));
         tasks.spawn(follow_hosting(cluster.clone(), partition()));
         if partition().id().0 >= partition().count() {
             tasks.spawn(write_first_members(cluster.clone(), partition()));
@@ -271,6 +269,7 @@ impl BringUp {
             clock.clone(),
             metrics().attempts(Job::Members),
         ));
+        tasks.spawn(lead_with_room(cluster.clone()));
         tasks.spawn(measure_disk(cluster.clone()));
         tasks.spawn(watch_placement(cluster.clone()));
         tasks.spawn(watch_clock(
@@ -288,11 +287,11 @@ impl BringUp {
             metrics(),
         ));
         let data_dir = self.config.node.data_dir.clone();
-        tasks.spawn(store_clock(clock, self.platform.clone(), data_dir.clone()));
+        tasks.spawn(store_clock(clock, self.platform.clone(), data_dir));
         tasks.spawn(watch_platform(
             self.platform.clone(),
-            data_dir,
-            storage(),
+            self.config.node.clone(),
+            cluster.own().room.clone(),
             health(),
             metrics(),
         ));

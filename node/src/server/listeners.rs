@@ -108,11 +108,10 @@ impl GrpcServers {
             .layer(access(RpcPort::Client))
             .layer(RpcLayer::new(context.clone()))
             .service(with_read_pool(public, context.clone()));
-        let arriving_bytes = context.budgets().arriving_bytes.clone();
         let service = with_http(
             PortService::new(grpc),
             access(RpcPort::Client),
-            arriving_bytes,
+            context.budgets(),
         );
         let incoming = connections(
             Acceptor::new(client_port, capacity.clients)

@@ -15,8 +15,8 @@ use crate::cluster::{ClusterState, MemberChanger, OwnNode, load_or_mint};
 use crate::config::{Config, TlsMode};
 use crate::consumer::Coordinators;
 use crate::limits;
-use crate::partition::{LogClock, Partitions, ReadPool};
-use crate::platform::{OsPlatform, Platform, Runtimes, bind_ports};
+use crate::partition::{LogClock, Partitions, ReadPool, Room, Shares};
+use crate::platform::{Allocator, OsPlatform, Platform, Runtimes, bind_ports};
 use crate::routing::NodeContext;
 use crate::telemetry::{Health, Metrics};
 use crate::transport::secure_dialer;
@@ -63,8 +63,12 @@ impl Node {
     ///
     /// # Errors
     /// When a certificate, the access file, a port or the data directory cannot be used.
-    pub async fn start(config: Config, metrics: Arc<Metrics>) -> Result<Self, NodeError> {
-        Self::start_on(Arc::new(OsPlatform), config, metrics).await
+    pub async fn start(
+        config: Config,
+        metrics: Arc<Metrics>,
+        allocator: Allocator,
+    ) -> Result<Self, NodeError> {
+        Self::start_on(Arc::new(OsPlatform { allocator }), config, metrics).await
     }
 
     /// Starts a node like [`Self::start`], but with the ports, the connections and the disk
@@ -86,15 +90,24 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self, NodeError>> {
         Box::pin(async move {
             let descriptors = platform.descriptors();
-            let capacity = Capacity::within(descriptors)?;
+            let memory_bytes = config.node.memory_within(platform.memory_bytes());
+            let shares = Shares::of(memory_bytes);
+            let capacity = Capacity::within(descriptors)?.within_memory(memory_bytes);
             tracing::info!(
                 descriptors,
+                memory_bytes,
                 clients = capacity.clients,
                 peers = capacity.peers,
                 admin = capacity.admin,
-                "connection limits, derived from the limit of open files"
+                "connection limits, derived from the limits of open files and of memory"
             );
-            expose_limits(&metrics, &config, &platform.machine_limits(), capacity);
+            expose_limits(
+                &metrics,
+                &config,
+                &platform.machine_limits(),
+                capacity,
+                &shares,
+            );
             metrics.slow.set_threshold_ms(config.log.slow_request_ms);
             // Read the certificates and the access file, before any port is open.
             let health = Health::starting();
@@ -137,7 +150,8 @@ impl Node {
             // Open the data directory.
             let (fatal_seen, fatal) = watch::channel(None);
             let opened = async {
-                let storage = open_storage(platform.clone(), &config, &metrics, fatal_seen).await?;
+                let storage =
+                    open_storage(platform.clone(), &config, &shares, &metrics, fatal_seen).await?;
                 let identity = load_or_mint(
                     &storage,
                     &config.cluster.name,
@@ -162,7 +176,11 @@ impl Node {
                 .set(platform.feature_levels().max.into());
             // Serve clients and peers. Partitions start in the background.
             let dialer = secure_dialer(platform.dialer(), security.clone());
-            let peers = Arc::new(Peers::new(identity.local(), dialer));
+            let peers = Peers::new(identity.local(), dialer).with_inbound_bytes(shares.replication);
+            let peers = Arc::new(peers);
+            let node_id = NodeId(config.node.id);
+            let room = Room::new(node_id, platform.clone(), storage.clone(), memory_bytes);
+            let room = Arc::new(room);
             let partitions = Arc::new(Partitions::new(identity.local().partitions));
             let context = Arc::new(NodeContext::new(
                 peers.clone(),
@@ -170,6 +188,7 @@ impl Node {
                 metrics,
                 health.clone(),
                 read_pool,
+                room.clone(),
             ));
             // The ports open before partition 0 tells of its pools.
             let stored = storage.partitions().into_iter().map(|id| id.0 + 1).max();
@@ -177,7 +196,14 @@ impl Node {
             if expected > 1 {
                 peers.note_pools();
             }
-            let own = own_node(&config, &context, &storage, security.clone(), &platform);
+            let own = own_node(
+                &config,
+                &context,
+                &storage,
+                room,
+                security.clone(),
+                &platform,
+            );
             let cluster = Arc::new(ClusterState::new(identity, peers, partitions, own));
             let changer = Arc::new(MemberChanger::new(cluster.clone()));
             let coordinators = Arc::new(Coordinators::new(platform.look_ahead_bytes()));
@@ -267,6 +293,7 @@ fn own_node(
     config: &Config,
     context: &NodeContext,
     storage: &Storage,
+    room: Arc<Room>,
     security: Arc<Security>,
     platform: &Arc<dyn Platform>,
 ) -> OwnNode {
@@ -287,6 +314,7 @@ fn own_node(
             max_bytes: config.retention.max_bytes,
         },
         storage: storage.clone(),
+        room,
         disk: parking_lot::Mutex::default(),
         health: context.health().clone(),
         metrics: context.metrics().clone(),
@@ -303,21 +331,24 @@ fn own_node(
 
 /// Exposes the limits and the numeric settings as metrics, so that alert rules need not
 /// hard-code them.
-fn expose_limits(metrics: &Metrics, config: &Config, machine: &Limits, capacity: Capacity) {
+fn expose_limits(
+    metrics: &Metrics,
+    config: &Config,
+    machine: &Limits,
+    capacity: Capacity,
+    shares: &Shares,
+) {
     metrics.set_limit("sessions", machine.max_sessions.into());
     metrics.set_limit("idempotency_keys", machine.keys_per_identity_max.into());
     metrics.set_limit("hunts", machine.hunts_max.into());
     metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
     metrics.set_limit("reads", limits::READS_MAX as u64);
     metrics.set_limit("queued_reads", limits::READS_QUEUED_MAX as u64);
-    metrics.set_limit(
-        "player_index_bytes",
-        limits::PLAYER_INDEXES_BYTES_MAX as u64,
-    );
+    metrics.set_limit("player_index_bytes", shares.player_indexes as u64);
     metrics.set_limit("client_connections", capacity.clients as u64);
     let subscribing = limits::subscribing_connections_max(capacity.clients);
     metrics.set_limit("subscribing_connections", subscribing as u64);
-    metrics.set_limit("in_flight_bytes", limits::IN_FLIGHT_BYTES_MAX as u64);
+    metrics.set_limit("in_flight_bytes", shares.appends as u64);
     for (key, value) in config.values() {
         if let Some(number) = value.as_u64() {
             metrics.set_setting(key, number);

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::error::NodeError;
 use crate::config::Config;
+use crate::partition::Shares;
 use crate::platform::Platform;
 use crate::telemetry::Metrics;
 
@@ -14,6 +15,7 @@ use crate::telemetry::Metrics;
 pub(super) async fn open_storage(
     platform: Arc<dyn Platform>,
     config: &Config,
+    shares: &Shares,
     metrics: &Arc<Metrics>,
     fatal_seen: watch::Sender<Option<FatalError>>,
 ) -> Result<Storage, NodeError> {
@@ -25,7 +27,10 @@ pub(super) async fn open_storage(
             fatal_seen.send_replace(Some(error.clone()));
         })),
         on_progress: Some(Arc::new(log_progress)),
-        tail_bytes: threshold!(TAIL_CACHE_BYTES),
+        tail_bytes: shares.tail,
+        queue_bytes: shares.write_queue,
+        unindexed_bytes: shares.unindexed,
+        index_cache_bytes: shares.index_cache as u64,
         data_version_max: platform.feature_levels().max,
         ..Options::default()
     };

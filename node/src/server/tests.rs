@@ -117,7 +117,7 @@ impl Nodes {
         let (config, metrics) = self.configuration(id, count);
         let node = match self.platforms.get(&id) {
             Some(platform) => Node::start_on(platform.clone(), config, metrics).await,
-            None => Node::start(config, metrics).await,
+            None => Node::start(config, metrics, Allocator::default()).await,
         };
         self.running.insert(id, node.expect("it starts"));
     }

@@ -55,7 +55,11 @@ metric_set! {
         in_flight_bytes: Level = "in_flight" in Unit::Bytes,
             "Bytes charged for appends in flight";
         state_bytes: Level = "state" in Unit::Bytes,
-            "Estimated memory of the hunts, sessions and idempotency keys";
+            "Memory in use without the caches: mainly hunts, groups, sessions and idempotency keys";
+        memory_used_bytes: Level = "memory_used" in Unit::Bytes,
+            "Memory in use that counts against the node's limit, by the allocator";
+        disk_floor_bytes: Level = "disk_floor" in Unit::Bytes,
+            "The free disk space below which the node is full";
         past_bytes: Level = "past" in Unit::Bytes,
             "Memory that is reserved for replays of the past, or holds their results and kept views";
         past_budget_bytes: Level = "past_budget" in Unit::Bytes,

@@ -1,4 +1,4 @@
-//! The bounds that nodes and tools share: of events, definitions, their faults, and a node's memory.
+//! The bounds that nodes and tools share: of events, definitions and their faults.
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
@@ -35,8 +35,3 @@ pub const REQUEST_OVERHEAD_BYTES_MAX: usize = MIB;
 pub const FAULTS_MAX: usize = 256;
 /// Maximum size of the path or the text of one fault, which can quote the request.
 pub const FAULT_TEXT_BYTES_MAX: usize = 256;
-
-/// The sum of a node's budgets for buffers and caches, with the process itself.
-pub const BUFFERS_BYTES_MAX: u64 = 1_536 << 20;
-/// The least budget for the past of a node whose memory has room for all budgets.
-pub const PAST_BYTES_MIN: u64 = 512 << 20;

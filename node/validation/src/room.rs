@@ -5,7 +5,8 @@
 //! |---|---|---|---|
 //! | [`Shortage::Low`] | 125 MiB | 100 MB, 1 GiB | warns |
 //! | [`Shortage::Full`] | 157 MiB | 50 MB, 512 MiB | refuses growth |
-//! | [`Shortage::Critical`] | 179 MiB | 25 MB, 256 MiB | refuses whatever can wait |
+//! | [`Shortage::Severe`] | 172 MiB | 37.5 MB, 384 MiB | refuses new sessions |
+//! | [`Shortage::Critical`] | 186 MiB | 25 MB, 256 MiB | refuses whatever can wait |
 //! | [`Shortage::Exhausted`] | 202 MiB | 12.5 MB, 128 MiB | takes only entries that add nothing |
 //!
 //! The first two figures for the disk are higher by the room for snapshots.
@@ -23,13 +24,20 @@ pub const MEMORY_BYTES_MIN: u64 = 128 * MIB;
 pub enum Shortage {
     Low,
     Full,
+    Severe,
     Critical,
     Exhausted,
 }
 
 impl Shortage {
     /// All levels, the mildest first.
-    pub const ALL: [Self; 4] = [Self::Low, Self::Full, Self::Critical, Self::Exhausted];
+    pub const ALL: [Self; 5] = [
+        Self::Low,
+        Self::Full,
+        Self::Severe,
+        Self::Critical,
+        Self::Exhausted,
+    ];
 
     /// Returns the memory in use at which this level begins, on a node that has `memory_bytes`.
     #[must_use]
@@ -37,7 +45,8 @@ impl Shortage {
         let percent = match self {
             Self::Low => 56,
             Self::Full => 70,
-            Self::Critical => 80,
+            Self::Severe => 77,
+            Self::Critical => 83,
             Self::Exhausted => 90,
         };
         heap_bytes(memory_bytes) / 100 * percent
@@ -54,6 +63,7 @@ impl Shortage {
         match self {
             Self::Low => 8 * step_bytes + retention_bytes,
             Self::Full => 4 * step_bytes + retention_bytes,
+            Self::Severe => 3 * step_bytes,
             Self::Critical => 2 * step_bytes,
             Self::Exhausted => step_bytes,
         }

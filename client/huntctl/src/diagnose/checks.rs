@@ -43,7 +43,7 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         | SnapshotFailed | JobFailed | DataDirUnusable | PartitionsBehind | UnderReplicated
         | MoveBlocked | ZoneMajority | CommitStalled | ReplicaStalled | DnsFailing
         | TimeUnknown | ClockStep | LogTimeAhead | KeysFull | KeysFilling | AmendmentUnfinished
-        | RetentionWaits => nodes(&|it| it.report_of(condition)),
+        | RetentionWaits | NodeFull | MemoryNearLimit => nodes(&|it| it.report_of(condition)),
         // A node that waits for a cluster has done all that it can.
         Starting => nodes(&|node| {
             node.report_of(Starting)
@@ -125,7 +125,6 @@ fn find_evidence(condition: Condition, sample: &Sample) -> Vec<Evidence> {
         ScrubStalled => nodes(&node::scrub_stalled),
         ErasurePending => nodes(&node::erasure_pending),
         BackupOld => partitions(cluster::backup_old),
-        MemoryNearLimit => nodes(&node::memory_near_limit),
         DescriptorsNearLimit => nodes(&node::descriptors_near_limit),
         DescriptorLimitLow => nodes(&node::descriptor_limit_low),
         ErrorsLogged => lately("huntlog_log_errors_total", 0.0, "logged"),

@@ -290,11 +290,6 @@ pub(super) fn near_limit(node: &NodeSample) -> Option<String> {
     )
 }
 
-pub(super) fn memory_near_limit(node: &NodeSample) -> Option<String> {
-    let used = node.metrics.value("process_resident_memory_bytes");
-    nearly_used(used / MIB, limit_of(node, "memory_bytes")? / MIB, "MiB")
-}
-
 pub(super) fn descriptors_near_limit(node: &NodeSample) -> Option<String> {
     let open = node.metrics.sum("process_open_fds")?;
     nearly_used(open, node.metrics.sum("process_max_fds")?, "descriptors")

@@ -277,10 +277,8 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
                 "max without (partition) (huntlog_erasure_pending_seconds) > {ERASURE_SECONDS}"
             ),
         ),
-        MemoryNearLimit => (
-            "5m",
-            &format!("huntlog:limit_used:ratio{{what='memory_bytes'}} > {LIMIT_RATIO}"),
-        ),
+        MemoryNearLimit => ("5m", &reported),
+        NodeFull => ("30s", &reported),
         DescriptorsNearLimit => (
             "5m",
             &format!(

@@ -100,6 +100,12 @@ impl<'e> ApplyContext<'_, 'e> {
         CommandResult::Recorded
     }
 
+    pub(super) fn evict_sessions(&mut self) -> CommandResult {
+        let count = self.sessions().evict();
+        self.scratch.record.evicted(count);
+        CommandResult::Recorded
+    }
+
     pub(super) fn set_backup_time(&mut self, is_forgotten: bool) -> CommandResult {
         self.view.backup_time_ms = (!is_forgotten).then_some(self.view.time_ms);
         self.scratch.record.backup_time(is_forgotten);

@@ -278,6 +278,7 @@ impl<'e> ApplyContext<'_, 'e> {
             CommandRef::Fork(fork) => self.fork(fork),
             CommandRef::Pool(command) => self.change_pools(&command),
             CommandRef::BackupTime { is_forgotten } => self.set_backup_time(is_forgotten),
+            CommandRef::EvictSessions => self.evict_sessions(),
             CommandRef::Group(bytes) => {
                 self.change_group(GroupCommand::decode(bytes).expect(VALIDATED))
             }

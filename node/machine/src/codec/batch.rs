@@ -18,6 +18,7 @@
 //!              | 13 session:str owner:8 hash:8 body         as 11, with the short window
 //!              | 14 fingerprint:8 session:str nonce:bytes [epoch]
 //!                                                           as 2, for one content only
+//!              | 15                                         evicting idle sessions
 //! body         = hunts:[str] expected:[hunt-index revision-tag] events:[event]
 //! revision-tag = 0 (none) | 1 revision | 2 state-revision
 //! event        = [metadata] kind+flags:u8 hunt-index [player:str] [seconds:zigzag nanos] fields
@@ -43,10 +44,12 @@ use super::metadata::put_metadata;
 use super::{DecodeError, Put, Reader};
 use crate::groups::{Ack, GroupCommand, put_acks, read_acks};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS, LEVEL_PARTITIONS,
-    LEVEL_POOLS, release_of,
+    FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS,
+    LEVEL_PARTITIONS, LEVEL_POOLS, release_of,
 };
-use crate::{Batch, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason};
+use crate::{
+    Batch, EventKind, EventType, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason,
+};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -62,6 +65,7 @@ const BATCH_WITH_KEY: u8 = 11;
 const BLANKED: u8 = 12;
 const BATCH_WITH_SHORT_KEY: u8 = 13;
 const OPEN_WITH_FINGERPRINT: u8 = 14;
+const EVICT_SESSIONS: u8 = 15;
 
 fn keyed_tag(window: KeyWindow) -> u8 {
     match window {
@@ -77,6 +81,7 @@ pub struct EncodedCommand {
     bytes: Bytes,
     events: u32,
     level: u32,
+    is_plain: bool,
 }
 
 impl EncodedCommand {
@@ -85,6 +90,7 @@ impl EncodedCommand {
             bytes: bytes.into(),
             events: 0,
             level,
+            is_plain: false,
         }
     }
 
@@ -96,6 +102,12 @@ impl EncodedCommand {
     #[must_use]
     pub fn events(&self) -> u32 {
         self.events
+    }
+
+    /// Returns whether this is known to be a batch of `Custom` events only, which add no state.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.is_plain
     }
 
     /// Returns the lowest feature level at which a log may hold the command.
@@ -116,6 +128,7 @@ impl EncodedCommand {
             bytes: out.into(),
             events: self.events,
             level: self.level.max(extensions.level()),
+            is_plain: self.is_plain,
         }
     }
 
@@ -149,8 +162,8 @@ impl EncodedCommand {
         out.put_raw(batch.body);
         Self {
             bytes: out.into(),
-            events: self.events,
             level: self.level.max(LEVEL_GROUPS),
+            ..self
         }
     }
 
@@ -176,8 +189,8 @@ impl EncodedCommand {
         out.put_raw(batch.body);
         Self {
             bytes: out.into(),
-            events: self.events,
             level: self.level.max(window.level()),
+            ..self
         }
     }
 
@@ -198,6 +211,7 @@ impl EncodedCommand {
 
     /// Wraps a command that another node has encoded, after checking it.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let mut is_plain = false;
         let (events, level) = match CommandRef::decode(&bytes)? {
             CommandRef::OpenSession {
                 fingerprint: 1.., ..
@@ -206,10 +220,13 @@ impl EncodedCommand {
             CommandRef::Partitions { .. } => (0, LEVEL_PARTITIONS),
             CommandRef::Fork(_) | CommandRef::BackupTime { .. } => (0, LEVEL_FORKS),
             CommandRef::Pool(_) => (0, LEVEL_POOLS),
+            CommandRef::EvictSessions => (0, LEVEL_EVICTION),
             CommandRef::Group(bytes) => GroupCommand::decode(bytes).map(|it| (0, it.level()))?,
             CommandRef::Batch(batch) => {
                 batch.acks()?;
                 let body = Body::decode(batch.body)?;
+                let mut events = body.events.clone().flatten();
+                is_plain = events.all(|event| event.kind.event_type() == EventType::Custom);
                 (body.events.remaining, batch.level().max(body.validate()?))
             }
         };
@@ -218,6 +235,7 @@ impl EncodedCommand {
             bytes,
             events,
             level: level.max(extensions.level()),
+            is_plain,
         })
     }
 }
@@ -271,8 +289,10 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         .collect();
     let (mut level, mut bytes) = (level_of(&expected), batch.session.len() + 64);
     let mut indexes = Vec::with_capacity(batch.events.len());
+    let mut is_plain = true;
     for event in &batch.events {
         level = level.max(event.kind.level());
+        is_plain &= matches!(event.kind, EventKind::Custom { .. });
         indexes.push(hunts.index(&event.hunt));
         bytes += size_hint(event);
     }
@@ -318,6 +338,7 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
         bytes: out.into(),
         events: u32::try_from(batch.events.len()).expect("a batch has at most 4,096 events"),
         level,
+        is_plain,
     }
 }
 
@@ -426,6 +447,12 @@ pub fn encode_backup_time(is_forgotten: bool) -> EncodedCommand {
     EncodedCommand::without_events(vec![BACKUP_TIME, is_forgotten.into()], LEVEL_FORKS)
 }
 
+/// Encodes the command that evicts the sessions that have been idle longest.
+#[must_use]
+pub fn encode_evict_sessions() -> EncodedCommand {
+    EncodedCommand::without_events(vec![EVICT_SESSIONS], LEVEL_EVICTION)
+}
+
 #[must_use]
 pub fn encode_pool_command(command: &PoolCommand) -> EncodedCommand {
     let mut out = vec![POOL];
@@ -478,6 +505,8 @@ pub enum CommandRef<'a> {
         /// Whether to clear it instead.
         is_forgotten: bool,
     },
+    /// Evicts the sessions that have been idle longest, if they are evictable.
+    EvictSessions,
 }
 
 /// A batch, borrowed from an entry.
@@ -607,6 +636,10 @@ impl<'a> CommandRef<'a> {
                 let is_forgotten = reader.flag("backup time")?;
                 reader.finish("command")?;
                 Ok(Self::BackupTime { is_forgotten })
+            }
+            EVICT_SESSIONS => {
+                reader.finish("command")?;
+                Ok(Self::EvictSessions)
             }
             tag => Err(DecodeError::UnknownTag {
                 what: "command",

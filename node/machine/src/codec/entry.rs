@@ -20,7 +20,9 @@ use super::extension::Extensions;
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
+use crate::level::{
+    FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS,
+};
 use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{Digest, DigestCheck};
 
@@ -84,6 +86,7 @@ impl EntryBuilder {
             | CommandRef::Pool(_)
             | CommandRef::Fork(_)
             | CommandRef::BackupTime { .. }
+            | CommandRef::EvictSessions
             | CommandRef::Partitions { .. } => {
                 self.directory.put_len(0);
             }
@@ -300,6 +303,9 @@ impl<'a> EntryRef<'a> {
             }
             if let CommandRef::Fork(_) | CommandRef::BackupTime { .. } = command {
                 needs.level = needs.level.max(LEVEL_FORKS);
+            }
+            if let CommandRef::EvictSessions = command {
+                needs.level = needs.level.max(LEVEL_EVICTION);
             }
             if let CommandRef::Pool(_) = command {
                 needs.level = needs.level.max(LEVEL_POOLS);

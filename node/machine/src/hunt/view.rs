@@ -151,15 +151,6 @@ impl Hunt {
         (size_of::<Self>() + self.rules.size_bytes() + players) as u64
     }
 
-    /// Returns the estimated memory of the frozen copy's players who have changed since the freeze.
-    #[must_use]
-    pub fn frozen_bytes(&self) -> u64 {
-        let copies = self.frozen().into_iter().flat_map(|it| &it.hunt.players);
-        let changed = copies
-            .filter(|(id, copy)| (self.players.get(*id)).is_none_or(|it| !Arc::ptr_eq(it, copy)));
-        changed.map(|(_, copy)| copy.size_bytes() as u64).sum()
-    }
-
     /// Returns the number of players who have registered, including those who withdrew or
     /// were disqualified.
     #[must_use]

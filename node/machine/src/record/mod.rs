@@ -54,6 +54,7 @@ const FORKED: u8 = 17;
 const BACKUP_TIME: u8 = 18;
 const POOL: u8 = 19;
 const KEYS_FULL: u8 = 20;
+const EVICTED: u8 = 21;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

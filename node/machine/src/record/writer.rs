@@ -6,8 +6,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::changes::{Judged, put_change};
 use super::cut::{copy_results, leave_names_out};
 use super::{
-    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, FENCED, FORK, FORKED, GROUP,
-    KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
+    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, EVICTED, FENCED, FORK, FORKED,
+    GROUP, KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
     RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
     VERSION_WITH_CHANGES,
 };
@@ -227,6 +227,13 @@ impl RecordWriter {
             .put_varint(changed.err().map_or(0, |it| it as u64));
         self.fold();
         self.payloads.put_raw(&xxh3_64(state).to_le_bytes());
+    }
+
+    /// Records that `count` sessions were evicted.
+    pub(crate) fn evicted(&mut self, count: u32) {
+        self.current.put_u8(EVICTED);
+        self.current.put_varint(count.into());
+        self.fold();
     }
 
     pub(crate) fn backup_time(&mut self, is_forgotten: bool) {

@@ -182,6 +182,13 @@ impl Sessions {
         self.idle_clock_ms
     }
 
+    /// Returns the least recently used session, if it has been idle for at least `idle_ms`.
+    pub(crate) fn oldest_idle_for(&self, index: &SessionIndex, idle_ms: u64) -> Option<u32> {
+        let oldest = index.recency.oldest()?;
+        let used_ms = self.session(oldest).used_ms;
+        (self.idle_clock_ms - used_ms >= idle_ms).then_some(oldest)
+    }
+
     pub(crate) fn uses(&self) -> u64 {
         self.uses
     }
@@ -242,19 +249,28 @@ impl SessionTable<'_> {
         let clock_ms = &mut self.sessions.idle_clock_ms;
         *clock_ms = clock_ms.saturating_add(step_ms);
         planted!(expiry_by_wall_clock(clock_ms));
-        for _ in 0..self.limits.forgotten_per_entry_max {
-            match self.oldest_idle_for(self.limits.session_idle_ms) {
-                Some(oldest) => self.forget(oldest),
-                None => return,
-            }
-        }
+        self.forget_idle_for(self.limits.session_idle_ms);
     }
 
-    /// Returns the least recently used session, if it has been idle for at least `idle_ms`.
+    /// Forgets the oldest evictable sessions, and returns their number.
+    pub(crate) fn evict(&mut self) -> u32 {
+        self.forget_idle_for(self.limits.evictable_idle_ms)
+    }
+
+    /// Forgets as many sessions as one entry may, of those that have been idle for `idle_ms`.
+    fn forget_idle_for(&mut self, idle_ms: u64) -> u32 {
+        let mut count = 0;
+        while count < self.limits.forgotten_per_entry_max
+            && let Some(oldest) = self.oldest_idle_for(idle_ms)
+        {
+            self.forget(oldest);
+            count += 1;
+        }
+        count
+    }
+
     fn oldest_idle_for(&self, idle_ms: u64) -> Option<u32> {
-        let oldest = self.index.recency.oldest()?;
-        let used_ms = self.sessions.session(oldest).used_ms;
-        (self.sessions.idle_clock_ms - used_ms >= idle_ms).then_some(oldest)
+        self.sessions.oldest_idle_for(self.index, idle_ms)
     }
 
     fn forget(&mut self, slot: u32) {

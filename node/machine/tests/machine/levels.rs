@@ -174,6 +174,7 @@ fn encode_again(command: &CommandRef<'_>) -> EncodedCommand {
         CommandRef::Pool(ref command) => encode_pool_command(command),
         CommandRef::Fork(ref fork) => encode_fork(fork),
         CommandRef::BackupTime { is_forgotten } => encode_backup_time(is_forgotten),
+        CommandRef::EvictSessions => huntlog_machine::encode_evict_sessions(),
         CommandRef::Partitions { count } => encode_partitions(count),
         CommandRef::RaiseLevel { level, release } => {
             assert_eq!(release_of(level), Some(release));

@@ -228,6 +228,28 @@ fn batches_of_an_evicted_session_are_always_refused() {
     check_snapshot(&replica);
 }
 
+#[test]
+fn the_eviction_command_takes_only_the_oldest_evictable_sessions() {
+    let limits = Limits {
+        evictable_idle_ms: 5_000,
+        forgotten_per_entry_max: 2,
+        ..Limits::default()
+    };
+    let mut replica = Replica::with_limits(limits);
+    let evict = [huntlog_machine::encode_evict_sessions()];
+    replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+    for (stamp_ms, name) in [(0, "a"), (0, "b"), (0, "c"), (1, "young")] {
+        replica.open(stamp_ms, name, "nonce");
+    }
+    for (stamp_ms, left, has_more) in [(4_999, 4, false), (5_000, 2, true), (5_000, 1, false)] {
+        replica.apply(stamp_ms, &evict);
+        assert_eq!(replica.machine.view().session_count(), left);
+        assert_eq!(replica.machine.has_evictable_session(), has_more);
+        check_snapshot(&replica);
+    }
+    assert!(replica.machine.view().session("young").is_some());
+}
+
 /// Idle sessions are forgotten a few per entry. After each entry, a replica restored from a
 /// snapshot has the same state.
 #[test]

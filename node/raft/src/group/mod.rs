@@ -2,6 +2,7 @@
 //! its operations.
 
 mod membership;
+mod offer;
 mod status;
 mod succession;
 mod timers;
@@ -48,6 +49,7 @@ pub struct RaftGroup {
     timings: RaftTimings,
     peer_raft: PeerRaft,
     contacts: Arc<Contacts>,
+    network: PeerNetwork,
     snapshots: Arc<SnapshotSource>,
     leading: Arc<Leading>,
     loader: Arc<Loader>,
@@ -106,7 +108,7 @@ impl RaftGroup {
                 parts.machine,
                 parts.partition,
                 parts.storage.clone(),
-                parts.observer,
+                parts.observer.clone(),
                 parts.rules,
                 parts.loads,
             );
@@ -121,11 +123,12 @@ impl RaftGroup {
                 contacts: contacts.clone(),
                 leading: leading.clone(),
                 snapshots: source.clone(),
+                observer: parts.observer,
             };
             let term = log.vote().map_or(0, |vote| vote.term);
             let log = LogStore::new(log);
             let backoff = log.backoff.clone();
-            let raft = Raft::new(parts.node_id, options, network, log, state_machine)
+            let raft = Raft::new(parts.node_id, options, network.clone(), log, state_machine)
                 .await
                 .map_err(|fatal| RaftStartError::Raft(fatal.to_string()))?;
             source.note_started();
@@ -149,6 +152,7 @@ impl RaftGroup {
                 node_id: parts.node_id,
                 timings: parts.timings,
                 contacts,
+                network,
                 snapshots: source,
                 leading,
                 loader,

@@ -32,6 +32,7 @@ use super::peer_wire::{
 use super::slow_transfers::from_sender;
 use super::snapshot::{Snapshot, SnapshotFile, chunks};
 use super::snapshot_source::SnapshotSource;
+use super::state_machine::ApplyObserver;
 use super::types::{MemberNode, RaftNode, TypeConfig, Vote};
 use crate::limits;
 use crate::peers::{Peers, Purpose};
@@ -49,6 +50,7 @@ pub(crate) struct PeerNetwork {
     pub(crate) contacts: Arc<Contacts>,
     pub(crate) leading: Arc<Leading>,
     pub(crate) snapshots: Arc<SnapshotSource>,
+    pub(crate) observer: Arc<dyn ApplyObserver>,
 }
 
 impl PeerNetwork {
@@ -60,6 +62,20 @@ impl PeerNetwork {
             purpose,
             full_backoff: limits::PEER_FULL_BACKOFF.0,
         }
+    }
+
+    /// Sends `snapshot` to `target` once, although Raft has not asked for that.
+    pub(crate) async fn offer(
+        &self,
+        target: NodeId,
+        node: &RaftNode,
+        vote: Vote,
+        snapshot: Snapshot,
+    ) -> Result<(), Status> {
+        let link = self.link(target, node, Purpose::Snapshot);
+        let client = link.client(Purpose::Snapshot);
+        let client = client.map_err(|error| Status::unavailable(error.to_string()))?;
+        link.send_snapshot(client, &vote, snapshot).await.map(drop)
     }
 }
 
@@ -170,6 +186,34 @@ impl PeerLink {
         }
     }
 
+    /// Sends a snapshot. A transfer has no deadline. The receiver ends one that makes no progress.
+    fn send_snapshot(
+        &self,
+        mut client: PeerServiceClient<Channel>,
+        vote: &Vote,
+        snapshot: Snapshot,
+    ) -> impl Future<Output = Result<tonic::Response<peer::InstallSnapshotResponse>, Status>> + use<>
+    {
+        let size_bytes = snapshot.snapshot.size_bytes();
+        let start = peer::SnapshotStart {
+            header: Some(self.header()),
+            partition: self.network.partition.0,
+            vote: Some(vote_to_proto(vote)),
+            meta: Some(snapshot_meta_to_proto(&snapshot.meta)),
+            size_bytes,
+            memory_bytes: self.network.observer.memory_of_snapshot(size_bytes),
+        };
+        let start = peer::InstallSnapshotRequest {
+            part: Some(peer::install_snapshot_request::Part::Start(start)),
+        };
+        let parts = chunks(snapshot.snapshot).map(|chunk| peer::InstallSnapshotRequest {
+            part: Some(peer::install_snapshot_request::Part::Chunk(chunk)),
+        });
+        let parts = stream::once(async { start }).chain(parts);
+        let parts = from_sender(self.network.peers.identity().node_id, parts);
+        async move { client.install_snapshot(parts).await }
+    }
+
     /// Has a refused snapshot checked for damage on this node.
     async fn check_refused(&self, info: Option<SnapshotInfo>) {
         let snapshots = self.network.snapshots.clone();
@@ -252,25 +296,10 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let mut client = self.client(Purpose::Snapshot)?;
-        let start = peer::SnapshotStart {
-            header: Some(self.header()),
-            partition: self.network.partition.0,
-            vote: Some(vote_to_proto(&vote)),
-            meta: Some(snapshot_meta_to_proto(&snapshot.meta)),
-            size_bytes: snapshot.snapshot.size_bytes(),
-        };
-        let start = peer::InstallSnapshotRequest {
-            part: Some(peer::install_snapshot_request::Part::Start(start)),
-        };
+        let client = self.client(Purpose::Snapshot)?;
         let info = snapshot.snapshot.info().cloned();
-        let parts = chunks(snapshot.snapshot).map(|chunk| peer::InstallSnapshotRequest {
-            part: Some(peer::install_snapshot_request::Part::Chunk(chunk)),
-        });
-        let parts = stream::once(async { start }).chain(parts);
-        // A transfer has no deadline. The receiver ends one that makes no progress.
-        let call =
-            client.install_snapshot(from_sender(self.network.peers.identity().node_id, parts));
+        let last_log_id = snapshot.meta.last_log_id;
+        let call = self.send_snapshot(client, &vote, snapshot);
         // Retention waits for a transfer, so the attempts to reach a dead peer must not count.
         let contact = self.network.contacts.of_node(vote.leader_id, self.target);
         let is_alive = contact.is_some_and(|sent| sent.age() < limits::STALL_TIMEOUT_MIN);
@@ -295,7 +324,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 self.check_refused(info).await;
             }
             if status.code() == Code::ResourceExhausted {
-                // The peer's disk is full, or it is receiving another snapshot.
+                // The peer lacks disk space or memory, or it is receiving another snapshot.
                 tokio::time::sleep(self.full_backoff).await;
                 self.full_backoff = limits::PEER_FULL_BACKOFF.1.min(2 * self.full_backoff);
             } else {
@@ -307,7 +336,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             closed = cancel => return Err(closed.into()),
             sent = sent => sent?,
         };
-        if let Some(last) = snapshot.meta.last_log_id {
+        if let Some(last) = last_log_id {
             self.network.snapshots.note_installed(last.index);
         }
         let vote = vote_from_proto(response.vote).map_err(|error| malformed(&error))?;

@@ -32,6 +32,7 @@ fn link(dir: &tempfile::TempDir) -> PeerLink {
         leading: Arc::new(Leading::new(timings, contacts.clone())),
         contacts,
         snapshots: Arc::new(snapshots),
+        observer: Arc::new(crate::state_machine::tests::Nobody),
     };
     network.link(PEER, &RaftNode::default(), Purpose::Replication)
 }

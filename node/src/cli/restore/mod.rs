@@ -196,7 +196,7 @@ impl RestoreArgs {
             .with_message("verifying")
             .with_finish(indicatif::ProgressFinish::AndClear);
         let replay = Replay {
-            limits: &OsPlatform.machine_limits(),
+            limits: &OsPlatform::default().machine_limits(),
             config: config.as_ref().or(members.first()),
             progress: &|bytes| bar.inc(bytes),
         };

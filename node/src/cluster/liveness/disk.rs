@@ -83,7 +83,7 @@ impl ClusterState {
 
     /// Refuses a part of a copy of `partition` while the disk is nearly full (I35). The planner ends
     /// such a move too, but it may be slower than the copy, or have no quorum.
-    pub(crate) fn check_room(&self, partition: PartitionId) -> Result<(), Status> {
+    pub(crate) fn check_room_for_copy(&self, partition: PartitionId) -> Result<(), Status> {
         let free_bytes = self.own().disk.lock().as_ref().map(|it| it.free_bytes);
         let is_full = free_bytes.is_some_and(|it| it < limits::DISK_FREE_BYTES_WARNING);
         match is_full && self.partition(partition)?.is_dormant() && !planted!(CopyIgnoresRoom) {

@@ -10,14 +10,14 @@ use huntlog_ids::Pool;
 use huntlog_raft::{NodeId, PartitionId, RaftStatus};
 
 use crate::cluster::identity::RemovedFromCluster;
-use crate::cluster::probe::{probe_member, runs_partition};
+use crate::cluster::probe::runs_partition;
 use crate::cluster::state::ClusterState;
 use crate::limits;
 use crate::partition::Partition;
 use crate::telemetry::Metrics;
 
-/// Asks the members periodically for their clocks, the history they keep, and whether they
-/// are drained.
+/// Asks the members periodically for their clocks, the history they keep, their room, and whether
+/// they are drained.
 ///
 /// # Errors
 /// Once a member says that this node was removed.
@@ -27,7 +27,8 @@ pub(crate) async fn probe_members(
 ) -> Result<Infallible, RemovedFromCluster> {
     let mut rounds = tokio::time::interval(limits::CLOCK_EXCHANGE_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (identity, peers, partitions) = (cluster.identity(), cluster.peers(), cluster.partitions());
+    let identity = cluster.identity();
+    let partitions = cluster.partitions();
     let clock = &cluster.own().clock;
     let mut contacts = BTreeMap::new();
     loop {
@@ -43,6 +44,8 @@ pub(crate) async fn probe_members(
         });
         let _ = future::select_all(joined).await;
         let members = partitions.members();
+        let room = &cluster.own().room;
+        room.retain_members(|id| members.contains_key(&id));
         let moment = clock.moment();
         let questions =
             members
@@ -50,7 +53,7 @@ pub(crate) async fn probe_members(
                 .filter(|(id, _)| **id != own.node_id)
                 .map(async |(id, node)| {
                     let asked = tokio::time::Instant::now();
-                    let response = probe_member(&own, peers, *id, node).await.ok()?;
+                    let response = cluster.probe_room(*id, node).await?;
                     cluster.liveness().note_hello(&response, asked);
                     cluster.note_first_nodes(&response.first_nodes);
                     let pools = response.pools.iter().map(|it| Pool {

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use huntlog_proto::peer;
-use huntlog_raft::{Members, NodeId};
+use huntlog_raft::{MemberNode, Members, NodeId};
+use huntlog_validation::room::Shortage;
 use tokio::time::Instant;
 
 use crate::cluster::probe::probe_member;
 use crate::cluster::state::ClusterState;
 use crate::limits;
-use crate::partition::Partition;
+use crate::partition::{Partition, Report};
 
 async fn history_of(partition: &Partition) -> Option<peer::History> {
     let stored_offset = partition.earliest_offset().await.ok();
@@ -68,6 +69,7 @@ impl ClusterState {
         };
         let stalls = partitions.values().filter(|_| is_placed);
         let (health, identity) = (own.health.state(), self.identity().local());
+        let room = own.room.report();
         peer::HelloResponse {
             node_id: identity.node_id.0,
             feature_level_min: identity.levels.min,
@@ -77,7 +79,10 @@ impl ClusterState {
             replicas: replicas
                 .filter(|_| partitions.len() > 1 || is_placed)
                 .collect(),
-            fit_to_lead: health.is_ready() && health.can_lead(),
+            fit_to_lead: health.is_ready()
+                && health.can_lead()
+                && room.shortages.worst() < Some(Shortage::Full),
+            room: Some(room.to_proto()),
             has_storage_fault: health.has_storage_fault(),
             draining: partitions.values().any(|it| it.lead().is_drained()),
             zone: own.zone.clone(),
@@ -123,6 +128,32 @@ impl ClusterState {
         let responding = responses.into_iter().filter(|(_, it)| it.is_ok());
         let own = self.identity().local().node_id;
         responding.map(|(id, _)| id).chain([own]).collect()
+    }
+
+    /// Sends a hello to the member `id`, and records its room.
+    pub(super) async fn probe_room(
+        &self,
+        id: NodeId,
+        node: &MemberNode,
+    ) -> Option<peer::HelloResponse> {
+        let room = &self.own().room;
+        let covered = room.covered();
+        let own = self.identity().local();
+        let response = probe_member(&own, self.peers(), id, node).await.ok();
+        let report = response
+            .as_ref()
+            .map(|it| Report::from_proto(it.room.as_ref()));
+        room.note_report(id, report, covered);
+        response
+    }
+
+    /// Asks the other members for their room, except those that have missed the last hello.
+    pub(in crate::cluster) async fn refresh_room_reports(&self) {
+        let own = self.identity().local().node_id;
+        let mut members = self.partitions().members();
+        members.retain(|id, _| *id != own && self.own().room.shortages_of(*id).is_some());
+        let questions = members.iter().map(|(id, node)| self.probe_room(*id, node));
+        futures::future::join_all(questions).await;
     }
 
     /// Returns `members` without those that have missed the last hello, and would delay the next.

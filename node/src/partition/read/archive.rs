@@ -180,6 +180,9 @@ impl Archive for LogArchive {
     }
 
     fn hold(&mut self, bytes: u64) -> bool {
+        if self.memory().is_overdrawn() {
+            return false;
+        }
         let lacks_memory = bytes > self.reservation.bytes();
         if lacks_memory && !self.reservation.grow_to(bytes) {
             return false;

@@ -39,8 +39,8 @@ pub(crate) struct Folds {
     pub(crate) memory: Arc<PastMemory>,
 }
 
-impl Default for Folds {
-    fn default() -> Self {
+impl Folds {
+    pub(in crate::partition) fn new(memory: Arc<PastMemory>) -> Self {
         Self {
             waiting: Semaphore::new(limits::FOLDS_WAITING_MAX),
             running: Arc::new(Semaphore::new(limits::FOLDS_MAX)),
@@ -49,12 +49,10 @@ impl Default for Folds {
             waiting_to_amend: Semaphore::new(limits::FOLDS_WAITING_MAX),
             histories: Arc::new(Semaphore::new(limits::HISTORIES_MAX)),
             public_histories: Arc::new(Semaphore::new(1)),
-            memory: Arc::default(),
+            memory,
         }
     }
-}
 
-impl Folds {
     /// Waits for a turn, which lasts until the result is dropped. `None` if too many wait.
     /// The wait for `memory` comes before that for a running fold: a history keeps its memory between turns.
     pub(crate) async fn take_turn<F: Future<Output = ()>>(
@@ -105,7 +103,7 @@ mod tests {
 
     #[tokio::test]
     async fn what_ifs_leave_a_slot_for_folds_and_the_queue_is_bounded() {
-        let folds = Folds::default();
+        let folds = Folds::new(Arc::default());
         let what_if = folds.take_turn(Work::WhatIf, async {}).await;
         let mut second = Box::pin(folds.take_turn(Work::WhatIf, async {}));
         assert!((&mut second).now_or_never().is_none());

@@ -6,71 +6,86 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
+use huntlog_machine::Hunt;
 use huntlog_machine::past::{Comparison, Question};
-use huntlog_machine::{Hunt, View};
+use huntlog_raft::blocking;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use super::kept::Kept;
 use crate::limits;
 
 #[derive(Default)]
 pub(crate) struct PastMemory {
-    /// The budget; `None` until the state is measured, and where the node's memory is unknown.
-    budget: Mutex<Option<u64>>,
+    budget: Mutex<Budget>,
     reserved: Mutex<u64>,
     spare_bytes: AtomicU64,
+    /// Whether the process is about to run out of memory. Replays then end.
+    is_overdrawn: AtomicBool,
     pub(super) kept: Mutex<Kept>,
-    /// The last measured size of each hunt above [`limits::HUNT_BYTES_MIN`].
-    hunt_bytes: Mutex<HashMap<String, u64>>,
+    /// The size of each large hunt that was measured lately, and the time of that.
+    hunt_bytes: Mutex<HashMap<String, (u64, Instant)>>,
     /// The first of the replays that wait for memory holds this.
     queue: tokio::sync::Mutex<()>,
     released: Notify,
     wanted: watch::Sender<()>,
 }
 
-/// Returns the budget for the past of a node that may use `memory_bytes`, and whose state takes `state_bytes`.
-/// With little memory it overlaps the buffers, which are seldom all full.
-fn budget_of(memory_bytes: u64, state_bytes: u64) -> u64 {
-    let free = memory_bytes.saturating_sub(state_bytes);
-    let beside_process = free.saturating_sub(limits::PROCESS_BYTES) / 8 * 7;
-    // The estimate of the state is high, so small hunts keep their past while the node lives.
-    let least = beside_process
-        .max(memory_bytes / 64)
-        .min(limits::PAST_BYTES_MIN);
-    free.saturating_sub(limits::BUFFERS_BYTES_MAX).max(least)
+#[derive(Clone, Copy)]
+struct Budget {
+    bytes: u64,
+    /// The part of it that kept results and views may use.
+    kept_bytes: u64,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self {
+            bytes: limits::PAST_BYTES_DEFAULT,
+            kept_bytes: limits::PAST_BYTES_DEFAULT,
+        }
+    }
 }
 
 impl PastMemory {
-    /// Measures the state in `views`, derives the budget, and drops what has been kept for too long.
-    /// Returns the size of the state. Blocks, since it looks at every player.
-    pub(crate) fn measure(&self, views: &[View], memory_bytes: Option<u64>) -> u64 {
-        let (mut sizes, mut state_bytes) = (HashMap::new(), 0);
-        for view in views {
-            state_bytes += view.session_count() * limits::SESSION_BYTES;
-            state_bytes += view.key_count() * limits::IDEMPOTENCY_KEY_STATE_BYTES;
-            for hunt in view.hunts(None, usize::MAX) {
-                let bytes = hunt.size_bytes();
-                state_bytes += bytes + hunt.frozen_bytes();
-                sizes.extend(
-                    (bytes > limits::HUNT_BYTES_MIN).then(|| (hunt.id().to_owned(), bytes)),
-                );
-            }
-        }
-        *self.hunt_bytes.lock() = sizes;
-        // The limit cannot be read while the node lacks file descriptors.
-        if let Some(memory_bytes) = memory_bytes {
-            *self.budget.lock() = Some(budget_of(memory_bytes, state_bytes));
-        }
+    /// Sets the budget, of which `kept_bytes` may be kept. Blocks while it frees what no longer fits.
+    pub(in crate::partition) fn set_budget(&self, bytes: u64, kept_bytes: u64) {
+        *self.budget.lock() = Budget { bytes, kept_bytes };
         self.released.notify_waiters();
-        self.trim_to(self.budget_bytes());
-        state_bytes
+        self.expire();
+    }
+
+    /// Drops what has been kept for too long, or no longer fits. Blocks while it frees that.
+    pub(in crate::partition) fn expire(&self) {
+        let mut sizes = self.hunt_bytes.lock();
+        sizes.retain(|_, (_, measured)| measured.elapsed() < limits::SIZE_KEPT_MAX);
+        drop(sizes);
+        let kept_bytes = self.budget.lock().kept_bytes;
+        if self.spare_bytes.load(Relaxed) > kept_bytes {
+            self.wanted.send_replace(());
+        }
+        self.trim_to(kept_bytes);
+    }
+
+    /// Drops the kept results and views, which share memory with the state. Blocks.
+    pub(in crate::partition) fn drop_kept(&self) {
+        self.wanted.send_replace(());
+        self.trim_to(0);
+    }
+
+    pub(in crate::partition) fn set_overdrawn(&self, is_overdrawn: bool) {
+        self.is_overdrawn.store(is_overdrawn, Relaxed);
+    }
+
+    pub(super) fn is_overdrawn(&self) -> bool {
+        self.is_overdrawn.load(Relaxed)
     }
 
     pub(crate) fn budget_bytes(&self) -> u64 {
-        self.budget.lock().unwrap_or(limits::PAST_BYTES_MIN)
+        self.budget.lock().bytes
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
@@ -78,10 +93,20 @@ impl PastMemory {
         *self.reserved.lock() + kept + self.spare_bytes.load(Relaxed)
     }
 
-    /// Returns the size of `hunt` as it was last measured.
+    /// Returns the size of `hunt`. That of a large hunt can be a few seconds old.
     pub(crate) fn size_of(&self, hunt: &Hunt) -> u64 {
-        let measured = self.hunt_bytes.lock().get(hunt.id()).copied();
-        measured.unwrap_or(limits::HUNT_BYTES_MIN)
+        if hunt.player_count() < limits::SIZE_KEPT_PLAYERS_MIN {
+            return hunt.size_bytes();
+        }
+        if let Some((bytes, _)) = self.hunt_bytes.lock().get(hunt.id()) {
+            return *bytes;
+        }
+        let bytes = blocking::in_place(|| hunt.size_bytes());
+        let measured = (bytes, Instant::now());
+        self.hunt_bytes
+            .lock()
+            .insert(hunt.id().to_owned(), measured);
+        bytes
     }
 
     /// Drops the kept results that do not fit beside the reservations. Blocks while it frees them.
@@ -114,7 +139,9 @@ impl PastMemory {
     /// Takes `bytes` that nobody else needs, until [`Self::wanted`].
     pub(crate) fn take_spare(self: &Arc<Self>, bytes: u64) -> Option<Spare> {
         self.spare_bytes.fetch_add(bytes, Relaxed);
-        Some(Spare(self.clone(), bytes)).filter(|_| self.used_bytes() <= self.budget_bytes())
+        let spare = Spare(self.clone(), bytes);
+        let kept_bytes = self.budget.lock().kept_bytes;
+        (self.used_bytes() <= kept_bytes).then_some(spare)
     }
 
     /// Returns a future that completes once a replay has lacked memory after this call.
@@ -210,32 +237,10 @@ mod tests {
 
     use super::*;
 
-    const MIB: u64 = 1 << 20;
-
     fn with_budget(bytes: u64) -> (Arc<PastMemory>, impl Fn() -> Reservation) {
         let memory = Arc::new(PastMemory::default());
-        *memory.budget.lock() = Some(bytes);
+        memory.set_budget(bytes, bytes);
         (memory.clone(), move || Reservation::new(memory.clone()))
-    }
-
-    #[test]
-    fn the_state_and_all_budgets_add_up_to_the_memory_if_there_is_enough() {
-        assert_eq!(budget_of(512 * MIB, 112 * MIB), 294 * MIB);
-        assert_eq!(budget_of(512 * MIB, 600 * MIB), 8 * MIB);
-        assert_eq!(budget_of(2_048 * MIB, 512 * MIB), limits::PAST_BYTES_MIN);
-        for memory in [2_560 * MIB, 16_384 * MIB] {
-            let sum = 512 * MIB + limits::BUFFERS_BYTES_MAX + budget_of(memory, 512 * MIB);
-            assert_eq!(sum, memory);
-        }
-    }
-
-    #[test]
-    fn the_budget_stays_while_the_limit_is_unknown() {
-        let memory = PastMemory::default();
-        for limit in [Some(72 * MIB), None] {
-            memory.measure(&[], limit);
-            assert_eq!(memory.budget_bytes(), 7 * MIB);
-        }
     }
 
     #[tokio::test]

@@ -71,6 +71,19 @@ impl PlayerIndexes {
         })))
     }
 
+    pub(in crate::partition) fn size_bytes(&self) -> usize {
+        self.0.read().size_bytes
+    }
+
+    /// Changes the budget, and drops the events that no longer fit.
+    pub(in crate::partition) fn limit_to(&self, size_bytes_max: usize) {
+        let mut all = self.0.write();
+        all.size_bytes_max = size_bytes_max;
+        if all.size_bytes > size_bytes_max {
+            all.shrink_to(size_bytes_max);
+        }
+    }
+
     /// Returns the indexes for a reader of `players`, or of everybody. `filter` must name none.
     pub(super) fn of(
         &self,

@@ -101,7 +101,11 @@ pub(super) mod tests {
             let log = storage.partition(PartitionId(0));
             let machine = Arc::new(RwLock::new(Machine::new(PartitionId(0), Limits::default())));
             let metrics = Metrics::new("test", 1, "test").partition(PartitionId(0));
-            let clock = Arc::new(LogClock::new(NodeId(1), Arc::new(OsPlatform), None));
+            let clock = Arc::new(LogClock::new(
+                NodeId(1),
+                Arc::new(OsPlatform::default()),
+                None,
+            ));
             Self {
                 replica: Arc::new(Replica::new(
                     NodeId(1),

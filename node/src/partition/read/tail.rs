@@ -37,9 +37,21 @@ pub(crate) struct Tail {
     mark: watch::Sender<AppliedMark>,
 }
 
-/// The windows of a node's partitions, which hold [`crate::limits::TAIL_CACHE_BYTES`] together.
-#[derive(Clone, Default)]
-pub(in crate::partition) struct Tails(Arc<RwLock<BTreeMap<PartitionId, Window>>>);
+/// The windows of a node's partitions, which share one budget.
+#[derive(Clone)]
+pub(in crate::partition) struct Tails {
+    windows: Arc<RwLock<BTreeMap<PartitionId, Window>>>,
+    bytes_max: usize,
+}
+
+impl Tails {
+    pub(in crate::partition) fn new(bytes_max: usize) -> Self {
+        Self {
+            windows: Arc::default(),
+            bytes_max,
+        }
+    }
+}
 
 #[derive(Default)]
 struct Window {
@@ -64,7 +76,7 @@ impl Tail {
         partition: PartitionId,
         mark: AppliedMark,
     ) -> Self {
-        tails.0.write().insert(partition, Window::default());
+        tails.windows.write().insert(partition, Window::default());
         Self {
             partition,
             tails,
@@ -75,12 +87,12 @@ impl Tail {
     /// Adds the entry just applied. Room is made by evicting from the largest window. So a busy
     /// partition can use the whole budget, but cannot evict the entries of a quiet one.
     pub(crate) fn push(&self, entry: AppliedEntry, mark: AppliedMark) {
-        let mut windows = self.tails.0.write();
+        let mut windows = self.tails.windows.write();
         let window = windows.entry(self.partition).or_default();
         window.bytes += entry.memory_bytes();
         window.entries.push_back(Arc::new(entry));
         let mut bytes: usize = windows.values().map(|window| window.bytes).sum();
-        while bytes > threshold!(TAIL_CACHE_BYTES) {
+        while bytes > self.tails.bytes_max {
             // The new entry stays, however large it is.
             let largest = windows
                 .iter_mut()
@@ -99,7 +111,7 @@ impl Tail {
     /// Starts over at `mark`, without entries.
     pub(crate) fn reset(&self, mark: AppliedMark) {
         self.tails
-            .0
+            .windows
             .write()
             .insert(self.partition, Window::default());
         self.mark.send_replace(mark);
@@ -116,7 +128,7 @@ impl Tail {
     }
 
     pub(crate) fn get(&self, index: u64) -> TailLookup {
-        let windows = self.tails.0.read();
+        let windows = self.tails.windows.read();
         let window = &windows[&self.partition];
         let Some(first) = window.entries.front() else {
             return if index < self.mark.borrow().next_index {
@@ -137,7 +149,7 @@ impl Tail {
     /// Returns the index of the entry that holds `offset`; `None` when the offset is older than
     /// the tail, or not applied yet.
     pub(crate) fn index_of_offset(&self, offset: u64) -> Option<u64> {
-        let windows = self.tails.0.read();
+        let windows = self.tails.windows.read();
         let window = &windows[&self.partition];
         let first = window.entries.front()?;
         if offset < first.first_offset {
@@ -190,7 +202,7 @@ mod tests {
 
     #[test]
     fn the_largest_tail_is_evicted_first() {
-        let tails = Tails::default();
+        let tails = Tails::new(crate::limits::TAIL_CACHE_BYTES);
         let [hot, cold] =
             [0, 1].map(|id| Tail::new(tails.clone(), PartitionId(id), AppliedMark::default()));
         fill(&hot, 20);

@@ -25,12 +25,13 @@ use std::time::Duration;
 use huntlog_machine::RecordHeader;
 use huntlog_raft::{MachineRules, RaftGroup};
 use huntlog_storage::{ClosedSegment, SnapshotInfo, SnapshotStore, Storage};
+use huntlog_validation::room::Shortage;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::dormant_tail::copy_dormant_tail;
 use super::policy::{Base, Due, Retention, next_base};
-use super::rebuild_records;
+use super::rebuild_records::{self, RebuildRecordsError};
 use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::{purge_through, try_snapshot};
 use super::stamps::read_stamp;
@@ -38,7 +39,7 @@ use super::steady_time::SteadyTime;
 use super::watermark::expired_end;
 use crate::limits;
 use crate::partition::replica::Replica;
-use crate::partition::{PartitionTotal, time_in_words, wall_clock_ms};
+use crate::partition::{PartitionTotal, Reservation, time_in_words, wall_clock_ms};
 use crate::telemetry::Attempts;
 
 pub(in crate::partition) struct RetentionTask {
@@ -155,6 +156,9 @@ impl RetentionTask {
         }
         let snapshots = self.snapshots.list(log.id());
         let indexes: Vec<u64> = snapshots.iter().map(|info| info.log_id.index).collect();
+        // A full disk takes no further events, so the log would never exceed its tolerance.
+        let is_disk_full = self.replica.budgets.room.shortages().disk >= Some(Shortage::Full);
+        let is_overdue = is_overdue || is_disk_full;
         match next_base(&indexes, last, log.history_start(), self.applied_index()) {
             Base::At(base) => {
                 self.snapshots.keep_as_next_base(log.id(), base);
@@ -240,11 +244,22 @@ impl RetentionTask {
             "retention replays the log for a snapshot at its limit"
         );
         self.snapshots.keep_as_next_base(log.id(), index);
+
+        // The second state counts as a replay of the past, so that it gives way to writes.
+        let room = self.replica.budgets.room.clone();
+        let reservation = Reservation::new(room.past.clone());
+        reservation.wait_for(room.reading().state_bytes()).await;
+        let start = snapshots.iter().rfind(|info| info.log_id.index < index);
+        let start_bytes = start.map_or(0, |info| self.replica.estimate_memory(info.size_bytes));
+        if start_bytes > room.past.budget_bytes() {
+            return Err(RoundError::Unreadable(RebuildRecordsError::NoMemory));
+        }
         let derived = derive_snapshot(
             log.clone(),
             self.snapshots.clone(),
             index,
             self.rules.clone(),
+            move || !room.measure().heap_reaches(Shortage::Exhausted),
         );
         derived.await.map_err(RoundError::Unreadable)
     }
@@ -298,7 +313,7 @@ impl RetentionTask {
                     return Ok(false);
                 }
             }
-            Ok::<_, rebuild_records::RebuildRecordsError>(true)
+            Ok::<_, RebuildRecordsError>(true)
         });
         let whole = read.await.map_err(|_| RoundError::Ending)?;
         whole.map_err(RoundError::Unreadable)
@@ -398,7 +413,7 @@ impl TransferDelay {
 #[derive(Debug)]
 enum RoundError {
     /// A snapshot cannot be read or copied at present.
-    Unreadable(rebuild_records::RebuildRecordsError),
+    Unreadable(RebuildRecordsError),
     /// The partition is stopping, so the retention task ends too.
     Ending,
 }

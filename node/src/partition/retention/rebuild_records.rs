@@ -35,6 +35,10 @@ pub enum RebuildRecordsError {
     Meta(#[source] io::Error),
     #[error("writing the rebuilt snapshot: {0}; check the disk, then restart the node")]
     Write(#[source] io::Error),
+    #[error(
+        "the node has too little memory for a second copy of the state; delete a hunt, or give it more"
+    )]
+    NoMemory,
     #[error(transparent)]
     Fatal(#[from] FatalError),
     #[error("replaying the log was interrupted: {0}")]

@@ -27,18 +27,20 @@ pub(in crate::partition) async fn rebuild_snapshot(
         ?range,
         "the newest readable snapshot is older than the purge point; rebuilding it from the retained log"
     );
-    derive_snapshot(log, snapshots, range.end - 1, rules.clone()).await
+    derive_snapshot(log, snapshots, range.end - 1, rules.clone(), || true).await
 }
 
-/// Writes the snapshot of a past log `index`, by a replay from the snapshot before it.
+/// Writes the snapshot of a past log `index`, by a replay from the snapshot before it. The replay
+/// goes on only while the node `has_memory`.
 pub(super) async fn derive_snapshot(
     log: PartitionLog,
     snapshots: SnapshotStore,
     index: u64,
     rules: MachineRules,
+    has_memory: impl Fn() -> bool + Send + 'static,
 ) -> Result<(), RebuildRecordsError> {
-    huntlog_raft::blocking::spawn_blocking(move || write_snapshot(&log, &snapshots, index, &rules))
-        .await?
+    let write = move || write_snapshot(&log, &snapshots, index, &rules, &has_memory);
+    huntlog_raft::blocking::spawn_blocking(write).await?
 }
 
 fn write_snapshot(
@@ -46,6 +48,7 @@ fn write_snapshot(
     snapshots: &SnapshotStore,
     index: u64,
     rules: &MachineRules,
+    has_memory: &dyn Fn() -> bool,
 ) -> Result<(), RebuildRecordsError> {
     let (mut machine, mut description) = state_before(log, snapshots, index, rules)?;
     let next = machine.view().last_applied().map_or(0, |id| id.index + 1);
@@ -53,7 +56,9 @@ fn write_snapshot(
         for (entry, _) in applied {
             description.advance(&entry)?;
         }
-        Ok(())
+        has_memory()
+            .then_some(())
+            .ok_or(RebuildRecordsError::NoMemory)
     })?;
     let last = machine
         .view()

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use huntlog_raft::RaftGroup;
 use huntlog_storage::SnapshotStore;
+use huntlog_validation::room::Shortage;
 
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
@@ -42,6 +43,7 @@ pub(in crate::partition) async fn take_snapshots(
     mut attempts: Attempts,
 ) {
     let mut last_taken = Instant::now();
+    let mut is_known_exhausted = false;
     let mut pause = replica.rounds(SNAPSHOT_CHECK_INTERVAL);
     loop {
         pause.tick().await;
@@ -57,7 +59,14 @@ pub(in crate::partition) async fn take_snapshots(
                 .snapshots
                 .is_due(replica.log().id(), every.bytes)
         };
-        let due = failed || (bytes > 0 && (last_taken.elapsed() >= every.interval || by_size()));
+        let room = &replica.budgets.room;
+        // Whether a peer's snapshot fits is judged by the sizes of this node's own.
+        let is_exhausted = room.shortages().memory == Some(Shortage::Exhausted);
+        let was_exhausted = std::mem::replace(&mut is_known_exhausted, is_exhausted);
+        let is_time =
+            last_taken.elapsed() >= every.interval || by_size() || (is_exhausted && !was_exhausted);
+        // The room below the floor is for the snapshots that retention takes.
+        let due = (failed || (bytes > 0 && is_time)) && room.reading().has_disk_for_snapshots();
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
             continue;
         };

@@ -8,23 +8,24 @@ use super::error::WriteError;
 use crate::limits;
 use crate::partition::PartitionTotal;
 
-/// A node's budget for appends in flight: [`limits::IN_FLIGHT_BYTES_MAX`]. It covers all
-/// partitions, and forwarded appends too. Clones share the same budget.
+/// A node's budget for appends in flight. It covers all partitions, and forwarded appends too.
+/// Clones share the same budget.
 #[derive(Debug, Clone)]
 pub(crate) struct AppendBudget {
     /// Units of [`limits::IN_FLIGHT_BYTES_PER_APPEND_MIN`].
     units: Arc<Semaphore>,
-}
-
-impl Default for AppendBudget {
-    fn default() -> Self {
-        Self {
-            units: Arc::new(Semaphore::new(limits::IN_FLIGHT_APPENDS_MAX)),
-        }
-    }
+    units_max: usize,
 }
 
 impl AppendBudget {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let units_max = bytes_max / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
+        Self {
+            units: Arc::new(Semaphore::new(units_max)),
+            units_max,
+        }
+    }
+
     /// Reserves room for an append of `bytes`, until the permit is dropped. Returns `None`
     /// when there is too little.
     pub(crate) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
@@ -32,13 +33,14 @@ impl AppendBudget {
     }
 
     pub(crate) fn used_bytes(&self) -> usize {
-        let used = limits::IN_FLIGHT_APPENDS_MAX - self.units.available_permits();
+        let used = self.units_max - self.units.available_permits();
         used * limits::IN_FLIGHT_BYTES_PER_APPEND_MIN
     }
 }
 
-const SHARE_UNITS_MAX: usize =
-    limits::IN_FLIGHT_BYTES_PER_PARTITION_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN;
+/// The units of the largest append.
+const APPEND_UNITS_MAX: usize =
+    limits::CLIENT_MESSAGE_BYTES_MAX / limits::IN_FLIGHT_BYTES_PER_APPEND_MIN + 1;
 
 /// One partition's share of an [`AppendBudget`]. Even a busy or stuck partition may hold only as
 /// much of the budget as remains free. A single append is exempt from that rule.
@@ -47,6 +49,7 @@ pub(super) struct PartitionAppends {
     /// A node's only partition has no share.
     partitions: PartitionTotal,
     units: Arc<Semaphore>,
+    units_max: usize,
 }
 
 /// The room reserved for one append in the node's budget and in its partition's share.
@@ -55,11 +58,12 @@ pub(crate) type AppendRoom = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>
 impl PartitionAppends {
     /// Creates the share of one out of `partitions` partitions.
     pub(super) fn new(node: AppendBudget, partitions: PartitionTotal) -> Self {
-        let units = Arc::new(Semaphore::new(SHARE_UNITS_MAX));
+        let units_max = (node.units_max / 2).max(APPEND_UNITS_MAX);
         Self {
             node,
             partitions,
-            units,
+            units: Arc::new(Semaphore::new(units_max)),
+            units_max,
         }
     }
 
@@ -72,10 +76,10 @@ impl PartitionAppends {
             .then(|| reserve(&self.units))
             .transpose()?;
         let node = self.node.reserve(bytes).ok_or(WriteError::Overloaded {
-            in_flight_bytes: limits::IN_FLIGHT_BYTES_MAX,
+            in_flight_bytes: self.node.units_max * limits::IN_FLIGHT_BYTES_PER_APPEND_MIN,
         })?;
         if let Some(share) = &share {
-            let held = SHARE_UNITS_MAX - share.semaphore().available_permits();
+            let held = self.units_max - share.semaphore().available_permits();
             if held > share.num_permits().max(self.node.units.available_permits()) {
                 return Err(WriteError::PartitionOverloaded);
             }
@@ -96,7 +100,7 @@ mod tests {
 
     #[test]
     fn reservations_are_bounded_in_bytes_and_count() {
-        let budget = AppendBudget::default();
+        let budget = AppendBudget::new(limits::IN_FLIGHT_BYTES_MAX);
         assert!(budget.reserve(limits::IN_FLIGHT_BYTES_MAX).is_none());
         let small: Vec<_> = std::iter::from_fn(|| budget.reserve(0)).collect();
         assert_eq!(small.len(), limits::IN_FLIGHT_APPENDS_MAX);
@@ -108,7 +112,7 @@ mod tests {
     #[test]
     fn each_stuck_partition_takes_half_of_what_is_left() {
         let (node, bytes) = (
-            AppendBudget::default(),
+            AppendBudget::new(limits::IN_FLIGHT_BYTES_MAX),
             limits::IN_FLIGHT_BYTES_MAX / 16 - 1,
         );
         let shares = [(); 3].map(|()| PartitionAppends::new(node.clone(), PartitionTotal::new(3)));
@@ -118,7 +122,7 @@ mod tests {
 
     #[test]
     fn one_of_several_partitions_takes_half_at_most() {
-        let node = AppendBudget::default();
+        let node = AppendBudget::new(limits::IN_FLIGHT_BYTES_MAX);
         let all = limits::IN_FLIGHT_BYTES_MAX - 1;
         assert!(
             PartitionAppends::new(node.clone(), PartitionTotal::new(1))

@@ -7,7 +7,7 @@ const DAY_MS: i64 = 86_400_000;
 const WALL_MS: u64 = 10 * HOUR_MS;
 
 fn new_clock() -> LogClock {
-    LogClock::new(NodeId(1), Arc::new(OsPlatform), None)
+    LogClock::new(NodeId(1), Arc::new(OsPlatform::default()), None)
 }
 
 fn hear(clock: &LogClock, peer: u64, clock_unix_ms: i64) {

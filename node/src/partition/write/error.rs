@@ -3,6 +3,7 @@
 use huntlog_raft::{MemberNode, NodeId, ProposalError};
 
 use super::clock::TimeJump;
+use crate::partition::Lack;
 
 /// The reason why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -19,6 +20,12 @@ pub(crate) enum WriteError {
     Overloaded { in_flight_bytes: usize },
     #[error("this partition's appends in flight have used up its share of the node's limit")]
     PartitionOverloaded,
+    #[error("node {} is short of {}", .0.node, .0.resource)]
+    NoRoom(Lack),
+    #[error("node {} is short of {}, and hands its leadership to another node", .0.node, .0.resource)]
+    HandingOver(Lack),
+    #[error("the appends in flight could fill a node's memory or disk")]
+    RoomUncertain,
     #[error("this node is stopping")]
     Stopping,
     #[error("the request needs feature level {need}, and level {have} is active")]

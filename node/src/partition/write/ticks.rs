@@ -16,7 +16,8 @@ use huntlog_raft::{ProposalError, RaftGroup, Stopped};
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end,
-/// or idempotency keys have to age. No tick is needed if another entry has already advanced the
+/// or idempotency keys have to age. So do sessions while the memory is short, since nothing else may
+/// be written then. No tick is needed if another entry has already advanced the
 /// log's time that far. Below `lowest_served_level`, nothing is due (I51).
 pub(in crate::partition) async fn propose_ticks(
     raft: RaftGroup,
@@ -25,13 +26,16 @@ pub(in crate::partition) async fn propose_ticks(
 ) {
     let mut state = raft.watch();
     let mut marks = replica.tail().watch();
+    let mut shortages = replica.budgets.room.watch();
     loop {
+        let is_short = shortages.borrow_and_update().memory.is_some();
         let due_ms = {
             let machine = replica.machine();
             let view = machine.view();
             view.next_due_ms()
                 .into_iter()
                 .chain(view.keys_due_ms())
+                .chain(view.sessions_due_ms().filter(|_| is_short))
                 .min()
                 .filter(|_| view.level() >= lowest_served_level)
         };
@@ -71,6 +75,7 @@ pub(in crate::partition) async fn propose_ticks(
         };
         tokio::select! {
             () = wait => {}
+            _ = shortages.changed() => {}
             changed = state.changed() => if changed.is_err() { return },
             changed = marks.changed(), if leads => if changed.is_err() { return },
         }

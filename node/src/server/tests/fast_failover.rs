@@ -27,7 +27,7 @@ impl Platform for CuttableHost {
         port: Port,
     ) -> BoxFuture<'a, Result<Box<dyn Listen>, BindError>> {
         Box::pin(async move {
-            let listener = OsPlatform.bind(listen, port).await?;
+            let listener = OsPlatform::default().bind(listen, port).await?;
             if port != Port::Peer {
                 return Ok(listener);
             }

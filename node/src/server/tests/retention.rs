@@ -18,7 +18,7 @@ impl Platform for SmallSegments {
         mut options: Options,
     ) -> Result<(Storage, OpenReport), PlatformStorageError> {
         options.segment_bytes = SEGMENT_BYTES;
-        OsPlatform.open_storage(node, options)
+        OsPlatform::default().open_storage(node, options)
     }
 }
 

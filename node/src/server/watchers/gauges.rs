@@ -9,7 +9,6 @@ use huntlog_storage::{PartitionLog, Storage};
 use super::METRICS_INTERVAL;
 use crate::limits;
 use crate::partition::Budgets;
-use crate::platform::Platform;
 use crate::routing::NodeContext;
 use crate::telemetry::Metrics;
 
@@ -43,35 +42,6 @@ pub(in crate::server) async fn evict_player_indexes(budgets: Budgets, context: A
         });
         let metrics = &context.metrics().readers;
         metrics.player_index_bytes.set(size_bytes as u64);
-    }
-}
-
-/// Measures the state, from which the budget for the past follows.
-pub(in crate::server) async fn measure_state(
-    budgets: Budgets,
-    context: Arc<NodeContext>,
-    platform: Arc<dyn Platform>,
-) {
-    loop {
-        let (began, partitions) = (tokio::time::Instant::now(), context.partitions().all());
-        let views = partitions
-            .values()
-            .map(|it| it.replica().machine().view().clone());
-        let (views, memory) = (Vec::from_iter(views), budgets.folds.memory.clone());
-        let (platform, metrics) = (platform.clone(), context.metrics().clone());
-        drop(partitions);
-        let measuring = spawn_blocking(move || {
-            let gauges = &metrics.node;
-            gauges
-                .state_bytes
-                .set(memory.measure(&views, platform.memory_bytes()));
-            gauges.past_bytes.set(memory.used_bytes());
-            gauges.past_budget_bytes.set(memory.budget_bytes());
-        });
-        let _ = measuring.await;
-        let pause = began.elapsed() * limits::STATE_MEASURE_PAUSE_RATIO;
-        let least = limits::STATE_MEASURE_INTERVAL;
-        tokio::time::sleep(pause.clamp(least, 10 * least)).await;
     }
 }
 

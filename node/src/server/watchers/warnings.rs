@@ -1,7 +1,6 @@
 //! Tasks that raise and clear the node's health conditions.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -13,13 +12,14 @@ use huntlog_storage::Storage;
 
 use super::METRICS_INTERVAL;
 use crate::cluster::ClusterState;
+use crate::config::NodeConfig;
 use crate::limits;
-use crate::partition::Partitions;
+use crate::partition::{Partitions, Room};
 use crate::platform::Platform;
 use crate::telemetry::{Condition, Health, Job, Metrics};
 
-/// Interval at which the free disk space is checked.
-const DISK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the memory limit and the data directory are checked.
+const PLATFORM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Warns while partitions are slow to adopt a membership change.
 pub(in crate::server) async fn watch_members(cluster: Arc<ClusterState>, health: Health) {
@@ -158,57 +158,40 @@ pub(in crate::server) async fn watch_writes(
     }
 }
 
-/// Measures the disk and the memory limit. Warns while the data directory cannot be used or the
-/// disk is nearly full. A full disk stops the node.
+/// Follows the memory limit, exposes the disk's size, and warns while the data directory cannot be used.
 pub(in crate::server) async fn watch_platform(
     platform: Arc<dyn Platform>,
-    data_dir: PathBuf,
-    storage: Storage,
+    node: NodeConfig,
+    room: Arc<Room>,
     health: Health,
     metrics: Arc<Metrics>,
 ) {
-    let (asked, dir) = (platform.clone(), data_dir.clone());
+    let (asked, dir) = (platform.clone(), node.data_dir.clone());
     let file_system = spawn_blocking(move || asked.file_system(&dir)).await;
     let file_system = file_system.ok().flatten().unwrap_or_default();
     let look = move || {
-        (
-            platform.memory_bytes(),
-            platform.data_dir_fault(&data_dir),
-            storage.disk_space(),
-        )
+        let memory_bytes = node.memory_within(platform.memory_bytes());
+        (memory_bytes, platform.data_dir_fault(&node.data_dir))
     };
-    let mut rounds = tokio::time::interval(DISK_INTERVAL);
+    let mut rounds = tokio::time::interval(PLATFORM_INTERVAL);
     rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut low = false;
     loop {
         rounds.tick().await;
-        let Ok((memory_bytes, fault, space)) = spawn_blocking(look.clone()).await else {
+        let Ok((memory_bytes, fault)) = spawn_blocking(look.clone()).await else {
             continue;
         };
         if let Some(bytes) = memory_bytes {
+            room.set_memory_bytes(bytes);
             metrics.set_limit("memory_bytes", bytes);
         }
         match fault {
             Some(fault) => health.warn(Condition::DataDirUnusable, fault),
             None => health.calm(Condition::DataDirUnusable),
         }
-        let Ok(space) = space else { continue };
-        let gauges = metrics.disk(&file_system);
-        gauges.free_bytes.set(space.free_bytes);
-        gauges.size_bytes.set(space.total_bytes);
-        let was_low = low;
-        low = space.free_bytes < limits::DISK_FREE_BYTES_WARNING;
-        if low {
-            let message = format!(
-                "{} MiB are free on the data directory's disk; when it is full the node stops: free space or add some",
-                space.free_bytes >> 20
-            );
-            if !was_low {
-                tracing::warn!("{message}");
-            }
-            health.warn(Condition::DiskNearlyFull, message);
-        } else {
-            health.calm(Condition::DiskNearlyFull);
+        if let Some(space) = room.reading().disk() {
+            let gauges = metrics.disk(&file_system);
+            gauges.free_bytes.set(space.free_bytes);
+            gauges.size_bytes.set(space.total_bytes);
         }
     }
 }

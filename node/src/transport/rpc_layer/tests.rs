@@ -79,7 +79,7 @@ fn layer() -> (Layers, Arc<Metrics>) {
             },
             Arc::new(huntlog_raft::Tcp),
         )),
-        unsent: UnsentBytes::default(),
+        unsent: UnsentBytes::new(&crate::partition::Shares::default()),
         cuts_of: Arc::new(|_| Some(Vec::new())),
     };
     let counting = RequestsLayer::new(RpcPort::Client, metrics.clone());

@@ -32,6 +32,7 @@ fn context_with(partitions: u32) -> Arc<NodeContext> {
         Arc::new(Metrics::new("test", 1, "test")),
         Health::starting(),
         Default::default(),
+        Arc::default(),
     ))
 }
 

@@ -148,6 +148,7 @@ impl Appender {
                 return Ok(Appended::Outdated);
             };
             self.partition.check_level(next.command.level())?;
+            self.partition.check_room(&next.command)?;
             (is_last, response) = (next.is_last, held.submit_first(next.command)?);
             let metrics = &self.partition.metrics().replica;
             metrics.amendment_hold_seconds.observe(held_since.elapsed());

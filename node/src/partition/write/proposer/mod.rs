@@ -26,6 +26,7 @@ use crate::limits;
 use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
+use crate::partition::room::{Room, Spending};
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
 use arrivals::Arrivals;
 use completion::{ProposedEntry, refuse};
@@ -53,6 +54,7 @@ struct Submission {
     response: oneshot::Sender<WriteResult>,
     /// Held until the response is given.
     budget: AppendRoom,
+    _spending: Spending,
     submitted: Instant,
     trace: Option<Box<AppendTrace>>,
 }
@@ -102,6 +104,7 @@ struct Shared {
     /// True once the proposer is closed and every command resolved.
     drained: watch::Sender<bool>,
     budget: PartitionAppends,
+    room: Arc<Room>,
     metrics: PartitionMetrics,
 }
 
@@ -151,6 +154,7 @@ impl Proposer {
     /// Creates a proposer. Commands are only queued until [`Self::run`] proposes them.
     pub(in crate::partition) fn new(
         budget: AppendBudget,
+        room: Arc<Room>,
         partitions: PartitionTotal,
         metrics: PartitionMetrics,
     ) -> Self {
@@ -164,6 +168,7 @@ impl Proposer {
                 commits: Mutex::default(),
                 drained: watch::Sender::new(false),
                 budget: PartitionAppends::new(budget, partitions),
+                room,
                 metrics,
             }),
         }
@@ -221,6 +226,7 @@ impl Proposer {
         let (response, receiver) = oneshot::channel();
         let submitted = Instant::now();
         let mut submission = Submission {
+            _spending: Spending::of(&self.shared.room, &command),
             command,
             response,
             budget,

@@ -1,0 +1,104 @@
+//! The leader's check that a quorum has room for a command.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use huntlog_machine::{CommandRef, Demand, EncodedCommand};
+use huntlog_raft::NodeId;
+
+use super::Room;
+use super::ledger::Verdict;
+use super::report::Bytes;
+use crate::partition::{Partition, WriteError};
+
+/// The room that an admitted command can take. The command is resolved once this is dropped.
+pub(crate) struct Spending {
+    room: Arc<Room>,
+    bytes: Bytes,
+}
+
+impl Spending {
+    pub(in crate::partition) fn of(room: &Arc<Room>, command: &EncodedCommand) -> Self {
+        let mut bytes = Bytes::of_entries(command.bytes().len() as u64);
+        if command.is_plain() {
+            bytes.memory = 0;
+        }
+        let mut ledger = room.ledger.lock();
+        ledger.admitted = ledger.admitted.plus(bytes);
+        Self {
+            room: room.clone(),
+            bytes,
+        }
+    }
+}
+
+impl Drop for Spending {
+    fn drop(&mut self) {
+        let mut ledger = self.room.ledger.lock();
+        ledger.resolved = ledger.resolved.plus(self.bytes);
+    }
+}
+
+impl Partition {
+    /// Checks that this leader and a quorum have room for `command`.
+    pub(crate) fn check_room(&self, command: &EncodedCommand) -> Result<(), WriteError> {
+        let room = self.room();
+        let ledger = room.ledger.lock();
+        // Every leader spends from the same credits, and each asks for new ones half way.
+        let leaders = u64::from(self.total.get()).min(ledger.node_count());
+        if ledger.is_ample(2 * leaders) || planted!(FullLeaderAdmits) {
+            return Ok(());
+        }
+
+        let voters = self.raft.state().voters();
+        if !ledger.has_credit(room.node_id, &voters, 2 * leaders) {
+            room.reports_wanted.notify_one();
+        }
+        let has_credit = ledger.has_credit(room.node_id, &voters, leaders);
+        // A quorum with room for anything saves a look at the command.
+        if has_credit && ledger.judge(room.node_id, &voters, Demand::State) == Verdict::Admit {
+            return Ok(());
+        }
+        drop(ledger);
+
+        let decoded = CommandRef::decode(command.bytes()).expect("it was encoded on this node");
+        let demand = self.replica.machine().demand_of(&decoded);
+        match self.judge(&voters, demand) {
+            // The coordinator of a group cannot wait, and has only one command in flight.
+            Verdict::Admit if has_credit || command.events() == 0 => Ok(()),
+            Verdict::Admit if demand == Demand::Essential => Ok(()),
+            Verdict::Admit => Err(WriteError::RoomUncertain),
+            // A new leader may not have applied the batch that this one repeats.
+            Verdict::Refuse(_) if self.lead.is_term_new() => Err(WriteError::NoLeader),
+            Verdict::Refuse(lack) => Err(WriteError::NoRoom(lack)),
+            Verdict::HandOver(lack, _) => {
+                room.reports_wanted.notify_one();
+                Err(WriteError::HandingOver(lack))
+            }
+        }
+    }
+
+    /// Returns the voters that could accept writes which this leader has to refuse.
+    pub(crate) fn roomier_successors(&self) -> Option<BTreeSet<NodeId>> {
+        let voters = self.raft.state().voters();
+        let mut demands = Demand::GREATEST_FIRST.into_iter();
+        demands.find_map(|demand| match self.judge(&voters, demand) {
+            Verdict::HandOver(_, successors) => Some(successors),
+            Verdict::Admit | Verdict::Refuse(_) => None,
+        })
+    }
+
+    /// Returns the ledger's verdict, without the successors that are drained.
+    pub(super) fn judge(&self, voters: &BTreeSet<NodeId>, demand: Demand) -> Verdict {
+        let room = self.room();
+        let verdict = room.ledger.lock().judge(room.node_id, voters, demand);
+        let Verdict::HandOver(lack, successors) = verdict else {
+            return verdict;
+        };
+        let successors = &successors - &self.lead.drained_nodes();
+        match successors.is_empty() {
+            true => Verdict::Refuse(lack),
+            false => Verdict::HandOver(lack, successors),
+        }
+    }
+}

@@ -2,6 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "the figures are what it is run for")]
 
+mod full;
 mod paging;
 mod requests;
 
@@ -19,8 +20,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::support::{
-    Filler, MemoryGroup, clue, events_at, hunt_of, long_timeout_client, no_node_panicked, open,
-    prepare, resident_bytes, run, start_nodes, started_by, succeed, term_on, until,
+    Filler, MemoryGroup, clue, events_at, hunt_of, limit_memory, long_timeout_client,
+    no_node_panicked, open, prepare, resident_bytes, run, start_nodes, succeed, term_on, until,
 };
 
 const HUNT: &str = "big";
@@ -81,14 +82,8 @@ async fn play(client: Client, players: usize, acknowledged: Arc<AtomicU64>) {
 
 impl Limited {
     async fn start(limit_mib: u64, players: usize) -> Self {
-        let groups =
-            Vec::from_iter((1..=3).map(|id| MemoryGroup::new(&id.to_string(), limit_mib << 20)));
         let mut cluster = prepare(3, 1, "");
-        let program = started_by(cluster.dir(), "echo $$ >\"$GROUP\"\nexec \"$node\" \"$@\"");
-        for (node, group) in cluster.nodes_mut().iter_mut().zip(&groups) {
-            node.set_program(&program);
-            node.set_env("GROUP", &group.processes().to_string_lossy());
-        }
+        let groups = limit_memory(&mut cluster, &[limit_mib; 3]);
         start_nodes(&mut cluster).await;
         let client = long_timeout_client(&cluster);
         let revision = fill_hunt(&client, players).await;

@@ -4,15 +4,16 @@ use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 
+use huntlog_client::event;
 use huntlog_conditions::Condition::*;
 use huntlog_jepsen::{Cluster, LoopDisk};
 
 use super::monitored_cluster::{MonitoredCluster, start_bench};
 use crate::support::{
-    LONG_TIMERS, Load, MemoryGroup, ask_text, assert_contains, create_hunt, events_at,
-    forget_clocks, get, libfaketime, limit_descriptors, log_into_unread_pipe, open, open_writer,
-    require, resident_bytes, start_nodes, start_waiting, until, with_name_servers, with_node,
-    write,
+    HUNT, LONG_TIMERS, Load, MemoryGroup, ask_text, assert_contains, client_of, create_hunt,
+    events_at, forget_clocks, get, libfaketime, limit_descriptors, log_into_unread_pipe, open,
+    open_hunt, open_writer, require, start_nodes, start_waiting, until, with_name_servers,
+    with_node, write,
 };
 
 fn run_program(program: &str, words: &[&str]) {
@@ -39,7 +40,7 @@ async fn a_nearly_full_and_then_hung_leader_disk_is_detected() {
     let mut cluster = Cluster::prepare(3, LONG_TIMERS).expect("files");
     cluster.add_disk(1, 2 << 30).expect("a disk");
     let monitored = MonitoredCluster::admit(cluster).await;
-    monitored.cluster.disk(1).fill(500 << 20).expect("filled");
+    monitored.cluster.disk(1).fill(400 << 20).expect("filled");
     monitored.finds(DiskNearlyFull, "node 1 (").await;
     monitored.order("leader transfer --to 1").await;
     let _load = Load::start(&monitored.cluster, 1).await;
@@ -277,11 +278,27 @@ async fn memory_near_the_cgroup_limit_is_detected() {
     // The group outlives the node.
     let group;
     let mut monitored = MonitoredCluster::start(1, "").await;
-    let node = monitored.cluster.node(1);
-    let (pid, limit) = (node.pid().expect("it runs"), resident_bytes(node) / 10 * 11);
-    group = MemoryGroup::new("near", limit);
+    let pid = monitored.cluster.node(1).pid().expect("it runs");
+    group = MemoryGroup::new("near", 192 << 20);
     fs::write(group.processes(), pid.to_string()).expect("moved");
-    monitored.finds(MemoryNearLimit, "MiB").await;
+    let client = client_of(&monitored.cluster);
+    open_hunt(&client).await;
+    let producer = client.session("players").await.expect("a session");
+    let admin = monitored.cluster.node(1).spec().admin_address();
+    let mut players = 0..;
+    for (condition, name) in [
+        (MemoryNearLimit, "memory_near_limit"),
+        (NodeFull, "node_full"),
+    ] {
+        while !get(&admin, "/readyz").await.contains(name) {
+            let names = players.by_ref().take(500).map(|it: u32| it.to_string());
+            let events = names.map(|it| event::player_registered(HUNT, &it, ""));
+            let ticket = producer.append_batch(events.collect()).await.expect("room");
+            // The last batches are refused.
+            let _ = ticket.await;
+        }
+        monitored.finds(condition, "memory").await;
+    }
 }
 
 /// A starting node waits a second for a silent peer. Its slow clock stretches that second.

@@ -4,6 +4,23 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use huntlog_jepsen::Cluster;
+
+use super::started_by;
+
+/// Gives each node a cgroup with its limit, from its next start on. The groups must outlive the nodes.
+pub(crate) fn limit_memory(cluster: &mut Cluster, limits_mib: &[u64]) -> Vec<MemoryGroup> {
+    let program = started_by(cluster.dir(), "echo $$ >\"$GROUP\"\nexec \"$node\" \"$@\"");
+    let mut groups = Vec::new();
+    for (node, limit_mib) in cluster.nodes_mut().iter_mut().zip(limits_mib) {
+        let group = MemoryGroup::new(&node.spec().id.to_string(), limit_mib << 20);
+        node.set_program(&program);
+        node.set_env("GROUP", &group.processes().to_string_lossy());
+        groups.push(group);
+    }
+    groups
+}
+
 /// A child of this process's cgroup. It is removed when dropped, which must follow the end of its processes.
 pub(crate) struct MemoryGroup(PathBuf);
 

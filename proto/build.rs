@@ -1,9 +1,13 @@
 //! Compiles the .proto files with protox, so that no protoc is needed.
 
+#[path = "build/schemas.rs"]
+mod schemas;
+
 use std::path::PathBuf;
 
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
+use protox::prost_reflect::DescriptorPool;
 
 const FILES: [&str; 6] = [
     "huntlog/v1/group_service.proto",
@@ -19,6 +23,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(FILES, ["proto"])?;
     let out_dir = PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out_dir.join("huntlog.bin"), descriptors.encode_to_vec())?;
+    let pool = DescriptorPool::from_file_descriptor_set(descriptors.clone())?;
+    std::fs::write(out_dir.join("schemas.rs"), schemas::constants(&pool))?;
+    std::fs::write(out_dir.join("requests.rs"), schemas::requests(&pool))?;
     tonic_prost_build::configure()
         .bytes(".")
         // A retry has to be encoded in the same order, and an empty tree costs nothing to create.

@@ -18,6 +18,7 @@ pub mod peer {
 }
 
 pub mod codec;
+mod decoded_size;
 #[doc(hidden)]
 pub mod disposition;
 pub mod encoded;

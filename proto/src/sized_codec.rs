@@ -6,15 +6,16 @@ use std::marker::PhantomData;
 use prost::Message;
 use tonic::Status;
 use tonic::codec::{Codec, EncodeBuf, Encoder};
-use tonic_prost::{ProstCodec, ProstDecoder};
 
-pub(crate) struct SizedCodec<T, U>(ProstCodec<T, U>);
+use crate::codec::BoundedDecoder;
+
+pub(crate) struct SizedCodec<T, U>(PhantomData<(T, U)>);
 
 pub(crate) struct SizedEncoder<T>(PhantomData<T>);
 
 impl<T, U> Default for SizedCodec<T, U> {
     fn default() -> Self {
-        Self(ProstCodec::default())
+        Self(PhantomData)
     }
 }
 
@@ -26,14 +27,14 @@ where
     type Encode = T;
     type Decode = U;
     type Encoder = SizedEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = BoundedDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         SizedEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        self.0.decoder()
+        BoundedDecoder::default()
     }
 }
 

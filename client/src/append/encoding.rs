@@ -1,7 +1,7 @@
 //! Encoding of batches. Events are encoded once, however often their batch is sent.
 
 use bytes::{BufMut, Bytes};
-use huntlog_proto::codec::{EventCodec, EventDecoder};
+use huntlog_proto::codec::BoundedDecoder;
 use huntlog_proto::v1;
 use prost::Message;
 use prost::encoding::{self, WireType};
@@ -37,14 +37,14 @@ impl Codec for AppendCodec {
     type Encode = EncodedAppendRequest;
     type Decode = v1::AppendStreamResponse;
     type Encoder = Self;
-    type Decoder = EventDecoder<v1::AppendStreamResponse>;
+    type Decoder = BoundedDecoder<v1::AppendStreamResponse>;
 
     fn encoder(&mut self) -> Self {
         Self
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        EventCodec::<(), _>::default().decoder()
+        BoundedDecoder::default()
     }
 }
 

@@ -978,7 +978,7 @@ async fn each_refusal_of_the_decoder_names_its_fault() {
     let length = u32::try_from(append.len()).expect("it has a few MiB");
     let bytes = [&[0][..], &length.to_be_bytes(), &append].concat();
     let fault = fault_of("EventService/Append", &bytes).await;
-    assert!(fault.contains("so many items"), "{fault}");
+    assert!(fault.contains("the longest is `Batch.events`"), "{fault}");
 }
 
 /// D29: a connection that only watches the cluster is idle, and makes room on a full port.

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::proto::{AppendRequest, Batch};
+use huntlog_client::proto::{self as v1, AppendRequest, Batch, event::Kind};
 use huntlog_client::{Client, event};
 use huntlog_jepsen::{Cluster, binary};
 use tokio::process::Command;
@@ -171,6 +171,35 @@ async fn the_most_costly_requests_kill_no_node() {
                     "{name}: {outcomes:?}"
                 );
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all memory"]
+async fn a_definition_of_empty_clues_is_refused_before_it_is_decoded() {
+    let limited = Limited::start(256, 100).await;
+    let kinds: [fn(Option<v1::HuntDefinition>) -> Kind; 4] = [
+        |definition| Kind::HuntCreated(v1::HuntCreated { definition }),
+        |definition| Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }),
+        |definition| Kind::AmendmentBegun(v1::AmendmentBegun { definition }),
+        |definition| {
+            Kind::DefinitionAmended(v1::DefinitionAmended {
+                definition,
+                ..Default::default()
+            })
+        },
+    ];
+    for (number, kind) in kinds.into_iter().enumerate() {
+        for method in ["Append", "AppendStream"] {
+            // These are 3 MB on the wire.
+            let definition = v1::HuntDefinition {
+                clues: vec![v1::Clue::default(); 1_500_000],
+                ..Default::default()
+            };
+            let outcome = requests::append_one(&limited, method, kind(Some(definition))).await;
+            limited.check(&format!("{method} of kind {number}")).await;
+            assert!(outcome.contains("`HuntDefinition.clues`"), "{outcome}");
         }
     }
 }

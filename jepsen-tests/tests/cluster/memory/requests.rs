@@ -176,6 +176,25 @@ pub(super) async fn public_chart(limited: &Limited) -> String {
     call(limited, 0, "GetScoreboardHistory", history(true)).await
 }
 
+/// Appends an event of this kind to the hunt, by `method`.
+pub(super) async fn append_one(limited: &Limited, method: &str, kind: v1::event::Kind) -> String {
+    let event = v1::Event {
+        hunt: HUNT.to_owned(),
+        kind: Some(kind),
+        ..Default::default()
+    };
+    let batch = v1::Batch {
+        idempotency_key: unique_key(),
+        events: vec![event],
+        ..Default::default()
+    };
+    let request = v1::AppendRequest {
+        partition: 0,
+        batch: Some(batch),
+    };
+    call(limited, 0, method, request).await
+}
+
 /// Every solve of every player changes.
 fn what_if(number: usize) -> v1::WhatIfRequest {
     let change = |clue| v1::ClueChange {

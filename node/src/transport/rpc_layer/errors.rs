@@ -1,6 +1,7 @@
 //! Rewriting of the errors that tonic returns before a handler sees the request.
 
 use http::{HeaderMap, HeaderValue, Response};
+use huntlog_proto::codec::{DECODED_BYTES_MAX, TOO_MANY_ITEMS};
 use tonic::body::Body;
 use tonic::{Code, Status};
 
@@ -54,10 +55,17 @@ const GARBAGE: [&str; 5] = ["decode", "compress", "Missing", "More", "EOF"];
 /// Finds the fault of a request from the transport's status code and message. The wording
 /// is that of tonic and prost.
 pub(super) fn fault_of(code: Code, message: &str) -> Option<FieldFault> {
+    let words = message.replace("%20", " ");
     let (path, message) = match code {
+        Code::OutOfRange if let Some(list) = words.strip_prefix(TOO_MANY_ITEMS) => (
+            "batch",
+            format!(
+                "its lists have so many items that they would need more than {DECODED_BYTES_MAX} bytes of memory, and the longest is `{list}`; split it, with at most {} events in a batch",
+                limits::BATCH_EVENTS_MAX
+            ),
+        ),
         Code::OutOfRange if message.contains("length") => {
             // The last number in the message is this method's limit.
-            let words = message.replace("%20", " ");
             let max = words.split(' ').rev().find_map(|word| word.parse().ok());
             let max = max.unwrap_or(limits::CLIENT_MESSAGE_BYTES_MAX);
             (
@@ -65,13 +73,6 @@ pub(super) fn fault_of(code: Code, message: &str) -> Option<FieldFault> {
                 format!("the message is larger than {max} bytes; split it"),
             )
         }
-        Code::OutOfRange if message.contains("items") => (
-            "batch",
-            format!(
-                "its lists have so many items that they would need more than {} bytes of memory; send smaller batches",
-                huntlog_proto::codec::DECODED_BYTES_MAX
-            ),
-        ),
         Code::Internal if GARBAGE.iter().any(|word| message.contains(word)) => (
             "message",
             "it does not decode as the message that this method expects".to_owned(),

@@ -244,7 +244,11 @@ fn transport_decode_errors_are_reported_as_invalid_requests() {
             "Error,%20decoded%20message%20length%20too%20large",
             "batch",
         ),
-        (Code::OutOfRange, "too%20many%20items", "batch"),
+        (
+            Code::OutOfRange,
+            "too%20many%20items%20in%20Batch.events",
+            "batch",
+        ),
         (
             Code::Internal,
             "failed%20to%20decode%20Protobuf%20message",

@@ -20,6 +20,7 @@ mod payload;
 mod scoreboard;
 mod shape;
 mod source;
+mod tree;
 
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};

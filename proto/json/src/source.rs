@@ -2,21 +2,20 @@
 //! line of a field.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use huntlog_proto::v1 as proto;
 use huntlog_util::diagnostics::{explain_syntax, offset_of, wrong_value};
 use huntlog_util::input::{self, LineColumn};
-use serde::de::{self, DeserializeOwned, DeserializeSeed, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Deserializer};
-use serde_json::map::Entry;
+use serde::Deserialize as _;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value};
 use toml::de::{DeTable, DeValue};
 
 use crate::definition::Definition;
 use crate::error::{FieldError, ParseError};
 use crate::event::Event;
+use crate::tree::Tree;
 
 /// Parses the JSON of one event, which begins at `start` in `text`.
 pub(crate) fn parse_event(
@@ -24,8 +23,11 @@ pub(crate) fn parse_event(
     start: usize,
     json: &str,
 ) -> Result<proto::Event, ParseError> {
-    let Lenient(value) = serde_json::from_str(json).map_err(|it| json_error(text, start, &it))?;
-    let event = from_value::<Event>(&value).and_then(proto::Event::try_from);
+    let tree = serde_json::from_str(json).map_err(|it| json_error(text, start, &it))?;
+    let document = from_tree::<Event>(&tree);
+    // The tree and the converted event are both large, so they do not exist at once.
+    drop(tree);
+    let event = document.and_then(proto::Event::try_from);
     event.map_err(|error| {
         let offset = start + Syntax::Json.find(json, &error.path);
         ParseError::Field(LineColumn::of(text, offset).line, error)
@@ -39,7 +41,7 @@ pub struct DefinitionSource {
     pub definition: proto::HuntDefinition,
     text: String,
     syntax: Syntax,
-    value: Value,
+    tree: Tree,
 }
 
 impl DefinitionSource {
@@ -51,11 +53,11 @@ impl DefinitionSource {
         let syntax = if is_json { Syntax::Json } else { Syntax::Toml };
         let mut source = Self {
             definition: proto::HuntDefinition::default(),
-            value: syntax.parse(text)?,
+            tree: syntax.parse(text)?,
             text: text.to_owned(),
             syntax,
         };
-        let definition = from_value::<Definition>(&source.value).and_then(TryInto::try_into);
+        let definition = from_tree::<Definition>(&source.tree).and_then(TryInto::try_into);
         source.definition = definition.map_err(|it| source.error_at(&it.path, &it.message))?;
         Ok(source)
     }
@@ -66,7 +68,8 @@ impl DefinitionSource {
         let line = LineColumn::of(&self.text, self.syntax.find(&self.text, path)).line;
         let by_id = path.split_once('[').and_then(|(list, rest)| {
             let (index, field) = rest.split_once(']')?;
-            let id = self.value[list][index.parse::<usize>().ok()?]["id"].as_str()?;
+            let item = self.tree.field(list)?.item(index.parse().ok()?)?;
+            let id = item.field("id")?.as_str()?;
             let noun = list.trim_end_matches('s');
             Some(format!("{noun} `{id}`{}", field.replacen('.', ": ", 1)))
         });
@@ -89,19 +92,18 @@ enum Syntax {
 
 impl Syntax {
     /// Parses a whole text.
-    fn parse(self, text: &str) -> Result<Value, ParseError> {
-        let Lenient(value) = match self {
+    fn parse(self, text: &str) -> Result<Tree, ParseError> {
+        let tree = match self {
             Self::Json => serde_json::from_str(text).map_err(|it| json_error(text, 0, &it))?,
             Self::Toml => {
                 let table = text.parse().map_err(|error: toml::de::Error| {
                     syntax_error(text, offset_of(&error), error.message())
                 })?;
                 let value = json_of_toml(toml::Value::Table(table));
-                Lenient::deserialize(value)
-                    .map_err(|it| ParseError::DuplicateKey(it.to_string()))?
+                Tree::deserialize(value).map_err(|it| ParseError::DuplicateKey(it.to_string()))?
             }
         };
-        Ok(value)
+        Ok(tree)
     }
 
     /// Returns the offset of the field at `path`, or of the nearest field that would hold it.
@@ -182,9 +184,9 @@ fn json_of_toml(value: toml::Value) -> Value {
     }
 }
 
-/// Converts a value to a document. The error names the field, and what it needs in plain words.
-fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
-    serde_path_to_error::deserialize(value).map_err(|error| {
+/// Converts a tree to a document. The error names the field, and what it needs in plain words.
+fn from_tree<T: DeserializeOwned>(tree: &Tree) -> Result<T, FieldError> {
+    serde_path_to_error::deserialize(tree).map_err(|error| {
         let (path, message) = (error.path().to_string(), error.inner().to_string());
         let path = path.trim_start_matches('.');
         let Some((found, needed)) = wrong_value(&message, "an object with named fields") else {
@@ -202,110 +204,6 @@ fn from_value<T: DeserializeOwned>(value: &Value) -> Result<T, FieldError> {
         };
         FieldError::new(path, format!("{needed} is needed, not {found}"))
     })
-}
-
-/// A JSON value in which null fields are left out, 5.0 is 5, and the camel case of protobuf's JSON
-/// is snake case, except in metadata. Unlike in a [`Value`], a repeated field is an error.
-struct Lenient(Value);
-
-impl<'de> Deserialize<'de> for Lenient {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        LenientVisitor { keeps_keys: false }
-            .deserialize(deserializer)
-            .map(Self)
-    }
-}
-
-struct LenientVisitor {
-    keeps_keys: bool,
-}
-
-impl<'de> DeserializeSeed<'de> for LenientVisitor {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(self)
-    }
-}
-
-impl<'de> Visitor<'de> for LenientVisitor {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Null)
-    }
-
-    fn visit_bool<E>(self, flag: bool) -> Result<Value, E> {
-        Ok(flag.into())
-    }
-
-    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
-        Ok(number.into())
-    }
-
-    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
-        Ok(number.into())
-    }
-
-    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
-        // Larger numbers may have been rounded.
-        let whole = number.to_string().parse::<i64>().ok();
-        let whole = whole.filter(|it| it.unsigned_abs() < 1 << f64::MANTISSA_DIGITS);
-        Ok(whole.map_or(number.into(), Value::from))
-    }
-
-    fn visit_str<E>(self, text: &str) -> Result<Value, E> {
-        Ok(text.into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let items = std::iter::from_fn(|| items.next_element().transpose());
-        items.map(|item| item.map(|Lenient(value)| value)).collect()
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut fields = Map::new();
-        while let Some(key) = entries.next_key::<String>()? {
-            let keeps_keys = key == "metadata";
-            let value = entries.next_value_seed(Self { keeps_keys })?;
-            // JavaScript writes NaN as null, and an adjustment by that must not pass for one by 0.
-            let is_absent = value.is_null() && key != "delta";
-            let key = if self.keeps_keys {
-                key
-            } else {
-                snake_case(key)
-            };
-            match fields.entry(key) {
-                _ if is_absent => {}
-                Entry::Vacant(field) => _ = field.insert(value),
-                Entry::Occupied(field) => {
-                    return Err(de::Error::custom(format!(
-                        "`{}` is given twice",
-                        field.key()
-                    )));
-                }
-            }
-        }
-        Ok(fields.into())
-    }
-}
-
-fn snake_case(key: String) -> String {
-    if !key.starts_with(char::is_lowercase) || !key.contains(|c: char| c.is_ascii_uppercase()) {
-        return key;
-    }
-    let mut snake = String::with_capacity(key.len());
-    for c in key.chars() {
-        match c.is_ascii_uppercase() {
-            true => snake.extend(['_', c.to_ascii_lowercase()]),
-            false => snake.push(c),
-        }
-    }
-    snake
 }
 
 #[cfg(test)]

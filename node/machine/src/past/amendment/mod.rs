@@ -14,12 +14,12 @@ mod solves;
 
 use std::collections::BTreeMap;
 
-use super::Form;
 use super::comparison::Comparison;
 use super::difference::Difference;
 use super::fold::Folded;
 use super::redefinition::Redefinition;
 use super::refusal::named;
+use super::{Form, PastError};
 use crate::hunt::{Player, Position};
 use crate::limits::AMENDMENT_ENTRY_BYTES_MAX;
 use crate::{Claim, Event, EventKind, Hunt, HuntState, Ruling, RulingKind, Timestamp};
@@ -32,6 +32,8 @@ pub struct Amendment {
     pub events: Vec<Event>,
     /// The number of all events.
     pub event_count: u64,
+    /// Whether the events exceed one entry, also if they are refused for that.
+    pub exceeds_entry: bool,
     /// The hunt's state revision that the events suppose.
     pub state_revision: u64,
     /// The warnings for the organiser.
@@ -68,6 +70,23 @@ impl Comparison {
         let mut trial = Trial::new(self, events_max, false);
         trial.run();
         trial.amendment
+    }
+
+    /// Checks that the amendment has enough memory in `bytes_max`, if an entry holds `events_max`.
+    /// The verdict is the same before and after a pause of the hunt.
+    ///
+    /// # Errors
+    /// As [`Self::check_memory_to_finish`].
+    pub fn check_memory_to_amend<E>(
+        &self,
+        events_max: usize,
+        bytes_max: u64,
+    ) -> Result<(), PastError<E>> {
+        // Computing an entry takes long, so it is done only if memory is short.
+        match self.check_memory_to_finish(bytes_max) {
+            Err(too_large) if self.next_entry(events_max).exceeds_entry => Err(too_large),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -156,6 +175,7 @@ impl<'a> Trial<'a> {
             self.refuse(why.to_owned());
         } else if self.is_beyond_entry() {
             crossed!(AMENDMENT_ENTRY_EVENTS_MAX);
+            self.amendment.exceeds_entry = true;
             if comparison.real.state != HuntState::Running || planted!(AmendmentInSteps) {
                 return;
             }

@@ -143,6 +143,28 @@ fn a_running_hunt_takes_only_an_amendment_that_fits_into_one_entry() {
 }
 
 #[test]
+fn the_verdict_on_memory_is_the_same_before_and_after_a_pause() {
+    let (mut game, changed) = solved();
+    for is_paused in [false, true] {
+        if is_paused {
+            game.append(0, vec![event(HUNT, "", EventKind::HuntPaused)]);
+        }
+        let mut comparison = begin(&game, &changed);
+        advance(&game, &mut comparison).unwrap();
+        let count = comparison.what_if().amendment.events.len();
+        let fits = |events_max, bytes_max| {
+            let verdict = comparison.check_memory_to_amend::<()>(events_max, bytes_max);
+            verdict.is_ok()
+        };
+        let of_one_entry = comparison.size_bytes();
+        let of_several = of_one_entry + 2 * game.hunt().size_bytes();
+        assert!(fits(count, of_one_entry));
+        assert!(!fits(count - 1, of_several - 1));
+        assert!(fits(count - 1, of_several));
+    }
+}
+
+#[test]
 #[ignore = "slow: scripts/test --ci"]
 fn one_entry_holds_25_000_corrections() {
     let (mut game, changed) = solved();

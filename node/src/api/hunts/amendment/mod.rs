@@ -226,6 +226,9 @@ impl Amendment {
             (self.clone(), question.as_of, question.reservation.clone());
         let mut replay = pin!(question.run(Work::Amendment, past, move |past| {
             let (comparison, what_if) = compare(past, &this.partition, present, &this.what_if)?;
+            // The what-if of a large amendment advises a pause, which does not help if memory is short.
+            let events_max = threshold!(AMENDMENT_ENTRY_EVENTS_MAX);
+            comparison.check_memory_to_amend(events_max, reservation.bytes_max())?;
             let needed = confirmation_of(past.hunt(), &what_if);
             let is_confirmed = this.request.confirmation == needed;
             this.report(|report| report.confirmation = needed);

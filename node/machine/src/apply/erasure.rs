@@ -68,12 +68,11 @@ impl<'e> ApplyContext<'_, 'e> {
             view.erasures.mark(log_index, view.time_ms);
         }
         // The key of a whole hunt may have failed at any player's event.
-        let hunts = BTreeSet::from_iter(erased.iter().map(|(hunt, _)| *hunt));
-        view.groups.erase_reasons(|hunt, player| {
-            hunts.contains(hunt)
-                && (player.is_empty()
-                    || erased.contains(&(hunt, player))
-                    || erased.contains(&(hunt, "")))
-        });
+        for hunt in BTreeSet::from_iter(erased.iter().map(|(hunt, _)| *hunt)) {
+            let is_deleted = erased.contains(&(hunt, ""));
+            view.groups.erase_reasons(hunt, |player| {
+                is_deleted || player.is_empty() || erased.contains(&(hunt, player))
+            });
+        }
     }
 }

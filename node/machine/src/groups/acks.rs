@@ -90,9 +90,9 @@ impl Groups {
             return;
         };
         if ack.replay {
-            group.parked.remove(&ack.last_offset);
+            group.parked.remove(ack.last_offset);
         } else {
-            group.listed(ack.key.clone()).advance(ack.last_offset + 1);
+            group.list(ack.key.clone(), |state| state.advance(ack.last_offset + 1));
         }
     }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use thiserror::Error;
 
+use super::tables::{ListedKeys, ParkedEvents};
 use super::{
     ConsumerGroup, Control, Failure, Gap, GroupChange, GroupCommand, Groups, Key, KeyProgress,
     KeyState, OnExhausted, Parked, Policy, Replayed, Selection, Settle, Worker,
@@ -84,21 +84,30 @@ impl Groups {
         }
     }
 
-    /// Replaces the failure reasons of the keys whose hunt and player are `is_erased`.
-    pub(crate) fn erase_reasons(&mut self, is_erased: impl Fn(&str, &str) -> bool) {
-        let (erased, is_erased) = (Arc::from("erased"), |key: &Key| {
-            let (hunt, player) = key.ids();
-            is_erased(hunt, player)
-        });
-        for (name, old) in self.by_name.clone() {
-            let keys = old.keys(None).filter(|(_, it)| it.reason.is_some());
-            for (key, _) in keys.filter(|(key, _)| is_erased(key)) {
-                Arc::make_mut(&mut self.by_name[&name]).keys[key].reason =
-                    Some(Arc::clone(&erased));
+    /// Replaces the failure reasons of those keys of `hunt` whose player `is_erased`. The hunt's own
+    /// key has an empty player.
+    pub(crate) fn erase_reasons(&mut self, hunt: &str, is_erased: impl Fn(&str) -> bool) {
+        let hunt_key = Key::new(hunt, "");
+        let is_erased =
+            |key: &Key| matches!(key.ids(), (id, player) if id == hunt && is_erased(player));
+        let mut concerned = Vec::new();
+        for (name, group) in &self.by_name {
+            let keys = Vec::from_iter(group.keys.with_reason_in(&hunt_key).filter(is_erased));
+            let parked = group.parked.of_hunt(&hunt_key);
+            let parked = parked.filter(|(_, it)| is_erased(&it.key));
+            let offsets = Vec::from_iter(parked.map(|(offset, _)| offset));
+            if !keys.is_empty() || !offsets.is_empty() {
+                concerned.push((Arc::clone(name), keys, offsets));
             }
-            for (offset, _) in old.parked_from(0).filter(|(_, it)| is_erased(&it.key)) {
-                Arc::make_mut(&mut self.by_name[&name]).parked[&offset].reason =
-                    Arc::clone(&erased);
+        }
+        let reason: Arc<str> = "erased".into();
+        for (name, keys, offsets) in concerned {
+            let group = Arc::make_mut(&mut self.by_name[&name]);
+            for key in keys {
+                group.list(key, |state| state.reason = Some(Arc::clone(&reason)));
+            }
+            for offset in offsets {
+                (group.parked).change(offset, |parked| parked.reason = Arc::clone(&reason));
             }
         }
     }
@@ -135,8 +144,8 @@ impl Groups {
             earlier_gap_offsets: 0,
             rejected_effects: 0,
             shards: Arc::default(),
-            keys: OrdMap::new(),
-            parked: OrdMap::new(),
+            keys: ListedKeys::default(),
+            parked: ParkedEvents::default(),
             last_request: 0,
         };
         self.by_name.insert(name.into(), Arc::new(group));
@@ -171,13 +180,9 @@ impl KeyState {
 }
 
 impl ConsumerGroup {
-    /// Returns a key's state, and lists the key if it is not listed yet.
-    pub(super) fn listed(&mut self, key: Key) -> &mut KeyState {
-        let next_offset = self.floor;
-        self.keys.entry(key).or_insert_with(|| KeyState {
-            next_offset,
-            ..KeyState::default()
-        })
+    /// Changes a key's state, and lists the key if it is not listed yet.
+    pub(super) fn list<T>(&mut self, key: Key, change: impl FnOnce(&mut KeyState) -> T) -> T {
+        self.keys.change(key, self.floor, change)
     }
 
     fn raise_version(&mut self, decision: &Decision<'_>) {
@@ -232,7 +237,8 @@ impl ConsumerGroup {
             Control::Replay(selection) => {
                 let offsets = self.select(&selection, |parked| !parked.replaying);
                 for offset in &offsets {
-                    self.parked[offset].replaying = true;
+                    self.parked
+                        .change(*offset, |parked| parked.replaying = true);
                     planted!(replay_moves_floor(&mut self.floor, *offset));
                 }
                 offsets.len() as u64
@@ -240,15 +246,15 @@ impl ConsumerGroup {
             Control::Discard(selection) => {
                 let offsets = self.select(&selection, |_| true);
                 for offset in &offsets {
-                    self.parked.remove(offset);
+                    self.parked.remove(*offset);
                 }
                 offsets.len() as u64
             }
             Control::ReleaseHeld(selection) => self.release_held(&selection, decision),
             Control::AcknowledgeLoss(earliest) => {
                 self.pass_gap(decision.offset_or_end(Some(earliest))?, decision);
-                let (before, kept) = (self.parked.len(), self.parked_from(earliest));
-                self.parked = kept.map(|(offset, it)| (offset, it.clone())).collect();
+                let before = self.parked.len();
+                self.parked.remove_range(..earliest);
                 let lost = self.lost_offsets() + (before - self.parked.len()) as u64;
                 (self.gap, self.earlier_gap_offsets) = (None, 0);
                 lost
@@ -271,11 +277,12 @@ impl ConsumerGroup {
         if is_full && !self.keys.contains_key(&key) {
             return Err(GroupRefusal::KeysFull);
         }
-        let state = self.listed(key);
-        let before = state.clone();
-        change(state);
-        state.put(&mut decision.changed);
-        Ok((*state != before).into())
+        Ok(self.list(key, |state| {
+            let before = state.clone();
+            change(state);
+            state.put(&mut decision.changed);
+            (*state != before).into()
+        }))
     }
 
     fn release_held(&mut self, selection: &Selection, decision: &mut Decision<'_>) -> u64 {
@@ -285,7 +292,7 @@ impl ConsumerGroup {
         });
         let keys = Vec::from_iter(held.take(selection.count_max()).map(|(key, _)| key.clone()));
         for key in &keys {
-            self.keys[key].release();
+            self.list(key.clone(), KeyState::release);
             key.put(&mut decision.changed);
         }
         keys.len() as u64
@@ -426,18 +433,20 @@ impl ConsumerGroup {
     }
 
     pub(super) fn end_replay(&mut self, replayed: Replayed, decision: &mut Decision<'_>) {
-        let parked = self.parked.get_mut(&replayed.offset);
+        let parked = self.parked.get(&replayed.offset);
         let Some(parked) = parked.filter(|parked| parked.replaying) else {
             return;
         };
         match replayed.failure {
-            None => drop(self.parked.remove(&replayed.offset)),
+            None => drop(self.parked.remove(replayed.offset)),
             Some(failure) if failure.attempt == parked.attempts.saturating_add(1) => {
-                parked.attempts = failure.attempt;
-                parked.parked_at_ms = decision.time_ms;
-                parked.reason = failure.reason.into();
-                parked.replaying = false;
-                parked.put(&mut decision.changed);
+                self.parked.change(replayed.offset, |parked| {
+                    parked.attempts = failure.attempt;
+                    parked.parked_at_ms = decision.time_ms;
+                    parked.reason = failure.reason.into();
+                    parked.replaying = false;
+                    parked.put(&mut decision.changed);
+                });
             }
             Some(_) => {}
         }
@@ -453,7 +462,7 @@ impl ConsumerGroup {
             .keys(None)
             .filter(|(_, state)| state.next_offset < earliest);
         for key in behind.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
-            self.keys[&key].advance(earliest);
+            self.list(key, |state| state.advance(earliest));
         }
         self.floor = self.floor.max(earliest);
         // A gap that adjoins the last one extends it.

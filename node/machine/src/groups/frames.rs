@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
-
+use super::tables::{ListedKeys, ParkedEvents};
 use super::{ConsumerGroup, Gap, Key, KeyState, Parked, Policy, Shards};
 use crate::codec::{DecodeError, Put, Reader};
 
@@ -74,8 +73,8 @@ impl ConsumerGroup {
             last_request: reader.varint(what)?,
             earlier_gap_offsets: 0,
             rejected_effects: 0,
-            keys: OrdMap::new(),
-            parked: OrdMap::new(),
+            keys: ListedKeys::default(),
+            parked: ParkedEvents::default(),
         };
         if !reader.is_empty() {
             group.earlier_gap_offsets = reader.varint(what)?;

@@ -34,7 +34,7 @@ impl Key {
         }
     }
 
-    fn of_ids(ids: &str) -> Self {
+    pub(super) fn of_ids(ids: &str) -> Self {
         Self {
             hash: xxh3_64(ids.as_bytes()),
             ids: ids.into(),
@@ -54,6 +54,12 @@ impl Key {
     #[must_use]
     pub fn ids(&self) -> (&str, &str) {
         self.ids.split_once('\0').unwrap_or((&self.ids, ""))
+    }
+
+    /// Returns the ids as one text. In the order of these texts, the keys of a hunt's players directly
+    /// follow the hunt's own.
+    pub(super) fn joined_ids(&self) -> &Arc<str> {
+        &self.ids
     }
 
     /// Returns the number of the key's shard. It comes from the upper bits of the hash: the lower

@@ -15,6 +15,7 @@
 //! | `decide` | applying the commands |
 //! | `acks` | applying the acknowledgements in batches |
 //! | `shards` | workers, and the ownership of keys |
+//! | `tables` | the listed keys and the parked events, with their indexes by hunt |
 //! | `frames` | groups in snapshots and digests |
 
 mod acks;
@@ -24,6 +25,7 @@ mod frames;
 mod key;
 mod policy;
 mod shards;
+mod tables;
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -41,6 +43,7 @@ pub use decide::GroupRefusal;
 pub use key::Key;
 pub use policy::{Backoff, KeyOrder, OnExhausted, OnRejected, Policy};
 pub use shards::{Shards, Worker};
+use tables::{ListedKeys, ParkedEvents};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Groups {
@@ -68,8 +71,8 @@ pub struct ConsumerGroup {
     pub rejected_effects: u64,
     /// The workers, and what they own.
     pub shards: Arc<Shards>,
-    keys: OrdMap<Key, KeyState>,
-    parked: OrdMap<u64, Parked>,
+    keys: ListedKeys,
+    parked: ParkedEvents,
     /// The id of the last control, so that its retry changes nothing.
     last_request: u64,
 }
@@ -181,11 +184,13 @@ impl ConsumerGroup {
     /// Returns a copy that would deliver everything from `offset` on, as after a reset.
     #[must_use]
     pub fn rewound(&self, offset: u64) -> Self {
+        // A parked event that is delivered again would be settled twice.
+        let mut parked = self.parked.clone();
+        parked.remove_range(offset..);
         Self {
             floor: offset,
-            keys: OrdMap::new(),
-            // A parked event that is delivered again would be settled twice.
-            parked: self.parked.split(&offset).0,
+            keys: ListedKeys::default(),
+            parked,
             gap: None,
             earlier_gap_offsets: 0,
             ..self.clone()

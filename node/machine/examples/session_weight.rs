@@ -8,7 +8,7 @@ mod fed;
 
 use std::time::{Duration, Instant};
 
-use fed::{Fed, batch, event, names, report};
+use fed::{Fed, batch, event, names, report, resident_bytes};
 use huntlog_machine::{
     EncodedCommand, EventKind, KeyWindow, LEVEL_KEYS, Limits, Machine, encode_batch,
     encode_raise_level, key_session,
@@ -129,14 +129,4 @@ fn apply(what: &str, fed: &mut Fed, entries: u32, round: &mut impl FnMut() -> Ve
     }
     let rate = events as f64 / took.as_secs_f64();
     println!("{what}: {rate:.0} events/s");
-}
-
-/// Returns the resident memory in bytes, for pages of 4 KiB; 0 where /proc is missing.
-fn resident_bytes() -> usize {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm
-        .split(' ')
-        .nth(1)
-        .and_then(|pages| pages.parse::<usize>().ok());
-    pages.unwrap_or_default() * 4_096
 }

@@ -103,6 +103,9 @@ pub(crate) const LEVEL_EVENT_LOG: u32 = 13;
 /// Adds the command that evicts idle sessions.
 pub(crate) const LEVEL_EVICTION: u32 = 14;
 
+/// Raises the limits on hunts and their ids, and stores the indexes of entries as runs in snapshots.
+pub(crate) const LEVEL_STREAMS: u32 = 14;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

@@ -19,6 +19,7 @@
 //! | `codec` | the encodings of entries and commands, and the extensions of stored records |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |
+//! | `hunts` | all hunts of a partition, and those that are due or frozen |
 //! | `sessions` | exactly-once: sequences, epochs, idempotency keys, results, forgetting |
 //! | `groups` | consumer groups: progress, retries, parked events, key shards |
 //! | `topics` | the entries that have each kind of event and of effect |
@@ -54,6 +55,7 @@ mod event_copy;
 mod fork;
 pub mod groups;
 mod hunt;
+mod hunts;
 mod id;
 mod key_usage;
 mod level;

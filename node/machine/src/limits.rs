@@ -6,8 +6,8 @@
 //! | the names of clues that an entry's events unlock | 1 MiB, plus 256 bytes for each event | [`Limits::unlocked_bytes_per_entry`], [`UNLOCKED_BYTES_PER_EVENT_MIN`] |
 //! | the outcomes of a batch, in its session | 2.3 MB; 8 MiB for an amendment | the row above, 4,096 events or [`AMENDMENT_ENTRY_EVENTS_MAX`] |
 //! | the results of all sessions, in memory or in a snapshot | 64 MiB | [`Limits::result_budget_bytes`] |
-//! | the record of an entry | 3 MB; 9 MB for an amendment, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; all of [`Limits::hunts_max`] hunts can start and end at one moment |
-//! | a frame of a snapshot | 3 MB or an amendment's outcomes, plus one bit for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
+//! | the record of an entry | 3 MB; 9 MB for an amendment, or 46 MB ([`RECORD_BYTES_MAX`]) with scheduled starts and ends of hunts | the rows above; [`FORMER_HUNTS_MAX`] hunts can start and end in one entry |
+//! | a frame of a snapshot | 3 MB or an amendment's outcomes, plus up to 5 bytes for each log entry of a hunt | a definition, its clues and treasures, [`WINNERS_PER_FRAME_MAX`]; the outcomes of a batch |
 //!
 //! At feature levels 1 and 2, events name every clue that they unlock. The names can take
 //! 0.6 MB for an event, and gigabytes for an entry. So while the entry is applied, a bit
@@ -20,6 +20,8 @@
 //! sizes in `docs/reference/limits.md`.
 
 pub use huntlog_ids::ID_BYTES_MAX;
+
+use crate::level::LEVEL_STREAMS;
 
 /// The limits of the replicated state.
 ///
@@ -53,7 +55,7 @@ pub struct Limits {
     pub max_in_flight: u32,
     /// The number of latest entries whose digests are kept for comparison.
     pub digests_kept: u32,
-    /// The most hunts that are not deleted. See also [`HUNT_IDS_PER_HUNT`].
+    /// The most hunts that are not deleted, from feature level 14 on. See [`Self::hunts_max_at`].
     pub hunts_max: u32,
     /// The most players registered for one hunt, whatever its definition says.
     pub players_per_hunt_max: u32,
@@ -91,7 +93,7 @@ impl Limits {
         last_result_bytes_max: 64,
         max_in_flight: 32,
         digests_kept: 65_536,
-        hunts_max: 100_000,
+        hunts_max: 2_000_000,
         players_per_hunt_max: 1_000_000,
         unlocked_bytes_per_entry: 1 << 20,
         groups_max: 256,
@@ -101,6 +103,23 @@ impl Limits {
         // The promise is 24 hours, and each jump of a clock can cost `idle_step_ms_max`.
         key_kept_ms: (24 * 60 + 10) * 60 * 1_000,
     };
+
+    /// Returns the most hunts that are not deleted, at feature level `level`.
+    pub fn hunts_max_at(&self, level: u32) -> u32 {
+        match level < LEVEL_STREAMS {
+            true => self.hunts_max.min(FORMER_HUNTS_MAX),
+            false => self.hunts_max,
+        }
+    }
+
+    /// Returns the most hunt ids, those of deleted hunts included, at feature level `level`.
+    pub fn hunt_ids_max_at(&self, level: u32) -> u64 {
+        let ids_per_hunt = match level < LEVEL_STREAMS {
+            true => FORMER_HUNT_IDS_PER_HUNT,
+            false => HUNT_IDS_PER_HUNT,
+        };
+        u64::from(self.hunts_max_at(level)) * ids_per_hunt
+    }
 
     /// Returns the most idempotency keys of all identities, so that no single one can take them all.
     pub const fn keys_max(&self) -> u32 {
@@ -185,11 +204,18 @@ pub const UNLOCKED_FRAMING_BYTES: usize = 9;
 /// 3 on, and part of the snapshot's format.
 pub const WINNERS_PER_FRAME_MAX: usize = 4_096;
 
-/// The ratio of a partition's limit on hunt ids, those of deleted hunts included, to
-/// [`Limits::hunts_max`]. Like the next two limits, it decides outcomes from feature level 11 on.
-pub(crate) const HUNT_IDS_PER_HUNT: usize = 10;
+/// The most hunts of a partition below feature level 14.
+const FORMER_HUNTS_MAX: u32 = 100_000;
 
-/// The most answers of a hunt that are remembered as having been right.
+/// The ratio of a partition's limit on hunt ids to its limit on hunts. That makes a billion ids, so
+/// a node's memory is short long before. It decides outcomes from feature level 14 on.
+const HUNT_IDS_PER_HUNT: u64 = 500;
+
+/// That ratio at feature levels 11 to 13.
+const FORMER_HUNT_IDS_PER_HUNT: u64 = 10;
+
+/// The most answers of a hunt that are remembered as having been right. Like the next limit, it
+/// decides outcomes from feature level 11 on.
 pub(crate) const KEPT_ANSWERS_MAX: usize = 131_072;
 
 /// The days with erasures that a partition remembers: more than an alert waits.
@@ -206,10 +232,10 @@ pub(crate) const RESERVED_POOLS_MAX: usize = 256;
 /// the entry's record omits names. In force at feature levels 1 and 2.
 pub const RECORD_RESULTS_BYTES_MAX: usize = 8 << 20;
 /// The size at which an entry takes no further events of the clock; they come with the next entry.
-/// It allows for a start and an end of every possible hunt, each with the hunt's id and about 20
-/// bytes. So only releases and freezes, from feature level 6 on, can reach it.
+/// It allows for a start and an end of [`FORMER_HUNTS_MAX`] hunts, each with the hunt's id and about
+/// 20 bytes. So below feature level 14, only releases and freezes can reach it.
 pub(crate) const RECORD_CLOCK_BYTES_MAX: usize =
-    2 * Limits::DEFAULT.hunts_max as usize * (ID_BYTES_MAX + 20);
+    2 * FORMER_HUNTS_MAX as usize * (ID_BYTES_MAX + 20);
 
 /// The most bytes of changes that a record repeats. If an entry has more, or if they are over half
 /// of the entry, a fold reads the entry itself.

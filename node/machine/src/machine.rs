@@ -87,6 +87,11 @@ pub struct Counters {
     pub sessions: u64,
     pub keys: u64,
     pub hunts: u64,
+    /// The number of hunts, deleted ones included.
+    pub hunt_ids: u64,
+    /// The number of players of the hunt that has the most.
+    pub hunt_players: u64,
+    pub groups: u64,
     /// The number of digest checks skipped since this process started, because this machine had
     /// no digest for the log index that the leader named.
     pub digests_uncomparable: u64,
@@ -192,6 +197,9 @@ impl Machine {
             sessions: self.view.session_count(),
             keys: self.view.key_count(),
             hunts: self.view.hunt_count(),
+            hunt_ids: self.view.hunt_id_count(),
+            hunt_players: self.view.hunts.most_players(),
+            groups: self.view.groups.by_name.len() as u64,
             digests_uncomparable: self.digests_uncomparable,
         }
     }

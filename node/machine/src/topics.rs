@@ -126,7 +126,7 @@ impl View {
                     }
                 });
                 let deleted = filter.hunts.iter().filter_map(|id| {
-                    let [first, last] = self.hunts.deleted.get(id.as_str())?.entries;
+                    let [first, last] = self.hunts.deleted.get(id)?.entries;
                     (from_index <= last).then_some(from_index.max(first))
                 });
                 from_index = deleted.chain(first_from(hunts, from_index)).min()?;

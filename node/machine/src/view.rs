@@ -3,14 +3,13 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet, Vector};
+use imbl::Vector;
 
-use crate::erasure::{DeletedHunt, Erasures};
+use crate::erasure::Erasures;
 use crate::fork::Forks;
 use crate::groups::{ConsumerGroup, Groups};
+use crate::hunts::Hunts;
 use crate::level::FIRST_LEVEL;
-use crate::limits::HUNT_IDS_PER_HUNT;
-use crate::names::Names;
 use crate::pools::Pools;
 use crate::sessions::{KeyWindow, Keys, SessionInfo, Sessions};
 use crate::topics::Topics;
@@ -106,9 +105,8 @@ impl View {
 
     #[must_use]
     pub fn has_hunt_starting(&self, prefix: &str) -> bool {
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        let live = self.hunts.by_id.range::<_, str>(from).map(|it| it.0);
-        let deleted = self.hunts.deleted.range::<_, str>(from).map(|it| it.0);
+        let live = self.hunts.in_order(Bound::Included(prefix)).map(Hunt::id);
+        let deleted = self.hunts.deleted.iter_from(prefix).map(|it| it.0);
         (live.take(1).chain(deleted.take(1))).any(|id| id.starts_with(prefix))
     }
 
@@ -224,7 +222,19 @@ impl View {
 
     #[must_use]
     pub fn hunt_count(&self) -> u64 {
-        self.hunts.slots.len() as u64
+        self.hunts.len() as u64
+    }
+
+    /// Returns the number of hunts that have ever been created, deleted ones included.
+    #[must_use]
+    pub fn hunt_id_count(&self) -> u64 {
+        self.hunt_count() + self.hunts.deleted.len() as u64
+    }
+
+    /// Returns whether there is room for one more hunt, once `added` others are created.
+    pub(crate) fn has_room_for_hunt(&self, added: u64) -> bool {
+        self.hunt_count() + added < self.limits.hunts_max_at(self.level).into()
+            && self.hunt_id_count() + added < self.limits.hunt_ids_max_at(self.level)
     }
 
     #[must_use]
@@ -235,11 +245,7 @@ impl View {
     /// Returns at most `limit` hunts whose ids are greater than `after`, ordered by id.
     pub fn hunts(&self, after: Option<&str>, limit: usize) -> impl Iterator<Item = &Hunt> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.hunts
-            .by_id
-            .range::<_, str>((from, Bound::Unbounded))
-            .take(limit)
-            .map(|(_, slot)| self.hunts.at(*slot))
+        self.hunts.in_order(from).take(limit)
     }
 
     /// Returns the frozen hunts, without looking at the others.
@@ -274,122 +280,6 @@ impl View {
     /// Returns the groups, ordered by name.
     pub fn groups(&self) -> impl Iterator<Item = &Arc<ConsumerGroup>> {
         self.groups.by_name.values()
-    }
-}
-
-/// All hunts, by slot and by id.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Hunts {
-    by_id: OrdMap<Arc<str>, u32>,
-    slots: Vector<Arc<Hunt>>,
-    /// The hunts with a scheduled start or end, as due time and id, soonest first.
-    due: OrdSet<(u64, Arc<str>)>,
-    /// The ids of the frozen hunts.
-    frozen: OrdSet<Arc<str>>,
-    /// The deleted hunts. Revisions and groups' keys rely on an id never being used again.
-    pub(crate) deleted: OrdMap<Arc<str>, DeletedHunt>,
-}
-
-impl Hunts {
-    pub(crate) fn slot(&self, id: &str) -> Option<u32> {
-        self.by_id.get(id).copied()
-    }
-
-    pub(crate) fn get(&self, id: &str) -> Option<&Hunt> {
-        Some(self.at(self.slot(id)?))
-    }
-
-    pub(crate) fn at(&self, slot: u32) -> &Hunt {
-        &self.slots[slot as usize]
-    }
-
-    pub(crate) fn id(&self, slot: u32) -> &str {
-        &self.at(slot).id
-    }
-
-    /// Builds an index of slots by hunt id, for frequent look-ups.
-    pub(crate) fn names(&self) -> Names {
-        let count = u32::try_from(self.slots.len()).expect("fewer than 2^32 hunts");
-        Names::of(count, |slot| self.id(slot))
-    }
-
-    /// Changes a hunt, and updates `due` and `frozen`.
-    pub(crate) fn change<T>(&mut self, slot: u32, change: impl FnOnce(&mut Hunt) -> T) -> T {
-        let hunt = Arc::make_mut(&mut self.slots[slot as usize]);
-
-        let (due_before, was_frozen) = (hunt.due(), hunt.frozen().is_some());
-        let result = change(hunt);
-        match (was_frozen, hunt.frozen()) {
-            (false, Some(_)) => _ = self.frozen.insert(Arc::clone(&hunt.id)),
-            (true, None) => _ = self.frozen.remove(&hunt.id),
-            _ => {}
-        }
-        let due = hunt.due();
-        if due != due_before {
-            let id = Arc::clone(&hunt.id);
-            if let Some((due_ms, _)) = due_before {
-                self.due.remove(&(due_ms, Arc::clone(&id)));
-            }
-            if let Some((due_ms, _)) = due {
-                self.due.insert((due_ms, id));
-            }
-        }
-        result
-    }
-
-    /// Adds a hunt, and returns its slot.
-    ///
-    /// # Panics
-    /// Above 2^32 hunts.
-    pub(crate) fn add(&mut self, hunt: Hunt) -> u32 {
-        let slot = u32::try_from(self.slots.len()).expect("fewer than 2^32 hunts");
-        let id = Arc::clone(&hunt.id);
-        if let Some((due_ms, _)) = hunt.due() {
-            self.due.insert((due_ms, Arc::clone(&id)));
-        }
-        if hunt.frozen().is_some() {
-            self.frozen.insert(Arc::clone(&id));
-        }
-        self.by_id.insert(id, slot);
-        self.slots.push_back(Arc::new(hunt));
-        slot
-    }
-
-    /// Removes a hunt, and moves the last one to its slot.
-    pub(crate) fn delete(&mut self, slot: u32, deleted: DeletedHunt, names: &mut Names) {
-        let last = self.slots.pop_back().expect("there is a hunt to delete");
-        let last_slot = self.by_id[&last.id];
-        names.remove(&*last.id, last_slot);
-        let mut hunt = last;
-        if slot != last_slot {
-            self.by_id.insert(Arc::clone(&hunt.id), slot);
-            hunt = self.slots.set(slot as usize, hunt);
-            names.remove(&*hunt.id, slot);
-            names.insert(slot, |slot| self.id(slot));
-        }
-        if let Some((due_ms, _)) = hunt.due() {
-            self.due.remove(&(due_ms, Arc::clone(&hunt.id)));
-        }
-        self.by_id.remove(&hunt.id);
-        self.frozen.remove(&hunt.id);
-        self.deleted.insert(Arc::clone(&hunt.id), deleted);
-    }
-
-    /// Returns whether there is room for one more hunt, once `added` others are created.
-    pub(crate) fn has_room(&self, added: usize, limits: &Limits) -> bool {
-        let (live, most) = (self.slots.len() + added, limits.hunts_max as usize);
-        live < most && live + self.deleted.len() < most.saturating_mul(HUNT_IDS_PER_HUNT)
-    }
-
-    /// Returns the hunt that is due first, if it is due by `now_ms`.
-    pub(crate) fn first_due(&self, now_ms: u64) -> Option<u32> {
-        let (due_ms, id) = self.due.get_min()?;
-        (*due_ms <= now_ms).then(|| self.by_id[id])
-    }
-
-    /// Returns the hunts by slot.
-    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Hunt>> {
-        self.slots.iter()
     }
 }
 

@@ -1,6 +1,6 @@
-//! A machine under load, for the benchmark of apply and the example that measures
-//! sessions.
-#![allow(dead_code, reason = "each of the two uses a part of it")]
+//! A machine under load, for the benchmark of apply and the examples that measure
+//! memory.
+#![allow(dead_code, reason = "each of them uses a part of it")]
 
 use bytes::Bytes;
 use huntlog_machine::{
@@ -37,6 +37,13 @@ impl Fed {
         };
         self.index += 1;
         self.machine.apply(log_id, entry).expect("a sound log")
+    }
+
+    /// Applies `count` entries without commands.
+    pub(crate) fn skip(&mut self, count: u64) {
+        for _ in 0..count {
+            self.apply(&self.entry(&[]));
+        }
     }
 
     /// Opens sessions, and returns the epoch of each.
@@ -116,4 +123,14 @@ pub(crate) fn names(count: usize) -> Vec<String> {
     (0..count)
         .map(|session| format!("session-{session}"))
         .collect()
+}
+
+/// Returns the resident memory in bytes, for pages of 4 KiB; 0 where /proc is missing.
+pub(crate) fn resident_bytes() -> usize {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm
+        .split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<usize>().ok());
+    pages.unwrap_or_default() * 4_096
 }

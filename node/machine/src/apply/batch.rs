@@ -363,7 +363,7 @@ impl<'e> ApplyContext<'_, 'e> {
             (Some(slot), _) => slot,
             (None, _) if touched.is_deleted => return Err(RejectReason::HuntDeleted.into()),
             (None, KindRef::HuntCreated(definition)) => {
-                let rules = rules_of_new_hunt(definition, view.hunts.has_room(0, &view.limits))?;
+                let rules = rules_of_new_hunt(definition, view.has_room_for_hunt(0))?;
                 let slot = view.hunts.add(Hunt::created(event.hunt.into(), rules, at));
                 self.hunt_names.insert(slot, |slot| view.hunts.id(slot));
                 touched.follow(slot, view.hunts.at(slot));

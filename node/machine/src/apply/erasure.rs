@@ -30,7 +30,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 return false;
             }
             let slot = hunts[event.hunt_index].slot;
-            slot.is_some_and(|it| self.view.hunts.at(it).erased.contains(event.player))
+            slot.is_some_and(|it| self.view.hunts.at(it).game.erased.contains(event.player))
         };
         if hunts.iter().any(|it| it.is_deleted)
             || hunts.iter().any(|it| it.has_erased)
@@ -50,7 +50,7 @@ impl<'e> ApplyContext<'_, 'e> {
             view.erasures.end_offset = offset + 1;
             erased.insert((hunt, player));
             let slot = view.hunts.slot(hunt);
-            let first = slot.and_then(|slot| view.hunts.at(slot).erased.offsets.get(player));
+            let first = slot.and_then(|slot| view.hunts.at(slot).game.erased.offsets.get(player));
             needs_compaction |= first.is_none_or(|first| *first == offset);
             let Some(slot) = slot.filter(|_| player.is_empty()) else {
                 continue;

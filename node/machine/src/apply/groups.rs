@@ -112,8 +112,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 }
                 (None, _) if self.hunts[index].is_deleted => return Err(RejectReason::HuntDeleted),
                 (none, KindRef::HuntCreated(definition)) => {
-                    let rules =
-                        rules_of_new_hunt(definition, view.hunts.has_room(created, &view.limits))?;
+                    let rules = rules_of_new_hunt(definition, view.has_room_for_hunt(created))?;
                     created += 1;
                     none.insert(Hunt::created(event.hunt.into(), rules, at))
                 }

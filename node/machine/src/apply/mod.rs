@@ -114,7 +114,8 @@ impl TouchedHunt {
 
     fn follow(&mut self, slot: u32, hunt: &Hunt) {
         self.slot = Some(slot);
-        (self.has_erased, self.is_deleted) = (!hunt.erased.offsets.is_empty(), hunt.is_deleted);
+        (self.has_erased, self.is_deleted) =
+            (!hunt.game.erased.offsets.is_empty(), hunt.is_deleted);
         self.state = match hunt.is_deleted {
             true => Err(RejectReason::HuntDeleted),
             false => Ok(hunt.state),
@@ -243,7 +244,7 @@ impl<'e> ApplyContext<'_, 'e> {
                 let hunt = hunts.at(slot);
                 touched.revision = hunt.revision;
                 touched.follow(slot, hunt);
-            } else if let Some(deleted) = hunts.deleted.get(*id) {
+            } else if let Some(deleted) = hunts.deleted.get(id) {
                 (touched.revision, touched.is_deleted) = (deleted.revision, true);
                 touched.state = Err(RejectReason::HuntDeleted);
             }

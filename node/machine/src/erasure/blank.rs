@@ -25,7 +25,7 @@ pub(crate) enum Scope<'v> {
 impl<'v> Scope<'v> {
     fn of(view: &'v View, hunt: &str) -> Option<Self> {
         match view.hunt(hunt) {
-            Some(hunt) => hunt.erased.scope(),
+            Some(hunt) => hunt.game.erased.scope(),
             None => (view.level >= LEVEL_ERASURE).then_some(Self::All),
         }
     }

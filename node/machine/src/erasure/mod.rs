@@ -7,15 +7,18 @@
 //! | module | content |
 //! |---|---|
 //! | `players` | a hunt's erased players, and the answers that stay |
+//! | `deleted` | what is kept of deleted hunts |
 //! | `blank` | blanking events and entries |
 
 mod blank;
+mod deleted;
 mod players;
 
 use std::sync::Arc;
 
 pub use blank::Blanker;
 pub(crate) use blank::blank_entry;
+pub(crate) use deleted::{DeletedHunt, DeletedHunts};
 pub(crate) use players::ErasedPlayers;
 
 use crate::View;
@@ -23,33 +26,6 @@ use crate::codec::{DecodeError, Put, Reader};
 use crate::limits::ERASURE_MARKS_MAX;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
-
-/// All that is kept of a deleted hunt.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct DeletedHunt {
-    pub(crate) revision: u64,
-    /// The offset of the deletion.
-    pub(crate) offset: u64,
-    /// The log indexes of the creation and of the deletion, for readers of this hunt.
-    pub(crate) entries: [u64; 2],
-}
-
-impl DeletedHunt {
-    pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        for number in [self.revision, self.offset, self.entries[0], self.entries[1]] {
-            out.put_varint(number);
-        }
-    }
-
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut number = || reader.varint("deleted hunt");
-        Ok(Self {
-            revision: number()?,
-            offset: number()?,
-            entries: [number()?, number()?],
-        })
-    }
-}
 
 /// The erasures of one day. Only a rewrite of the log through `log_index` removes their texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,15 +88,15 @@ impl View {
 
     #[must_use]
     pub fn is_deleted(&self, hunt: &str) -> bool {
-        self.hunts.deleted.contains_key(hunt)
+        self.hunts.deleted.get(hunt).is_some()
     }
 
     /// Returns the hunt and the player of each erasure from `offset` on. A deletion has no player.
     pub fn erasures_from(&self, offset: u64) -> impl Iterator<Item = (&str, &str)> {
-        let deleted = self.hunts.deleted.iter();
-        let deleted = deleted.map(|(id, it)| (it.offset, (&**id, "")));
+        let deleted = self.hunts.deleted.iter_from("");
+        let deleted = deleted.map(|(id, it)| (it.offset, (id, "")));
         let erased = self.hunts.iter().flat_map(|hunt| {
-            let players = hunt.erased.offsets.iter();
+            let players = hunt.game.erased.offsets.iter();
             players.map(|(player, offset)| (*offset, (hunt.id(), &**player)))
         });
         (deleted.chain(erased)).filter_map(move |(at, ids)| (at >= offset).then_some(ids))

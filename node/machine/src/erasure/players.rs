@@ -36,6 +36,10 @@ impl ErasedPlayers {
         self.offsets.contains_key(player)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.offsets.is_empty() && self.answers.is_empty()
+    }
+
     /// Notes answers of a clue of `definition` that are right, or were so until `offset`.
     pub(crate) fn note_answers(
         &mut self,

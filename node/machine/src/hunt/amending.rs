@@ -43,7 +43,7 @@ impl Hunt {
     /// Returns the amendment that has begun and not ended. Such a hunt is frozen.
     #[must_use]
     pub fn amending(&self) -> Option<Amending> {
-        self.amending
+        self.game.amending
     }
 
     pub(super) fn begin_amendment(
@@ -54,21 +54,22 @@ impl Hunt {
         if !target.faults().is_empty() {
             return Err(RejectReason::DefinitionInvalid);
         }
-        let is_freeze_ahead = matches!(self.freeze, Freeze::Ahead)
+        let is_freeze_ahead = matches!(self.game.freeze, Freeze::Ahead)
             || target.freeze_at != self.rules.definition.freeze_at;
-        self.amending = Some(Amending {
+        let has_frozen = self.freeze(at).is_ok();
+        self.game_mut().amending = Some(Amending {
             target_hash: xxh3_64(&encoded(target)),
-            has_frozen: self.freeze(at).is_ok(),
+            has_frozen,
             is_freeze_ahead,
         });
         Ok(())
     }
 
     pub(super) fn end_amendment(&mut self) -> Result<(), RejectReason> {
-        let ended = self.amending.take();
+        let ended = self.game_mut().amending.take();
         let ended = ended.ok_or(RejectReason::IllegalTransition)?;
         if ended.has_frozen {
-            self.freeze = match ended.is_freeze_ahead {
+            self.game_mut().freeze = match ended.is_freeze_ahead {
                 true => Freeze::Ahead,
                 false => Freeze::Thawed,
             };
@@ -78,7 +79,7 @@ impl Hunt {
 
     /// Rejects an event that has to wait for the end of an amendment.
     pub(super) fn check_not_amending(&self, event: &EventRef<'_>) -> Result<(), RejectReason> {
-        let Some(amending) = self.amending else {
+        let Some(amending) = self.game.amending else {
             return Ok(());
         };
         let is_allowed = match event.kind {

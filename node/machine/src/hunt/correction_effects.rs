@@ -10,34 +10,35 @@ impl Hunt {
     /// Returns the key that sorts a player among those who have solved every clue. It is `None` for
     /// other players, and for one who holds no places.
     pub(crate) fn finish_of(&self, player: &Player) -> Option<Finish> {
-        self.rankings.finish_of(player)
+        self.game.rankings.finish_of(player)
     }
 
     /// Returns a player's place by [`Self::finish_of`], from 1; 0 for a player who has none.
     pub(crate) fn finish_rank(&self, id: &str) -> u32 {
-        let finish = self.finish_of(&self.players[id]);
-        let rank = finish.map_or(0, |finish| self.rankings.finishes.rank(&finish) + 1);
+        let finish = self.finish_of(&self.game.players[id]);
+        let rank = finish.map_or(0, |finish| self.game.rankings.finishes.rank(&finish) + 1);
         u32::try_from(rank).unwrap_or(u32::MAX)
     }
 
     /// Returns the registration of the player who was the first to solve every clue.
     pub(crate) fn first_finisher(&self) -> Option<u64> {
-        let (_, registration) = self.rankings.finishes.iter_from(0).next()?;
+        let (_, registration) = self.game.rankings.finishes.iter_from(0).next()?;
         Some(*registration)
     }
 
     /// Returns the rank of a player's win, if `clue` is the last solve of it. An amendment credits solves
     /// in the order of the log, so at any earlier solve a rival may still come to finish first.
     pub(super) fn win_by(&self, id: &str, clue: ClueIndex) -> Option<u32> {
-        let player = &self.players[id];
+        let player = &self.game.players[id];
         let is_last = player.has_finished(&self.rules) && player.solved.last() == Some(&clue);
         is_last.then(|| self.finish_rank(id))
     }
 
     /// Lets later wins rank directly behind those that an amendment has left.
     pub(super) fn recount_wins(&mut self) {
-        if let Some(ranks) = &mut self.ranks {
-            ranks.finishers = u32::try_from(self.rankings.finishes.len()).unwrap_or(u32::MAX);
+        let game = self.game_mut();
+        if let Some(ranks) = &mut game.ranks {
+            ranks.finishers = u32::try_from(game.rankings.finishes.len()).unwrap_or(u32::MAX);
         }
     }
 
@@ -50,7 +51,7 @@ impl Hunt {
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) {
-        let (clues, after) = (&self.rules.definition.clues, &self.players[&before.id]);
+        let (clues, after) = (&self.rules.definition.clues, &self.game.players[&before.id]);
         put_effect(
             effects,
             &Effect::SolveRevoked {
@@ -83,7 +84,11 @@ impl Hunt {
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
-        let player = self.players.get(id).ok_or(RejectReason::PlayerUnknown)?;
+        let player = self
+            .game
+            .players
+            .get(id)
+            .ok_or(RejectReason::PlayerUnknown)?;
         if win && player.has_finished(&self.rules) {
             let rank = self.finish_rank(id);
             put_effect(effects, &Effect::HuntWon { rank });

@@ -4,6 +4,7 @@
 mod amending;
 mod correction_effects;
 mod entry_index;
+mod game;
 mod places;
 mod play;
 mod player;
@@ -34,47 +35,28 @@ pub(crate) use unlocked::{JUST_PUT, Length, UnlockedNames, without_names};
 
 use std::sync::Arc;
 
-use imbl::{OrdMap, Vector};
+use imbl::OrdMap;
 
 use crate::codec::event::{EventRef, KindRef};
 use crate::effect::{Effect, put_effect};
-use crate::erasure::ErasedPlayers;
 use crate::reject::Rejection;
 use crate::workflow::{self, Step};
 use crate::{EventType, HuntState, Limits, RejectReason};
-use rankings::Rankings;
+use game::Game;
 
 /// One hunt. Clones share their data, copy-on-write.
 #[derive(Debug, Clone)]
 pub struct Hunt {
     pub(crate) id: Arc<str>,
+    title: Arc<str>,
+    /// The definition without its title.
     pub(crate) rules: Arc<Rules>,
     pub(crate) state: HuntState,
     pub(crate) revision: u64,
     /// The number of accepted events that are not `Custom`. Counted from feature level 6 on.
     pub(crate) state_revision: u64,
-    pub(crate) players: OrdMap<Arc<str>, Arc<Player>>,
-    pub(crate) rankings: Rankings,
-    /// The accepted attempts and the solves of each clue.
-    pub(crate) clues: Vector<(u64, u64)>,
-    /// The winners of each treasure, in order.
-    pub(crate) winners: Vector<Vector<Arc<str>>>,
-    /// The number of players who have solved every clue.
-    pub(crate) finishers: u32,
-    pub(crate) hidden_players: u32,
-    /// `None` in hunts from before feature level 8, which keep the earlier rules for ties, ranks
-    /// and places.
-    pub(crate) ranks: Option<Ranks>,
-    /// The number of players who hold no places. It matters only if there are `ranks`.
-    pub(crate) placeless_players: u32,
     pub(crate) schedule: Schedule,
-    pub(crate) freeze: Freeze,
-    /// A bit for each part of each clue that an amendment has changed. It is empty until the first
-    /// event that a what-if has to know of beforehand.
-    pub(crate) amended: Vec<u64>,
-    /// The amendment that has begun and not ended.
-    pub(crate) amending: Option<Amending>,
-    pub(crate) erased: ErasedPlayers,
+    pub(crate) game: Arc<Game>,
     /// Whether the entry that is being applied has deleted the hunt.
     pub(crate) is_deleted: bool,
     pub(crate) entries: EntryIndex,
@@ -82,6 +64,9 @@ pub struct Hunt {
     /// rejected. Kept from feature level 5 on.
     pub(crate) changes: EntryIndex,
 }
+
+// A partition has millions of hunts. With its reference counts, each fills an allocation of 192 bytes.
+const _: () = assert!(size_of::<Hunt>() <= 176);
 
 /// The position of an event in the log.
 #[derive(Debug, Clone, Copy)]
@@ -108,44 +93,34 @@ impl Position {
 }
 
 impl Hunt {
-    pub(crate) fn new(id: Arc<str>, rules: Rules) -> Self {
+    pub(crate) fn new(id: Arc<str>, rules: Rules, has_ranks: bool) -> Self {
+        let game = Arc::new(Game::new(&rules, has_ranks));
+        let (title, rules) = rules.split_title();
         Self {
             id,
+            title,
+            rules,
             state: HuntState::Draft,
             revision: 0,
-            players: OrdMap::new(),
-            rankings: Rankings::new(&rules),
-            clues: rules.definition.clues.iter().map(|_| (0, 0)).collect(),
-            winners: rules
-                .definition
-                .treasures
-                .iter()
-                .map(|_| Vector::new())
-                .collect(),
-            finishers: 0,
             state_revision: 0,
-            hidden_players: 0,
-            ranks: None,
-            placeless_players: 0,
             schedule: Schedule::default(),
-            freeze: Freeze::Ahead,
-            amended: Vec::new(),
-            amending: None,
-            erased: ErasedPlayers::default(),
+            game,
             is_deleted: false,
             entries: EntryIndex::default(),
             changes: EntryIndex::default(),
-            rules: Arc::new(rules),
         }
     }
 
     /// Returns the hunt that the event at `at` creates.
     pub(crate) fn created(id: Arc<str>, rules: Rules, at: Position) -> Self {
-        Self {
-            state_revision: at.tracks_changes.into(),
-            ranks: at.has_ranks.then(|| Ranks::new(&rules)),
-            ..Self::new(id, rules)
-        }
+        let mut hunt = Self::new(id, rules, at.has_ranks);
+        hunt.state_revision = at.tracks_changes.into();
+        hunt.share_empty_game();
+        hunt
+    }
+
+    pub(crate) fn set_rules(&mut self, rules: Rules) {
+        (self.title, self.rules) = rules.split_title();
     }
 
     /// Accepts or rejects an event of this hunt that is not `Custom`, and appends its effects. A
@@ -162,6 +137,7 @@ impl Hunt {
         self.state_revision += u64::from(at.tracks_changes);
         let decided = self.decide(event, at, limits, names, effects);
         self.state_revision -= u64::from(at.tracks_changes && decided.is_err());
+        self.share_empty_game();
         decided
     }
 
@@ -173,7 +149,7 @@ impl Hunt {
     ) -> Result<(), RejectReason> {
         use EventType::{Custom, PlayerRegistered, PlayerRenamed};
         let is_own = kind.is_play() || matches!(kind, Custom | PlayerRegistered | PlayerRenamed);
-        match is_own && self.erased.contains(player) {
+        match is_own && self.game.erased.contains(player) {
             _ if self.is_deleted => Err(RejectReason::HuntDeleted),
             true => Err(RejectReason::PlayerErased),
             false => Ok(()),

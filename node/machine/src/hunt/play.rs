@@ -22,8 +22,9 @@ impl Hunt {
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) -> Result<(), Rejection> {
+        let game = Arc::make_mut(&mut self.game);
         // The player must be allowed to try.
-        let player = active(&mut self.players, event.player)?;
+        let player = active(&mut game.players, event.player)?;
         let index = self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
         let definition = &self.rules.definition.clues[index];
         if player.has_solved(index) {
@@ -47,7 +48,7 @@ impl Hunt {
         // Count the attempt, whether or not it is correct.
         let player = Arc::make_mut(player);
         player.set_attempts(index, player.attempts(index).saturating_add(1));
-        self.clues[index].0 += u64::from(!player.hidden);
+        game.clues[index].0 += u64::from(!player.hidden);
         if event.is_erased || !self.rules.is_right(index, answer, normalised) {
             let wrong = || player.attempts(index).saturating_sub(allowance.extra);
             if let Some(duration_ms) = definition.lockout.and_then(|it| it.duration_ms(wrong())) {
@@ -84,8 +85,9 @@ impl Hunt {
         names: &mut UnlockedNames,
         effects: &mut Vec<u8>,
     ) -> Option<u32> {
+        let game = Arc::make_mut(&mut self.game);
         let player = Arc::make_mut(
-            self.players
+            game.players
                 .get_mut(player)
                 .expect("the caller has found it"),
         );
@@ -98,7 +100,7 @@ impl Hunt {
         });
 
         // The points and the scoreboard.
-        player.rerank(&mut self.rankings, |player| {
+        player.rerank(&mut game.rankings, |player| {
             // Snapshots below feature level 6 hold the position of the last solve only.
             if !at.tracks_changes {
                 Arc::make_mut(&mut player.positions).clear();
@@ -109,9 +111,9 @@ impl Hunt {
 
         // The effects. Without `ranks`, the statistics serve as ranks.
         let (is_seen, is_placed) = (!player.hidden, player.holds_places());
-        let solves = &mut self.clues[index].1;
+        let solves = &mut game.clues[index].1;
         *solves += u64::from(is_seen);
-        let rank = match &mut self.ranks {
+        let rank = match &mut game.ranks {
             _ if !is_placed => 0,
             Some(ranks) => next_rank(&mut ranks.clues[index]),
             None => u32::try_from(*solves).unwrap_or(u32::MAX),
@@ -130,11 +132,11 @@ impl Hunt {
         if !player.has_finished(rules) {
             return None;
         }
-        self.finishers = self.finishers.saturating_add(is_seen.into());
-        Some(match &mut self.ranks {
+        game.finishers = game.finishers.saturating_add(is_seen.into());
+        Some(match &mut game.ranks {
             _ if !is_placed => 0,
             Some(ranks) => next_rank(&mut ranks.finishers),
-            None => self.finishers,
+            None => game.finishers,
         })
     }
 
@@ -145,7 +147,7 @@ impl Hunt {
         at: Position,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
-        let player = active(&mut self.players, id)?;
+        let player = active(&mut Arc::make_mut(&mut self.game).players, id)?;
         let index = self
             .rules
             .treasure(treasure)
@@ -167,7 +169,8 @@ impl Hunt {
         at: Position,
         effects: &mut Vec<u8>,
     ) -> Result<(), RejectReason> {
-        let player = active(&mut self.players, player)?;
+        let game = Arc::make_mut(&mut self.game);
+        let player = active(&mut game.players, player)?;
         let clue_index = self.rules.clue(clue).ok_or(RejectReason::ClueUnknown)?;
         let hints = &self.rules.definition.clues[clue_index].hints;
         let hint_index = hints
@@ -188,7 +191,7 @@ impl Hunt {
             return Err(RejectReason::HintAlreadyTaken);
         };
 
-        let paid = Arc::make_mut(player).rerank(&mut self.rankings, |player| {
+        let paid = Arc::make_mut(player).rerank(&mut game.rankings, |player| {
             player.hints.insert(position, (clue_index, hint_index));
             player.deduct(hints[hint_index].cost, &self.rules)
         });

@@ -3,8 +3,9 @@
 use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
+use super::Position;
+use super::rankings::Rankings;
 use super::rules::{ClueIndex, ClueSet, Rules, clear_bit, has_bit, set_bit};
-use super::{Position, Rankings};
 use crate::effect::{Effect, put_effect};
 use crate::{Progress, Timestamp};
 

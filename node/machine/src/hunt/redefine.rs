@@ -45,25 +45,26 @@ impl Hunt {
         at: Position,
     ) -> Result<(), RejectReason> {
         let is_open = self.state == HuntState::Open;
-        if is_open && (!at.is_amendable || self.players.values().any(|it| it.has_played())) {
+        if is_open && (!at.is_amendable || self.game.players.values().any(|it| it.has_played())) {
             return Err(IllegalTransition);
         }
         let rules = Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?;
         if is_open {
             self.install(rules)?;
-            self.amended.clear();
+            self.game_mut().amended.clear();
             self.mark_amended();
             return Ok(());
         }
         let released = moved_bits(&self.schedule.released, &self.clues_in(&rules), 1);
+        let erased = std::mem::take(&mut self.game_mut().erased);
         *self = Self {
             revision: self.revision,
             state_revision: self.state_revision,
             entries: std::mem::take(&mut self.entries),
             changes: std::mem::take(&mut self.changes),
-            erased: std::mem::take(&mut self.erased),
             ..Self::created(Arc::clone(&self.id), rules, at)
         };
+        self.game_mut().erased = erased;
         self.schedule.released = released;
         Ok(())
     }
@@ -83,10 +84,12 @@ impl Hunt {
         let moves_freeze = definition.freeze_at != self.rules.definition.freeze_at;
         let old = Arc::clone(&self.rules);
         self.install(Rules::new(definition.clone()).map_err(|_| DefinitionInvalid)?)?;
-        self.erased.note_definition(&old.definition, at.offset);
+        self.game_mut()
+            .erased
+            .note_definition(&old.definition, at.offset);
         self.mark_amended();
         if moves_freeze && self.frozen().is_none() {
-            self.freeze = Freeze::Ahead;
+            self.game_mut().freeze = Freeze::Ahead;
         }
         // The clock announces only the clues whose time is still to come.
         self.schedule.started_ms = started_ms.or(self.schedule.started_ms);
@@ -97,7 +100,8 @@ impl Hunt {
     }
 
     pub(super) fn mark_amended(&mut self) {
-        self.amended.resize(self.amended.len().max(1), 0);
+        let amended = &mut self.game_mut().amended;
+        amended.resize(amended.len().max(1), 0);
     }
 
     /// Returns the index in `rules` of each of the hunt's clues.
@@ -117,7 +121,7 @@ impl Hunt {
             Some((clue, hints.position(|it| it.id == *id)?))
         };
         let (clue_count, treasure_count) = (definition.clues.len(), definition.treasures.len());
-        let winners = moved(&self.winners, &treasures, treasure_count);
+        let winners = moved(&self.game.winners, &treasures, treasure_count);
         let mut limits = winners.iter().zip(&definition.treasures);
         if limits.any(|(winners, it)| winners.len() > it.limit as usize) {
             return Err(DefinitionInvalid);
@@ -136,8 +140,8 @@ impl Hunt {
             true => player.gains.iter().any(|gains| !gains.claims.is_sorted()),
             false => player.has_played() || player.points != 0,
         };
-        let (mut players, mut rankings) = (self.players.clone(), self.rankings.clone());
-        for player in self.players.values().filter(is_concerned) {
+        let (mut players, mut rankings) = (self.game.players.clone(), self.game.rankings.clone());
+        for player in self.game.players.values().filter(is_concerned) {
             let mut player = Player::clone(player);
             player.rerank(&mut rankings, |player| {
                 player.add_points(0, &rules);
@@ -146,17 +150,18 @@ impl Hunt {
             players.insert(Arc::clone(&player.id), Arc::new(player));
         }
         rankings.set_clue_count(clue_count, players.values().map(Arc::as_ref));
-        (self.players, self.rankings, self.winners) = (players, rankings, winners);
-        let finishers = (self.players.values()).filter(|it| !it.hidden && it.has_finished(&rules));
-        self.finishers = u32::try_from(finishers.count()).unwrap_or(u32::MAX);
-        self.clues = moved(&self.clues, &clues, clue_count);
-        if let Some(ranks) = &mut self.ranks {
+        let game = Arc::make_mut(&mut self.game);
+        (game.players, game.rankings, game.winners) = (players, rankings, winners);
+        let finishers = (game.players.values()).filter(|it| !it.hidden && it.has_finished(&rules));
+        game.finishers = u32::try_from(finishers.count()).unwrap_or(u32::MAX);
+        game.clues = moved(&game.clues, &clues, clue_count);
+        if let Some(ranks) = &mut game.ranks {
             ranks.clues = moved(&ranks.clues, &clues, clue_count);
             ranks.treasures = moved(&ranks.treasures, &treasures, treasure_count);
         }
         self.schedule.released = moved_bits(&self.schedule.released, &clues, 1);
-        self.amended = moved_bits(&self.amended, &clues, CLUE_PARTS);
-        self.rules = Arc::new(rules);
+        game.amended = moved_bits(&game.amended, &clues, CLUE_PARTS);
+        self.set_rules(rules);
         Ok(())
     }
 }

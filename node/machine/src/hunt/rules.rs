@@ -1,13 +1,14 @@
 //! A hunt's definition, with its ids resolved to indexes.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
 
 use sha2::Sha256;
 
 use super::Player;
 use crate::answer::{hash_normalised, hash_salt};
 use crate::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CHANGED_ANSWERS_PER_HUNT_MAX, CLUES_MAX};
-use crate::{Clue, DefinitionFault, HuntDefinition, RejectReason};
+use crate::{AnswerRule, Clue, DefinitionFault, HuntDefinition, RejectReason};
 
 /// Indexes into a definition's clues.
 pub(crate) type ClueIndex = usize;
@@ -194,6 +195,23 @@ pub(crate) struct Rules {
     answer_count: usize,
 }
 
+/// The rules of a hunt that has nothing but a title, for each answer rule that a hunt can have.
+static PLAIN: LazyLock<[Arc<Rules>; 3]> = LazyLock::new(|| {
+    [
+        AnswerRule::UpperCase,
+        AnswerRule::CaseFolding,
+        AnswerRule::Signs,
+    ]
+    .map(|answer_rule| {
+        let definition = HuntDefinition {
+            answer_rule,
+            has_no_clues: true,
+            ..HuntDefinition::default()
+        };
+        Arc::new(Rules::new(definition).expect("it has no faults"))
+    })
+});
+
 impl Rules {
     pub(crate) fn new(mut definition: HuntDefinition) -> Result<Self, Vec<DefinitionFault>> {
         let faults = definition.faults();
@@ -267,7 +285,18 @@ impl Rules {
         })
     }
 
-    /// Returns the definition as it was sent.
+    /// Takes the title out of the definition, so that all plain streams can share the rest.
+    pub(super) fn split_title(mut self) -> (Arc<str>, Arc<Self>) {
+        let title = match std::mem::take(&mut self.definition.title).as_str() {
+            // The default text is static, and so takes no memory.
+            "" => Arc::default(),
+            title => title.into(),
+        };
+        let shared = PLAIN.iter().find(|it| it.definition == self.definition);
+        (title, shared.cloned().unwrap_or_else(|| Arc::new(self)))
+    }
+
+    /// Returns the definition with the names of required clues.
     pub(crate) fn whole_definition(&self) -> HuntDefinition {
         let names = |required: &ClueSet| -> Vec<String> {
             let clues = required.clues().map(|clue| &self.definition.clues[clue]);

@@ -66,7 +66,7 @@ impl Hunt {
             .ok_or(RejectReason::ClueUnknown);
         let mut deduction = Deduction::default();
         let reranks_wins = ruling.of_amendment && names.has_correction_effects();
-        let finishers_before = self.finishers;
+        let finishers_before = self.game.finishers;
         match ruling.kind {
             RulingKind::AnswersChanged {
                 ref add,
@@ -76,7 +76,7 @@ impl Hunt {
                 Arc::make_mut(&mut self.rules).change_answers(clue, add, remove)?;
                 if at.is_amendable {
                     let definition = &self.rules.definition;
-                    (self.erased).note_answers(
+                    Arc::make_mut(&mut self.game).erased.note_answers(
                         definition,
                         &definition.clues[clue],
                         remove,
@@ -105,7 +105,7 @@ impl Hunt {
                 // amendment, every solve knows that itself.
                 let solves_differ = !ruling.of_amendment || at.records_amendments;
                 if points.is_some() && solves_differ && at.has_ranks {
-                    clear_bit(&mut self.amended, CluePart::Points.bit(clue));
+                    clear_bit(&mut self.game_mut().amended, CluePart::Points.bit(clue));
                 }
             }
             RulingKind::ClueCredited {
@@ -114,7 +114,8 @@ impl Hunt {
                 solved_ms,
                 without_points,
             } => {
-                let player = registered(&mut self.players, event.player)?;
+                let players = &mut Arc::make_mut(&mut self.game).players;
+                let player = registered(players, event.player)?;
                 let (clue, mut offset) =
                     (clue?, attempt_offset.unwrap_or(at.offset).min(at.offset));
                 planted!(credit_at_own_offset(&mut offset, at.offset));
@@ -159,14 +160,15 @@ impl Hunt {
                 }
             }
             RulingKind::ClueRevoked => {
-                let before = self.players.get(event.player).cloned();
+                let before = self.game.players.get(event.player).cloned();
                 deduction = self.revoke(event.player, clue)?;
                 if let Some(before) = before.filter(|_| names.has_correction_effects()) {
                     self.put_revocation(&before, clue?, at, names, effects);
                 }
             }
             RulingKind::PointsAdjusted { delta } => {
-                registered(&mut self.players, event.player)?.rerank(&mut self.rankings, |player| {
+                let game = Arc::make_mut(&mut self.game);
+                registered(&mut game.players, event.player)?.rerank(&mut game.rankings, |player| {
                     match delta {
                         ..=0 => deduction = player.deduct(delta.unsigned_abs(), &self.rules),
                         _ => player.add_points(delta, &self.rules),
@@ -179,7 +181,8 @@ impl Hunt {
                 });
             }
             RulingKind::AttemptsGranted { extra } => {
-                let allowance = registered(&mut self.players, event.player)?.allowance_mut(clue?);
+                let player = registered(&mut self.game_mut().players, event.player)?;
+                let allowance = player.allowance_mut(clue?);
                 allowance.extra = allowance.extra.saturating_add(extra);
                 allowance.locked_until_ms = 0;
             }
@@ -191,7 +194,8 @@ impl Hunt {
                 self.frozen().ok_or(RejectReason::IllegalTransition)?;
                 // A trial of the freeze does not cancel the scheduled one.
                 let freeze_at = self.rules.definition.freeze_at;
-                self.freeze = match freeze_at.is_some_and(|it| it.due_ms() > at.time_ms) {
+                self.game_mut().freeze = match freeze_at.is_some_and(|it| it.due_ms() > at.time_ms)
+                {
                     true => Freeze::Ahead,
                     false => Freeze::Thawed,
                 };
@@ -215,7 +219,7 @@ impl Hunt {
                 }
                 let (player, treasure) = (event.player, &ruling.clue);
                 let index = self.rules.treasure(treasure).filter(|_| claim.is_none());
-                let holder = self.players.get(player).zip(index);
+                let holder = self.game.players.get(player).zip(index);
                 let is_revoked = holder.is_some_and(|(it, index)| it.treasures.contains(&index));
                 deduction = self.correct_treasure(player, treasure, claim, effects)?;
                 if is_revoked && at.records_amendments {
@@ -229,7 +233,8 @@ impl Hunt {
                 started_ms,
             } => self.amend(definition, started_ms, at)?,
             RulingKind::PlayerRenamed { ref display_name } => {
-                registered(&mut self.players, event.player)?.display_name = (**display_name).into();
+                let player = registered(&mut self.game_mut().players, event.player)?;
+                player.display_name = (**display_name).into();
             }
             RulingKind::HuntReopened { ends_at } => self.reopen(ends_at, at)?,
             RulingKind::PlayerErased => self.erase(event.player, at, limits)?,
@@ -242,7 +247,7 @@ impl Hunt {
             RulingKind::AmendmentBegun(ref target) => self.begin_amendment(target, at)?,
             RulingKind::AmendmentEnded => self.end_amendment()?,
         }
-        if reranks_wins && self.finishers != finishers_before {
+        if reranks_wins && self.game.finishers != finishers_before {
             self.recount_wins();
         }
         // An amendment ends with the right points, whatever its single steps take.
@@ -254,7 +259,8 @@ impl Hunt {
 
     /// Gives an existing solve another place in the log. It keeps its points.
     fn move_solve(&mut self, id: &str, clue: ClueIndex, solve: Solve) -> Result<(), RejectReason> {
-        registered(&mut self.players, id)?.rerank(&mut self.rankings, |player| {
+        let game = Arc::make_mut(&mut self.game);
+        registered(&mut game.players, id)?.rerank(&mut game.rankings, |player| {
             let points = player.remove_solve(clue).unwrap_or(solve).points;
             player.add_solve(clue, Solve { points, ..solve });
         });
@@ -263,20 +269,21 @@ impl Hunt {
 
     /// Empties a player's name. Points and treasures stay, or other players' ranks would change.
     fn erase(&mut self, id: &str, at: Position, limits: &Limits) -> Result<(), RejectReason> {
-        let is_full = self.erased.offsets.len() >= limits.players_per_hunt_max as usize;
-        match self.players.contains_key(id) {
-            _ if self.erased.contains(id) => return Ok(()),
+        let is_full = self.game.erased.offsets.len() >= limits.players_per_hunt_max as usize;
+        match self.game.players.contains_key(id) {
+            _ if self.game.erased.contains(id) => return Ok(()),
             _ if id.is_empty() => return Err(RejectReason::PlayerUnknown),
             false if is_full => return Err(RejectReason::HuntFull),
             _ => {}
         }
-        (self.erased).note_definition(&self.rules.definition, at.offset);
-        self.erased.offsets.insert(id.into(), at.offset);
-        let frozen = match &mut self.freeze {
-            Freeze::Frozen(frozen) => Some(&mut Arc::make_mut(frozen).hunt.players),
+        let game = Arc::make_mut(&mut self.game);
+        (game.erased).note_definition(&self.rules.definition, at.offset);
+        game.erased.offsets.insert(id.into(), at.offset);
+        let frozen = match &mut game.freeze {
+            Freeze::Frozen(frozen) => Some(&mut Arc::make_mut(frozen).hunt.game_mut().players),
             Freeze::Ahead | Freeze::Thawed => None,
         };
-        for players in frozen.into_iter().chain([&mut self.players]) {
+        for players in frozen.into_iter().chain([&mut game.players]) {
             if let Ok(player) = registered(players, id) {
                 player.display_name = "".into();
             }
@@ -290,7 +297,8 @@ impl Hunt {
         clue: ClueIndex,
         progress: &Progress,
     ) -> Result<(), RejectReason> {
-        let player = registered(&mut self.players, player)?;
+        let game = Arc::make_mut(&mut self.game);
+        let player = registered(&mut game.players, player)?;
         let known = &self.rules.definition.clues[clue].hints;
         let wanted = BTreeSet::from_iter(&progress.hints);
         let hints = (0..known.len()).filter(|&hint| wanted.contains(&known[hint].id));
@@ -299,11 +307,11 @@ impl Hunt {
             return Err(RejectReason::HintUnknown);
         }
         if !player.hidden {
-            let count = &mut self.clues[clue].0;
+            let count = &mut game.clues[clue].0;
             *count = count.saturating_sub(player.attempts(clue).into());
             *count += u64::from(progress.attempts);
         }
-        player.rerank(&mut self.rankings, |player| {
+        player.rerank(&mut game.rankings, |player| {
             player.set_attempts(clue, progress.attempts);
             player.hints.splice(player.hints_at(clue), hints);
             if player.allowance(clue).locked_until_ms != progress.locked_until_ms {
@@ -318,7 +326,7 @@ impl Hunt {
 
     fn note_amended(&mut self, clue: ClueIndex, part: CluePart, ruling: &Ruling) {
         if ruling.of_amendment {
-            set_bit(&mut self.amended, part.bit(clue));
+            set_bit(&mut self.game_mut().amended, part.bit(clue));
         }
     }
 
@@ -327,17 +335,18 @@ impl Hunt {
         player: &str,
         clue: Result<ClueIndex, RejectReason>,
     ) -> Result<Deduction, RejectReason> {
+        let game = Arc::make_mut(&mut self.game);
         let are_points_amended =
-            clue.is_ok_and(|clue| has_bit(&self.amended, CluePart::Points.bit(clue)));
-        let (player, clue) = (registered(&mut self.players, player)?, clue?);
+            clue.is_ok_and(|clue| has_bit(&game.amended, CluePart::Points.bit(clue)));
+        let (player, clue) = (registered(&mut game.players, player)?, clue?);
         if !player.has_solved(clue) {
             return Err(RejectReason::ClueNotSolved);
         }
         if !player.hidden {
-            self.clues[clue].1 -= 1;
-            self.finishers -= u32::from(player.has_finished(&self.rules));
+            game.clues[clue].1 -= 1;
+            game.finishers -= u32::from(player.has_finished(&self.rules));
         }
-        Ok(player.rerank(&mut self.rankings, |player| {
+        Ok(player.rerank(&mut game.rankings, |player| {
             let clues = &self.rules.definition.clues;
             let solve = player.remove_solve(clue);
             // An amendment by the events of level 6 has paid the difference without noting it.
@@ -362,13 +371,11 @@ impl Hunt {
         if self.frozen().is_some() {
             return Err(RejectReason::IllegalTransition);
         }
-        let hunt = Self {
-            revision: at.revision,
-            freeze: Freeze::Thawed,
-            ..self.without_indexes()
-        };
+        let mut hunt = self.without_indexes();
+        hunt.revision = at.revision;
+        hunt.game_mut().freeze = Freeze::Thawed;
         let (end_offset, time_ms) = (at.offset + 1, at.time_ms);
-        self.freeze = Freeze::Frozen(Arc::new(Frozen {
+        self.game_mut().freeze = Freeze::Frozen(Arc::new(Frozen {
             hunt,
             end_offset,
             time_ms,
@@ -393,20 +400,21 @@ impl Hunt {
 
     /// Returns a copy without the lists of log entries and of erasures, which only the present hunt needs.
     pub(crate) fn without_indexes(&self) -> Self {
-        Self {
+        let mut hunt = Self {
             entries: EntryIndex::default(),
             changes: EntryIndex::default(),
-            erased: ErasedPlayers::default(),
             ..self.clone()
-        }
+        };
+        hunt.game_mut().erased = ErasedPlayers::default();
+        hunt
     }
 
     /// Empties the frozen copy. The public view has no past, so in a fold it would only double the memory.
     pub(crate) fn drop_frozen_players(&mut self) {
-        if let Freeze::Frozen(frozen) = &mut self.freeze
-            && !frozen.hunt.players.is_empty()
+        if self.frozen().is_some_and(|it| it.hunt.player_count() > 0)
+            && let Freeze::Frozen(frozen) = &mut self.game_mut().freeze
         {
-            let copy = &mut Arc::make_mut(frozen).hunt;
+            let copy = Arc::make_mut(frozen).hunt.game_mut();
             (copy.players, copy.rankings) = Default::default();
         }
     }

@@ -78,7 +78,7 @@ impl Hunt {
     /// Returns the time and the type of the next event that the clock brings.
     pub(crate) fn due(&self) -> Option<(u64, EventType)> {
         // A start, a freeze or a release would act on a hunt that is half amended.
-        if self.amending.is_some() {
+        if self.game.amending.is_some() {
             return None;
         }
         let (clock, kind) = workflow::awaited(self.state)?;
@@ -90,7 +90,7 @@ impl Hunt {
                 let release = self.schedule.next_release(&self.rules);
                 let freeze_at = definition
                     .freeze_at
-                    .filter(|_| matches!(self.freeze, Freeze::Ahead));
+                    .filter(|_| matches!(self.game.freeze, Freeze::Ahead));
                 let candidates = [
                     release.map(|(due_ms, _)| (due_ms, EventType::ClueReleased)),
                     scheduled(freeze_at, EventType::ScoreboardFrozen),
@@ -128,7 +128,7 @@ impl Hunt {
                 Some(after_ms) => next_timed.is_none_or(|next| (after_ms, clue) < *next),
                 None => !rules.has_prerequisites(clue),
             };
-            let (_, solves) = self.clues[clue];
+            let (_, solves) = self.game.clues[clue];
             is_unlocked || has_bit(&schedule.released, clue) || solves > 0
         })
     }
@@ -146,6 +146,7 @@ impl Hunt {
         };
         self.state == HuntState::Open
             && self
+                .game
                 .players
                 .get(player)
                 .is_some_and(|player| is_early(player))

@@ -161,14 +161,18 @@ fn apply(hunt: &mut Hunt, player: &str, act: &Act, level: u32) -> bool {
 }
 
 fn assert_rankings(hunt: &Hunt) {
-    let ranked = hunt.players.values().filter(|player| player.is_ranked());
+    let ranked = hunt
+        .game
+        .players
+        .values()
+        .filter(|player| player.is_ranked());
     let mut standings: Vec<_> = ranked.map(|player| player.standing()).collect();
     standings.sort();
-    assert!(hunt.rankings.scoreboard.iter_from(0).eq(&standings));
+    assert!(hunt.game.rankings.scoreboard.iter_from(0).eq(&standings));
 
-    let mut finishers: Vec<_> = hunt.players.values().collect();
+    let mut finishers: Vec<_> = hunt.game.players.values().collect();
     finishers.retain(|player| !player.hidden && player.has_finished(&hunt.rules));
-    assert_eq!(hunt.finishers as usize, finishers.len());
+    assert_eq!(hunt.game.finishers as usize, finishers.len());
     finishers.retain(|player| player.holds_places());
     finishers.sort_by_key(|player| {
         (
@@ -176,8 +180,8 @@ fn assert_rankings(hunt: &Hunt) {
             player.registration,
         )
     });
-    assert_eq!(hunt.rankings.finishes.len(), finishers.len());
-    for id in hunt.players.keys() {
+    assert_eq!(hunt.game.rankings.finishes.len(), finishers.len());
+    for id in hunt.game.players.keys() {
         let place = finishers.iter().position(|player| player.id == *id);
         assert_eq!(
             hunt.finish_rank(id) as usize,
@@ -200,8 +204,8 @@ fn assert_reindexed(before: &Hunt, after: &Hunt) {
         let mut hints = rules.definition.clues[clue].hints.iter();
         Some((clue, hints.position(|hint| hint.id == *id)?))
     };
-    for (id, actual) in &after.players {
-        let mut expected = Player::clone(&before.players[id]);
+    for (id, actual) in &after.game.players {
+        let mut expected = Player::clone(&before.game.players[id]);
         expected.add_points(0, rules);
         expected.reindex(&clues, &treasures, hint).unwrap();
         assert_eq!(actual.points, expected.points);
@@ -236,9 +240,9 @@ proptest! {
         }
 
         // A restore derives the rankings from the players.
-        let mut restored = Hunt::new("h".into(), Rules::clone(&hunt.rules));
-        restored.finishers = hunt.finishers;
-        for player in hunt.players.values() {
+        let mut restored = Hunt::new("h".into(), Rules::clone(&hunt.rules), false);
+        restored.game_mut().finishers = hunt.game.finishers;
+        for player in hunt.game.players.values() {
             restored.add_player(Player::clone(player));
         }
         assert_rankings(&restored);
@@ -250,10 +254,17 @@ fn a_new_definition_copies_players_only_if_an_index_moves_and_never_their_solves
     for (ids, is_shared) in [("ab", true), ("abc", true), ("cab", false)] {
         let mut hunt = running_hunt(LATEST_LEVEL);
         assert!(apply(&mut hunt, "p", &Act::Play(solve("a")), LATEST_LEVEL));
-        let before = Arc::clone(&hunt.players["p"]);
+        let before = Arc::clone(&hunt.game.players["p"]);
         let amendment = Act::Rule(Ruling::new("", amended([ids; 3], false)));
         assert!(apply(&mut hunt, "", &amendment, LATEST_LEVEL));
-        assert_eq!(Arc::ptr_eq(&before, &hunt.players["p"]), is_shared, "{ids}");
-        assert!(Arc::ptr_eq(&before.positions, &hunt.players["p"].positions));
+        assert_eq!(
+            Arc::ptr_eq(&before, &hunt.game.players["p"]),
+            is_shared,
+            "{ids}"
+        );
+        assert!(Arc::ptr_eq(
+            &before.positions,
+            &hunt.game.players["p"].positions
+        ));
     }
 }

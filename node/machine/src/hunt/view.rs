@@ -67,13 +67,16 @@ impl Hunt {
 
     #[must_use]
     pub fn title(&self) -> &str {
-        &self.rules.definition.title
+        &self.title
     }
 
     /// Returns a copy of the hunt's definition, which has answers as hashes only.
     #[must_use]
     pub fn definition(&self) -> HuntDefinition {
-        self.rules.whole_definition()
+        HuntDefinition {
+            title: self.title().to_owned(),
+            ..self.rules.whole_definition()
+        }
     }
 
     #[must_use]
@@ -119,7 +122,7 @@ impl Hunt {
     /// Returns the public's copy of the hunt while the scoreboard is frozen.
     #[must_use]
     pub fn frozen(&self) -> Option<&Frozen> {
-        match &self.freeze {
+        match &self.game.freeze {
             Freeze::Frozen(frozen) => Some(frozen),
             Freeze::Ahead | Freeze::Thawed => None,
         }
@@ -127,7 +130,7 @@ impl Hunt {
 
     #[must_use]
     pub fn hidden_player_count(&self) -> u64 {
-        self.hidden_players.into()
+        self.game.hidden_players.into()
     }
 
     /// Returns the rule and the salt by which the answers of a clue are hashed.
@@ -147,21 +150,21 @@ impl Hunt {
     /// at every player.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        let players: usize = self.players.values().map(|it| it.size_bytes()).sum();
-        (size_of::<Self>() + self.rules.size_bytes() + players) as u64
+        let players: usize = self.game.players.values().map(|it| it.size_bytes()).sum();
+        (size_of::<Self>() + size_of_val(&*self.game) + self.rules.size_bytes() + players) as u64
     }
 
     /// Returns the number of players who have registered, including those who withdrew or
     /// were disqualified.
     #[must_use]
     pub fn player_count(&self) -> u64 {
-        self.players.len() as u64
+        self.game.players.len() as u64
     }
 
     /// Returns the number of players who have solved every clue.
     #[must_use]
     pub fn finishers(&self) -> u32 {
-        self.finishers
+        self.game.finishers
     }
 
     /// Returns the statistics of the clues, in the order of the definition.
@@ -170,7 +173,7 @@ impl Hunt {
             .definition
             .clues
             .iter()
-            .zip(&self.clues)
+            .zip(&self.game.clues)
             .map(|(clue, &(attempts, solves))| ClueStats {
                 clue: &clue.id,
                 attempts,
@@ -183,17 +186,19 @@ impl Hunt {
     pub fn treasure_stats(&self, names_max: usize) -> impl Iterator<Item = TreasureStats<'_>> {
         let treasures = self.rules.definition.treasures.iter();
         let mut names_left = names_max;
-        treasures.zip(&self.winners).map(move |(treasure, all)| {
-            let named = all.iter().take(names_left);
-            let winners: Vec<&str> = named.map(AsRef::as_ref).collect();
-            names_left -= winners.len();
-            TreasureStats {
-                treasure: &treasure.id,
-                limit: treasure.limit,
-                winners,
-                winner_count: all.len() as u64,
-            }
-        })
+        treasures
+            .zip(&self.game.winners)
+            .map(move |(treasure, all)| {
+                let named = all.iter().take(names_left);
+                let winners: Vec<&str> = named.map(AsRef::as_ref).collect();
+                names_left -= winners.len();
+                TreasureStats {
+                    treasure: &treasure.id,
+                    limit: treasure.limit,
+                    winners,
+                    winner_count: all.len() as u64,
+                }
+            })
     }
 
     /// Returns the log indexes of the entries that added events to the hunt.
@@ -204,18 +209,19 @@ impl Hunt {
 
     #[must_use]
     pub fn player(&self, id: &str) -> Option<PlayerRef<'_>> {
-        let player = self.players.get(id)?;
+        let player = self.game.players.get(id)?;
         Some(PlayerRef { hunt: self, player })
     }
 
     #[must_use]
     pub fn is_erased(&self, player: &str) -> bool {
-        self.erased.contains(player)
+        self.game.erased.contains(player)
     }
 
     /// Returns the players, ordered by id.
     pub fn players(&self) -> impl Iterator<Item = PlayerRef<'_>> {
-        self.players
+        self.game
+            .players
             .values()
             .map(|player| PlayerRef { hunt: self, player })
     }
@@ -223,14 +229,17 @@ impl Hunt {
     /// Returns the players whose ids come after `id`, ordered by id.
     pub fn players_after(&self, id: &str) -> impl Iterator<Item = PlayerRef<'_>> {
         let after = (Bound::Excluded(id), Bound::Unbounded);
-        let players = self.players.range::<_, str>(after);
+        let players = self.game.players.range::<_, str>(after);
         players.map(|(_, player)| PlayerRef { hunt: self, player })
     }
 
     /// Returns a player's name. Responses take it from the present hunt, whatever moment they show.
     #[must_use]
     pub fn name_of(&self, player: &str) -> &str {
-        self.players.get(player).map_or("", |it| &it.display_name)
+        self.game
+            .players
+            .get(player)
+            .map_or("", |it| &it.display_name)
     }
 
     /// Returns rows of the scoreboard: at most `limit` after the first `skip`.
@@ -238,18 +247,19 @@ impl Hunt {
     pub fn scoreboard(&self, skip: u64, limit: usize) -> Scoreboard<'_> {
         let rows = match usize::try_from(skip) {
             Ok(skip) => self
+                .game
                 .rankings
                 .scoreboard
                 .iter_from(skip)
                 .take(limit)
                 .zip((skip as u64).saturating_add(1)..=u64::MAX)
-                .map(|(standing, rank)| row(&self.players[&standing.player], rank))
+                .map(|(standing, rank)| row(&self.game.players[&standing.player], rank))
                 .collect(),
             Err(_) => Vec::new(),
         };
         Scoreboard {
             rows,
-            total: self.rankings.scoreboard.len() as u64,
+            total: self.game.rankings.scoreboard.len() as u64,
         }
     }
 }
@@ -349,7 +359,12 @@ impl<'a> PlayerRef<'a> {
     #[must_use]
     pub fn row(&self) -> Option<ScoreboardRow<'a>> {
         self.player.is_ranked().then(|| {
-            let rank = self.hunt.rankings.scoreboard.rank(&self.player.standing());
+            let rank = self
+                .hunt
+                .game
+                .rankings
+                .scoreboard
+                .rank(&self.player.standing());
             row(self.player, rank as u64 + 1)
         })
     }

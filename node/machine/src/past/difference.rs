@@ -62,7 +62,7 @@ pub(super) struct Difference {
 impl Difference {
     /// Returns `None` if the player has the same results in both hunts, or if one lacks the player.
     pub(super) fn between(id: &str, [real, target]: [&Hunt; 2], time_ms: u64) -> Option<Self> {
-        let (player, wanted) = (real.players.get(id)?, target.players.get(id)?);
+        let (player, wanted) = (real.game.players.get(id)?, target.game.players.get(id)?);
         let real_result = |clue| ClueResult::of(real, player, clue, time_ms);
 
         // Find what differs.
@@ -144,13 +144,13 @@ impl Difference {
     pub(super) fn is_loss(&self, real: &Hunt) -> bool {
         !self.lost_solves.is_empty()
             || !self.lost_treasures.is_empty()
-            || self.wanted.points < real.players[&self.wanted.id].points
+            || self.wanted.points < real.game.players[&self.wanted.id].points
     }
 
     /// Returns whether the player's points, solves or treasures differ, and not only their details.
     pub(super) fn is_of_standing(&self, real: &Hunt) -> bool {
         let counts = |it: &Player| (it.points, it.solved.len(), it.treasures.len());
-        self.is_loss(real) || counts(&self.wanted) != counts(&real.players[&self.wanted.id])
+        self.is_loss(real) || counts(&self.wanted) != counts(&real.game.players[&self.wanted.id])
     }
 }
 

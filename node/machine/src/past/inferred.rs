@@ -85,7 +85,12 @@ impl OldAmendments {
         clue: &str,
         at: Position,
     ) -> bool {
-        let solve = || real.players.get(player)?.position(real.rules.clue(clue)?);
+        let solve = || {
+            real.game
+                .players
+                .get(player)?
+                .position(real.rules.clue(clue)?)
+        };
         self.last_offset >= Some(at.offset) && solve().is_some_and(|it| it.order() == at.order())
     }
 
@@ -160,7 +165,7 @@ impl Evidence {
         mut worlds: [&mut Folded; 2],
         (end, limits): (Position, &Limits),
     ) {
-        let player = real.players.get(id).filter(|_| self.is_found);
+        let player = real.game.players.get(id).filter(|_| self.is_found);
         for (clue, solve) in player.iter().flat_map(|player| player.solves(&real.rules)) {
             let is_missing = worlds
                 .iter()

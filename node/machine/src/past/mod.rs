@@ -288,7 +288,7 @@ impl<A: Archive> Past<A> {
                     log_index,
                     time_ms,
                 };
-                let (extracted, erased) = (&mut Vec::new(), &self.hunt.erased);
+                let (extracted, erased) = (&mut Vec::new(), &self.hunt.game.erased);
                 let repeated = changes::of_record(&record).map_err(&damaged)?;
                 // Only the entry can be blanked.
                 let repeated = repeated.filter(|it| !changes_in(it).concern(erased));

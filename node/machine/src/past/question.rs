@@ -51,7 +51,7 @@ impl Question {
         // An older release may have stored the definition of a file, but not all of its corrections.
         let is_check = keys.is_empty() && self.form != Form::Options;
         is_check
-            || real.amending.is_some()
+            || real.game.amending.is_some()
             || !self.named.is_empty()
             || !keys.iter().all(is_harmless)
     }

@@ -51,7 +51,7 @@ impl OwedEffects {
     /// Returns whether a finisher's last credit was not of the last solve, and so had no effect of a win.
     pub(super) fn is_credited_early(&self, id: &str, real: &Hunt) -> bool {
         let (Some((credited, offset)), Some(player)) =
-            (self.credited.get(id), real.players.get(id))
+            (self.credited.get(id), real.game.players.get(id))
         else {
             return false;
         };
@@ -85,19 +85,22 @@ impl Redefinition {
 
     /// Returns the players whom the change can concern.
     pub(super) fn players(&self) -> impl Iterator<Item = &Arc<str>> {
-        let players = self.after.players.keys();
+        let players = self.after.game.players.keys();
         players.take_while(|_| !self.clues.is_empty())
     }
 
     /// Returns the ruling that reports what has changed for a player, if anything has. Clues that the
     /// player has solved in the `present` hunt are left out.
     pub(super) fn reassessment(&self, id: &str, present: &Hunt) -> Option<RulingKind> {
-        let (before, after) = (self.before.players.get(id)?, &self.after.players[id]);
+        let (before, after) = (
+            self.before.game.players.get(id)?,
+            &self.after.game.players[id],
+        );
         let is_open = |hunt: &Hunt, player, clue: &str| {
             let index = hunt.rules.clue(clue);
             index.is_some_and(|index| hunt.is_open(player, index, self.time_ms))
         };
-        let player = || &present.players[id];
+        let player = || &present.game.players[id];
         let clues: Vec<String> = self
             .clues
             .iter()

@@ -92,7 +92,7 @@ pub(super) fn named<'p>(mut players: impl Iterator<Item = &'p Arc<str>>) -> Opti
 fn steered_clues<'h>(hunt: &'h Hunt, other: &Hunt) -> impl Iterator<Item = &'h String> {
     let clues = hunt.rules.definition.clues.iter().enumerate();
     let steered = clues.filter(|(index, clue)| {
-        let is_granted = || (hunt.players.values()).any(|it| it.allowance(*index).extra > 0);
+        let is_granted = || (hunt.game.players.values()).any(|it| it.allowance(*index).extra > 0);
         !other.has_clue(&clue.id) && (has_bit(&hunt.schedule.released, *index) || is_granted())
     });
     steered.map(|(_, clue)| &clue.id)

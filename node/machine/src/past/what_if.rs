@@ -98,13 +98,14 @@ fn rank_changes(real: &Hunt, other: &Hunt, affected: &BTreeSet<Arc<str>>) -> Vec
             .map(place)
             .collect::<BTreeMap<_, _>>()
     };
-    let before = places(&mut real.players.values());
+    let before = places(&mut real.game.players.values());
     let unaffected = real
+        .game
         .players
         .values()
         .filter(|player| !affected.contains(&player.id));
     let after =
-        places(&mut unaffected.chain(affected.iter().filter_map(|id| other.players.get(id))));
+        places(&mut unaffected.chain(affected.iter().filter_map(|id| other.game.players.get(id))));
 
     let everybody: BTreeSet<_> = before.keys().chain(after.keys()).collect();
     let change = |id: &Arc<str>| RankChange {

@@ -71,7 +71,7 @@ impl World {
                 hunt.amend(&definition, started_ms.filter(|_| starts_alike), at)
             }
             // No index changes, so the players need no visit.
-            _ => (Rules::new(definition).map(|rules| hunt.rules = Arc::new(rules)))
+            _ => (Rules::new(definition).map(|rules| hunt.set_rules(rules)))
                 .map_err(|_| RejectReason::DefinitionInvalid),
         };
         self.has_clash |= changed.is_err();
@@ -111,8 +111,12 @@ impl World {
 
     /// Frees this world's copy of a player who is the same in `other`.
     pub(super) fn share_player(&mut self, id: &Arc<str>, other: &Hunt) {
-        if let Some((hunt, shared)) = self.folded.hunt.as_mut().zip(other.players.get(id))
-            && let Some(player) = hunt.players.get_mut(id).filter(|it| *it == shared)
+        if let Some((hunt, shared)) = self.folded.hunt.as_mut().zip(other.game.players.get(id))
+            && let Some(player) = hunt
+                .game_mut()
+                .players
+                .get_mut(id)
+                .filter(|it| *it == shared)
         {
             *player = Arc::clone(shared);
         }
@@ -242,5 +246,10 @@ pub(super) fn credit(solve: &Solve) -> RulingKind {
 
 /// Returns `None` if the hunt lacks the player or the clue.
 pub(super) fn has_solved(hunt: &Hunt, player: &str, clue: &str) -> Option<bool> {
-    Some(hunt.players.get(player)?.has_solved(hunt.rules.clue(clue)?))
+    Some(
+        hunt.game
+            .players
+            .get(player)?
+            .has_solved(hunt.rules.clue(clue)?),
+    )
 }

@@ -20,8 +20,8 @@ pub(super) fn put_hunt(out: &mut Vec<u8>, hunt: &Hunt, copy: Option<&Frozen>) {
     out.put_option(hunt.schedule.started_ms, Put::put_varint);
     out.put_len(hunt.schedule.timed_released);
     out.put_list(hunt.schedule.released.iter().copied(), Put::put_varint);
-    out.put_list(hunt.amended.iter().copied(), Put::put_varint);
-    match (copy, &hunt.freeze) {
+    out.put_list(hunt.game.amended.iter().copied(), Put::put_varint);
+    match (copy, &hunt.game.freeze) {
         (Some(copy), _) => {
             out.put_u8(COPY);
             out.put_varint(copy.end_offset);
@@ -45,9 +45,9 @@ pub(super) fn read_hunt(
     hunt.schedule.started_ms = reader.option(what, |reader| reader.varint(what))?;
     hunt.schedule.timed_released = index(reader, what, hunt.rules.timed().len() + 1)?;
     hunt.schedule.released = reader.list(what, |reader| reader.varint(what))?;
-    hunt.amended = reader.list(what, |reader| reader.varint(what))?;
+    hunt.game_mut().amended = reader.list(what, |reader| reader.varint(what))?;
     let tag = reader.u8("freeze")?;
-    hunt.freeze = match (tag, copy) {
+    hunt.game_mut().freeze = match (tag, copy) {
         (AHEAD, None) => Freeze::Ahead,
         (THAWED | COPY, None) => Freeze::Thawed,
         (FROZEN, Some(copy)) if copy.hunt.id == hunt.id => Freeze::Frozen(Arc::new(copy)),
@@ -106,7 +106,7 @@ pub(super) fn read_player(
 
 /// Appends the fields of a hunt from feature level 8 on.
 pub(super) fn put_ranks(out: &mut Vec<u8>, hunt: &Hunt) {
-    out.put_option(hunt.ranks.as_ref(), |out, ranks| {
+    out.put_option(hunt.game.ranks.as_ref(), |out, ranks| {
         let all = ranks.clues.iter().chain(&ranks.treasures);
         for &rank in all.chain([&ranks.finishers]) {
             out.put_varint(rank.into());
@@ -115,7 +115,7 @@ pub(super) fn put_ranks(out: &mut Vec<u8>, hunt: &Hunt) {
 }
 
 pub(super) fn read_ranks(reader: &mut Reader<'_>, hunt: &mut Hunt) -> Result<(), DecodeError> {
-    hunt.ranks = reader.option("ranks", |reader| {
+    hunt.game_mut().ranks = reader.option("ranks", |reader| {
         let mut ranks = Ranks::new(&hunt.rules);
         let all = ranks.clues.iter_mut().chain(ranks.treasures.iter_mut());
         for rank in all.chain([&mut ranks.finishers]) {
@@ -162,11 +162,11 @@ pub(super) fn read_score(
         }
         _ => return Err(DecodeError::Contradiction { what }),
     }
-    if hunt.ranks.is_some() {
+    if hunt.game.ranks.is_some() {
         player.gains = Some(Gains {
             claims: reader.list(what, |reader| {
                 Ok((
-                    index(reader, what, hunt.winners.len())?,
+                    index(reader, what, hunt.game.winners.len())?,
                     read_order(reader)?,
                 ))
             })?,

@@ -14,7 +14,8 @@
 //! From level 9 on the head frame ends with the time of the last backup, and the forks. From level 10
 //! on the pools and the reserved names follow, and from level 11 on the marks of erasures. From level 12
 //! on it ends with the number of the next result, and a result's frame ends with its own number.
-//! From level 14 on, a new field is an [extension](crate::codec::extension).
+//! From level 14 on, lists of log entries have another encoding (see `EntryIndex`), and a new field is
+//! an [extension](crate::codec::extension).
 //!
 //! Frames come in the order of their kinds, except that a hunt is followed by the rest of its
 //! winners, its players and its erasures, and that deleted hunts, keys, topics and groups come before the digests. The last frame
@@ -155,7 +156,8 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         // The machine itself does not use this limit.
         max_in_flight: _,
         digests_kept,
-        hunts_max,
+        // Its value depends on the level.
+        hunts_max: _,
         players_per_hunt_max,
         unlocked_bytes_per_entry,
         groups_max,
@@ -178,7 +180,7 @@ fn numbered(limits: &Limits, level: u32) -> [u64; limits::NUMBERED] {
         (*results_per_session).into(),
         *last_result_bytes_max as u64,
         (*digests_kept).into(),
-        (*hunts_max).into(),
+        limits.hunts_max_at(level).into(),
         (*players_per_hunt_max).into(),
         since(LEVEL_RESULT_LIMITS, 11, *unlocked_bytes_per_entry),
         since(LEVEL_GROUPS, 12, (*groups_max).into()),

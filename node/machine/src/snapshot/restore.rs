@@ -18,11 +18,12 @@ use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
 use crate::codec::extension::{Extensions, Record};
 use crate::codec::{DecodeError, Reader};
-use crate::erasure::{DeletedHunt, Erasures};
+use crate::erasure::{DeletedHunt, DeletedHunts, Erasures};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{
     Amending, ClueIndex, EntryIndex, Frozen, Hunt, Player, PlayerStatus, Rules, Solve,
 };
+use crate::hunts::Hunts;
 use crate::level::{
     FIRST_LEVEL, LEVEL_AMENDMENTS, LEVEL_ERASURE, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_KEY_WINDOWS,
     LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_POOLS, LEVEL_RANKS, LEVEL_REACHABLE_RESULTS,
@@ -31,7 +32,7 @@ use crate::level::{
 use crate::sessions::{
     Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionTable, Sessions, UsedKey,
 };
-use crate::view::{Digests, Hunts};
+use crate::view::Digests;
 use crate::{Digest, Fork, HuntState, Limits, LogId, Machine, PartitionId, View};
 
 impl Machine {
@@ -93,7 +94,7 @@ impl Hunt {
                 parts.add(&frame)?;
             } else if !is_of_hunt || parts.hunt.is_some() {
                 parts.close_hunt()?;
-                return Ok(parts.hunts.get(id).cloned());
+                return Ok(parts.hunts.pop().map(Arc::unwrap_or_clone));
             }
         }
     }
@@ -120,7 +121,8 @@ struct Parts {
     copy_of: Option<(u64, u64)>,
     /// A frozen copy that has been read, for the hunt that follows it.
     frozen: Option<Frozen>,
-    hunts: Hunts,
+    hunts: Vec<Arc<Hunt>>,
+    deleted: DeletedHunts,
     groups: Vec<ConsumerGroup>,
     sessions: Vec<Session>,
     results: ResultQueue,
@@ -171,7 +173,8 @@ impl Parts {
             hunt: None,
             copy_of: None,
             frozen: None,
-            hunts: Hunts::default(),
+            hunts: Vec::new(),
+            deleted: DeletedHunts::default(),
             groups: Vec::new(),
             sessions: Vec::new(),
             key_index: Default::default(),
@@ -254,7 +257,7 @@ impl Parts {
         }
         match kind {
             Frame::Hunt => {
-                let hunt = self.hunt.insert(read_hunt(&mut reader, is_indexed)?);
+                let hunt = self.hunt.insert(read_hunt(&mut reader, self.view.level)?);
                 check_extensions(&hunt.rules.definition.extensions, self.view.level)?;
                 if has_later_fields {
                     self.copy_of = later_fields::read_hunt(&mut reader, hunt, self.frozen.take())?;
@@ -266,12 +269,12 @@ impl Parts {
                     hunt.schedule.is_finished_by_hand = reader.flag("finish")?;
                 }
                 if self.view.level >= LEVEL_RECORDED_AMENDMENTS {
-                    hunt.amending = reader.option("amendment", Amending::read)?;
+                    hunt.game_mut().amending = reader.option("amendment", Amending::read)?;
                 }
             }
             Frame::Topic => {
-                let (topic, entries) =
-                    (reader.varint_u32("topic")?, EntryIndex::read(&mut reader)?);
+                let topic = reader.varint_u32("topic")?;
+                let entries = EntryIndex::read(&mut reader, self.view.level)?;
                 self.view.topics.entries.insert(topic, entries);
             }
             Frame::Group => {
@@ -291,8 +294,8 @@ impl Parts {
                 .read_parked(&mut reader)?,
             Frame::Winners => {
                 let hunt = self.hunt.as_mut().expect("checked above");
-                let treasure = index(&mut reader, "treasure", hunt.winners.len())?;
-                add_winners(&mut hunt.winners[treasure], &mut reader)?;
+                let treasure = index(&mut reader, "treasure", hunt.game.winners.len())?;
+                add_winners(&mut hunt.game_mut().winners[treasure], &mut reader)?;
             }
             Frame::Player => {
                 let hunt = self.hunt.as_mut().expect("checked above");
@@ -300,11 +303,14 @@ impl Parts {
             }
             Frame::Erasure => {
                 let hunt = self.hunt.as_mut().expect("checked above");
-                hunt.erased.read_frame(&mut reader)?;
+                hunt.game_mut().erased.read_frame(&mut reader)?;
             }
             Frame::Deleted => {
-                let id = reader.str("deleted hunt")?.into();
-                (self.hunts.deleted).insert(id, DeletedHunt::read(&mut reader)?);
+                let id = reader.str("deleted hunt")?;
+                let deleted = DeletedHunt::read(&mut reader)?;
+                if !self.deleted.insert(id, deleted) {
+                    return contradiction("deleted hunts");
+                }
             }
             Frame::Session => {
                 let session = read_session(&mut reader)?;
@@ -373,10 +379,8 @@ impl Parts {
                 return Ok(());
             }
 
-            if self.hunts.slot(&hunt.id).is_some() {
-                return contradiction("hunts");
-            }
-            self.hunts.add(hunt);
+            hunt.share_empty_game();
+            self.hunts.push(Arc::new(hunt));
         }
         Ok(())
     }
@@ -399,7 +403,8 @@ impl Parts {
         {
             contradiction::<()>("order of results")?;
         }
-        self.view.hunts = self.hunts;
+        let hunts = Hunts::restore(self.hunts, self.deleted);
+        self.view.hunts = hunts.ok_or(DecodeError::Contradiction { what: "hunts" })?;
         for group in self.groups {
             self.view
                 .groups
@@ -455,25 +460,25 @@ fn result_number(reader: &mut Reader<'_>) -> Result<u64, DecodeError> {
     }
 }
 
-fn read_hunt(reader: &mut Reader<'_>, has_changes: bool) -> Result<Hunt, DecodeError> {
+fn read_hunt(reader: &mut Reader<'_>, level: u32) -> Result<Hunt, DecodeError> {
     let id = reader.str("hunt")?;
     let definition = EncodedDefinition(reader.bytes("definition")?).decode()?;
     let Ok(rules) = Rules::new(definition) else {
         return contradiction("definition");
     };
-    let mut hunt = Hunt::new(id.into(), rules);
+    let mut hunt = Hunt::new(id.into(), rules, false);
     hunt.state = HuntState::read(reader)?;
     hunt.revision = reader.varint("revision")?;
-    hunt.finishers = reader.varint_u32("finishers")?;
-    for stats in &mut hunt.clues {
+    hunt.game_mut().finishers = reader.varint_u32("finishers")?;
+    for stats in &mut hunt.game_mut().clues {
         *stats = (reader.varint("attempts")?, reader.varint("solves")?);
     }
-    for winners in &mut hunt.winners {
+    for winners in &mut hunt.game_mut().winners {
         add_winners(winners, reader)?;
     }
-    hunt.entries = EntryIndex::read(reader)?;
-    if has_changes {
-        hunt.changes = EntryIndex::read(reader)?;
+    hunt.entries = EntryIndex::read(reader, level)?;
+    if level >= LEVEL_GROUPS {
+        hunt.changes = EntryIndex::read(reader, level)?;
     }
     Ok(hunt)
 }

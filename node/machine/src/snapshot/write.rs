@@ -38,8 +38,9 @@ impl View {
             let frozen = hunt.frozen().map(|frozen| (&frozen.hunt, Some(frozen)));
             for (hunt, copy) in frozen.into_iter().chain([(&**hunt, None)]) {
                 put_hunt(&mut frames, hunt, winners_max, |frame| {
+                    hunt.entries.put(frame, self.level);
                     if self.topics.first_index.is_some() {
-                        hunt.changes.put(frame);
+                        hunt.changes.put(frame, self.level);
                     }
                     if self.tracked_from.is_some() {
                         later_fields::put_hunt(frame, hunt, copy);
@@ -51,10 +52,10 @@ impl View {
                         frame.put_flag(hunt.schedule.is_finished_by_hand);
                     }
                     if self.recorded_from.is_some() {
-                        frame.put_option(hunt.amending, |frame, amending| amending.put(frame));
+                        frame.put_option(hunt.game.amending, |frame, amending| amending.put(frame));
                     }
                 })?;
-                for player in hunt.players.values() {
+                for player in hunt.game.players.values() {
                     frames.frame(Frame::Player, |frame| {
                         put_player(frame, player);
                         if self.tracked_from.is_some() {
@@ -65,7 +66,7 @@ impl View {
                         }
                     })?;
                 }
-                for content in hunt.erased.frames() {
+                for content in hunt.game.erased.frames() {
                     frames.frame(Frame::Erasure, |frame| frame.put_raw(&content))?;
                 }
             }
@@ -84,7 +85,7 @@ impl View {
                 }
             })?;
         }
-        for (id, deleted) in &self.hunts.deleted {
+        for (id, deleted) in self.hunts.deleted.iter_from("") {
             frames.frame(Frame::Deleted, |frame| {
                 frame.put_str(id);
                 deleted.put(frame);
@@ -103,7 +104,7 @@ impl View {
         for (topic, entries) in &self.topics.entries {
             frames.frame(Frame::Topic, |frame| {
                 frame.put_varint((*topic).into());
-                entries.put(frame);
+                entries.put(frame, self.level);
             })?;
         }
         let mut groups = self.groups();
@@ -194,7 +195,12 @@ fn put_hunt<W: Write>(
     put_rest: impl FnOnce(&mut Vec<u8>),
 ) -> io::Result<()> {
     let mut left = winners_max;
-    let mut further: Vec<_> = hunt.winners.iter().map(|winners| winners.iter()).collect();
+    let mut further: Vec<_> = hunt
+        .game
+        .winners
+        .iter()
+        .map(|winners| winners.iter())
+        .collect();
     frames.frame(Frame::Hunt, |frame| {
         put_hunt_head(frame, hunt);
         for winners in &mut further {
@@ -202,7 +208,6 @@ fn put_hunt<W: Write>(
             left -= count;
             put_winners(frame, winners.by_ref().take(count));
         }
-        hunt.entries.put(frame);
         put_rest(frame);
     })?;
     for (treasure, winners) in further.iter_mut().enumerate() {
@@ -241,8 +246,8 @@ fn put_hunt_head(out: &mut Vec<u8>, hunt: &Hunt) {
     out.put_bytes(&definition);
     out.put_u8(hunt.state.number());
     out.put_varint(hunt.revision);
-    out.put_varint(hunt.finishers.into());
-    for (attempts, solves) in &hunt.clues {
+    out.put_varint(hunt.game.finishers.into());
+    for (attempts, solves) in &hunt.game.clues {
         out.put_varint(*attempts);
         out.put_varint(*solves);
     }

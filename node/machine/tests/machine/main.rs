@@ -24,5 +24,6 @@ mod past;
 mod pools;
 mod real_hunt;
 mod sessions;
+mod streams;
 mod support;
 mod text;

@@ -38,7 +38,7 @@ impl Trial<'_> {
         let caveats = [
             reaches(HuntState::Running).then_some(Caveat::StartsHunt),
             reaches(HuntState::Finished).then_some(Caveat::FinishesHunt),
-            (unexplained > 0 && real.amending.is_none())
+            (unexplained > 0 && real.game.amending.is_none())
                 .then_some(Caveat::Unexplained(unexplained)),
             (self.comparison.solves_kept > 0)
                 .then_some(Caveat::SolvesKept(self.comparison.solves_kept)),

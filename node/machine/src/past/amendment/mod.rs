@@ -137,7 +137,7 @@ impl<'a> Trial<'a> {
             question,
             ..
         } = self.comparison;
-        if real.amending.is_none() {
+        if real.game.amending.is_none() {
             return self.run_from_beginning();
         }
         // Nothing refuses the rest of an amendment, since the hunt waits for its end.
@@ -196,7 +196,7 @@ impl<'a> Trial<'a> {
         let (comparison, hunts) = (self.comparison, [self.folded.hunt(), self.target]);
         let pending = comparison.differences.pending.keys();
         let differing = named(pending.filter(|id| comparison.differs(id, hunts)));
-        if let Some(players) = differing.filter(|_| comparison.real.amending.is_none()) {
+        if let Some(players) = differing.filter(|_| comparison.real.game.amending.is_none()) {
             self.refuse(format!(
                 "players: no events can give {players} their results"
             ));
@@ -320,20 +320,20 @@ impl<'a> Trial<'a> {
                 claimants.entry(index).or_default().push(&difference.wanted);
             }
         }
-        for (index, winners) in target.winners.iter().enumerate() {
+        for (index, winners) in target.game.winners.iter().enumerate() {
             let claimants = claimants.remove(&index).unwrap_or_default();
-            if claimants.is_empty() && self.folded.hunt().winners[index] == *winners {
+            if claimants.is_empty() && self.folded.hunt().game.winners[index] == *winners {
                 continue;
             }
             let placed: Vec<(u32, &Player)> = (0..)
                 .zip(winners)
-                .filter(|(_, id)| comparison.real.players.contains_key(*id))
-                .map(|(place, id)| (place, &*target.players[id]))
+                .filter(|(_, id)| comparison.real.game.players.contains_key(*id))
+                .map(|(place, id)| (place, &*target.game.players[id]))
                 .collect();
             // Filling the places from the front always gives the right order. But a winner who goes
             // back would be passed by one rival at a time, so such winners move first.
             let goes_back = |(_, wanted): &&(u32, &Player)| {
-                let known = self.folded.hunt().players[&wanted.id].claim(index);
+                let known = self.folded.hunt().game.players[&wanted.id].claim(index);
                 known.is_some() && known < wanted.claim(index)
             };
             let postponed: Vec<_> = placed.iter().rev().filter(goes_back).copied().collect();
@@ -348,9 +348,9 @@ impl<'a> Trial<'a> {
 
     fn give_treasure(&mut self, wanted: &Player, index: usize, place: u32) {
         let hunt = self.folded.hunt();
-        let (player, claim) = (&hunt.players[&wanted.id], wanted.claim(index));
+        let (player, claim) = (&hunt.game.players[&wanted.id], wanted.claim(index));
         let is_in_place = match wanted.holds_places() {
-            true => hunt.winners[index].get(place as usize) == Some(&wanted.id),
+            true => hunt.game.winners[index].get(place as usize) == Some(&wanted.id),
             false => player.treasures.contains(&index),
         };
         let differences = &self.comparison.differences;
@@ -374,7 +374,8 @@ impl<'a> Trial<'a> {
         let named = |&index: &usize| (&rules.definition.clues[index].id, index);
         for (clue, wanted_index) in clues.iter().map(named).collect::<BTreeMap<_, _>>() {
             let hunt = self.folded.hunt();
-            let (player, Some(index)) = (&hunt.players[&wanted.id], hunt.rules.clue(clue)) else {
+            let (player, Some(index)) = (&hunt.game.players[&wanted.id], hunt.rules.clue(clue))
+            else {
                 continue;
             };
             let mut progress = wanted.progress(wanted_index, rules, time_ms);
@@ -395,7 +396,7 @@ impl<'a> Trial<'a> {
 
     /// Deductions may have been cut short, so the points do not follow from the facts alone.
     fn correct_points(&mut self, wanted: &Player) {
-        let delta = wanted.points - self.folded.hunt().players[&wanted.id].points;
+        let delta = wanted.points - self.folded.hunt().game.players[&wanted.id].points;
         if let Some(delta) = i64::try_from(delta).ok().filter(|it| *it != 0) {
             self.rule(&wanted.id, "", None, RulingKind::PointsAdjusted { delta });
         }

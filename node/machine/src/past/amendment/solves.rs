@@ -55,7 +55,7 @@ impl Trial<'_> {
                 continue;
             };
             let is_of_win = matches!(kind, RulingKind::PlayerReassessed { win: true, .. });
-            if is_of_win && hunt.players[id].has_finished(&hunt.rules) {
+            if is_of_win && hunt.game.players[id].has_finished(&hunt.rules) {
                 self.wins.due.insert(Arc::clone(id));
                 self.wins.reassessments.insert(Arc::clone(id), kind);
             } else {
@@ -79,7 +79,7 @@ impl Trial<'_> {
                 return;
             }
             let hunt = self.folded.hunt();
-            let finish = hunt.finish_of(&hunt.players[&wanted.id]);
+            let finish = hunt.finish_of(&hunt.game.players[&wanted.id]);
             let delays_win = finish.is_some_and(|(last, _)| last < Some(solve.order()));
             if delays_win {
                 // A credit would report the win now, before the credits of rivals who were earlier.
@@ -97,7 +97,7 @@ impl Trial<'_> {
         let (present, differences) = (self.folded.hunt().clone(), &self.comparison.differences);
         let mut last_solves: Vec<WantedSolve<'_>> = Vec::new();
         for id in &self.wins.due {
-            let (player, pending) = (&present.players[id], differences.pending.get(id));
+            let (player, pending) = (&present.game.players[id], differences.pending.get(id));
             if pending.is_none_or(|difference| difference.solves.is_empty())
                 && let Some((clue, Some(solve))) = player.solves(&present.rules).last()
             {
@@ -127,7 +127,7 @@ impl Trial<'_> {
             // A solve from before feature level 6 may have no position. It needs one only if it
             // breaks the tie, or if a revocation has lent it another's.
             let (player, is_last) = (
-                &hunt.players[&wanted.id],
+                &hunt.game.players[&wanted.id],
                 wanted.positions.last() == Some(solve),
             );
             let is_in_place = match player.position(index) {
@@ -144,7 +144,7 @@ impl Trial<'_> {
         // A player can also become the winner by another player's correction.
         let winner = self.folded.hunt().first_finisher();
         if winner != self.wins.announced_winner {
-            let mut players = present.players.values();
+            let mut players = present.game.players.values();
             let winner = players.find(|player| Some(player.registration) == winner);
             self.wins
                 .due
@@ -157,7 +157,7 @@ impl Trial<'_> {
     fn credit(&mut self, id: &Arc<str>, clue: &str, solve: &Solve) -> bool {
         self.rule(id, clue, solve.at.occurred_at, credit(solve));
         let hunt = self.folded.hunt();
-        let is_last = hunt.players[id].solved.last().copied() == hunt.rules.clue(clue);
+        let is_last = hunt.game.players[id].solved.last().copied() == hunt.rules.clue(clue);
         if is_last && !self.wins.reassessments.contains_key(id) {
             self.wins.due.remove(id);
         } else {
@@ -169,14 +169,14 @@ impl Trial<'_> {
     pub(super) fn announce_all_wins(&mut self) {
         let hunt = self.folded.hunt();
         let mut due: Vec<_> = self.wins.due.iter().cloned().collect();
-        due.sort_by_cached_key(|id| hunt.finish_of(&hunt.players[id]));
+        due.sort_by_cached_key(|id| hunt.finish_of(&hunt.game.players[id]));
         self.each(&due, Self::announce_win);
     }
 
     /// Reports a player's win, if that is due.
     fn announce_win(&mut self, id: &Arc<str>) {
         let hunt = self.folded.hunt();
-        let is_due = hunt.players[id].has_finished(&hunt.rules) && self.wins.due.remove(id);
+        let is_due = hunt.game.players[id].has_finished(&hunt.rules) && self.wins.due.remove(id);
         let kind = match self.wins.reassessments.remove(id) {
             Some(kind) => kind,
             None if is_due => RulingKind::PlayerReassessed {

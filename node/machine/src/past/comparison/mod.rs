@@ -146,7 +146,7 @@ impl<A: Archive> Past<A> {
             limits: self.limits.clone(),
             needs_replay,
             timeline_changes: survey.timeline_changes,
-            erasures: self.hunt.erased.offsets.len(),
+            erasures: self.hunt.game.erased.offsets.len(),
             with_new_solves: BTreeSet::new(),
             evidence: Evidence::default(),
             worlds: Worlds {
@@ -195,7 +195,7 @@ impl<A: Archive> Past<A> {
             self.survey(&mut comparison.survey, reached.next_index, point)?;
         }
         if comparison.survey.timeline_changes != comparison.timeline_changes
-            || !comparison.follow_erasures(&self.hunt.erased)
+            || !comparison.follow_erasures(&self.hunt.game.erased)
         {
             return Ok(false);
         }
@@ -227,7 +227,10 @@ impl<A: Archive> Past<A> {
         let Worlds { own, target } = &mut comparison.worlds;
         let stale = comparison.stale.get_or_insert_with(|| {
             let hunts = [&own, &target].map(|world| world.folded.hunt.as_ref());
-            let ids = hunts.into_iter().flatten().flat_map(|it| it.players.keys());
+            let ids = hunts
+                .into_iter()
+                .flatten()
+                .flat_map(|it| it.game.players.keys());
             ids.cloned().collect()
         });
         // The first world repeats the real hunt. Its memory is needed to try the corrections out.
@@ -313,7 +316,7 @@ impl Comparison {
     /// [`PastError::TooLarge`].
     pub fn check_memory_to_finish<E>(&self, bytes_max: u64) -> Result<(), PastError<E>> {
         let state_bytes = self.size_bytes() + 2 * self.real_bytes;
-        if self.real.amending.is_some() || state_bytes <= bytes_max {
+        if self.real.game.amending.is_some() || state_bytes <= bytes_max {
             return Ok(());
         }
         let bounds = Bounds {
@@ -362,13 +365,14 @@ impl Comparison {
             is_unexplained = self.differs(id, [real, own]) && self.differs(id, [real, target]);
             difference.take_if(|_| between([own, target]).is_none());
         }
-        let is_ranked = |hunt: &Hunt| hunt.players.get(id).map(|player| player.is_ranked());
+        let is_ranked = |hunt: &Hunt| hunt.game.players.get(id).map(|player| player.is_ranked());
         let differences = &mut self.differences;
         if difference.is_some() || is_ranked(real) != is_ranked(target) {
             differences.affected.insert(Arc::clone(id));
         }
         if let Some(difference) = &mut difference
-            && (own.players.get(id)).is_some_and(|own| !Arc::ptr_eq(own, &real.players[id]))
+            && (own.game.players.get(id))
+                .is_some_and(|own| !Arc::ptr_eq(own, &real.game.players[id]))
         {
             difference.trial_bytes = difference.wanted.size_bytes();
         }

@@ -187,7 +187,7 @@ impl<A: Archive> Visitor<A> for Comparison {
 
         let [before, after] = self.judge(change, at)?;
         let (player, target) = (change.event.player, &mut self.worlds.target);
-        if after == Verdict::Solved && before != after && !past.hunt.erased.contains(player) {
+        if after == Verdict::Solved && before != after && !past.hunt.game.erased.contains(player) {
             self.with_new_solves.insert(player.into());
         }
         self.unmeasured += 1;

@@ -428,10 +428,27 @@ fn a_deleted_hunt_frees_its_place_but_not_its_id_and_can_still_be_read() {
     };
     let next = [0, deleted_at, deleted_at + 1].map(|from| view.next_concerned(&filter, from));
     assert_eq!(next, [Some(2), Some(deleted_at), None]);
+}
 
-    let mut churn = |id: String| rejections(&mut game, vec![new(&id), delete(&id)])[0];
-    let created = (0..99).take_while(|it| churn(it.to_string()).is_none());
-    assert_eq!(created.count(), 30 - 3);
+#[test]
+fn deleted_hunts_count_towards_the_limit_of_ids_which_level_14_raises() {
+    let limits = Limits {
+        hunts_max: 3,
+        ..Limits::default()
+    };
+    for (level, ids_max) in [(13, 30), (14, 1_500)] {
+        let mut game = Game::with_limits(limits.clone(), level, plain_definition());
+        let before = game.replica.machine.counters().hunt_ids;
+        let mut churn = |id: String| {
+            rejections(
+                &mut game,
+                vec![create(&id, small_definition()), delete(&id)],
+            )[0]
+        };
+        let created = (0..1_600).take_while(|it| churn(it.to_string()).is_none());
+        assert_eq!(created.count() as u64, ids_max - before);
+        assert_eq!(game.replica.machine.counters().hunt_ids, ids_max);
+    }
 }
 
 #[test]

@@ -59,7 +59,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node hears its leader, but does not get what the partition commits"
-          description: "The node ends the partition's subscriptions and refuses its linearizable reads, and is no use to the quorum. It stays ready while another partition is current. Check its disk, and that the link from the leader passes packets of the full size (MTU)."
+          description: "The node ends the partition's subscriptions and refuses its linearizable reads, and is no use to the quorum. It stays ready while another partition is current. Check its memory and its disk, and that the link from the leader passes packets of the full size (MTU)."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#replica_stalled
       - alert: HuntlogCatchingUp
@@ -172,14 +172,34 @@ groups:
           description: "The hunt cannot resume, and the public sees it as it was before. Other readers see it half amended. The partition's leader finishes it within minutes. Otherwise read the leader's log. If no voter has the hunt's history, only an `amendment_ended` event ends it."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#amendment_unfinished
+      - alert: HuntlogNodeFull
+        expr: 'huntlog_health{code="node_full"} == 1'
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "A node has no room for growth, in its memory or on its disk"
+          description: "Writes that need that room get `NO_ROOM`, unless a majority of the nodes has it. Reads, deletions and repeats go on. A node that fills up further stops taking entries. For memory, delete hunts or groups that are no longer needed, wait until idempotency keys and sessions expire, or give the node more. For the disk, set `retention.max_bytes` and restart the node, or enlarge the disk. Writes resume by themselves."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#node_full
+      - alert: HuntlogMemoryNearLimit
+        expr: 'huntlog_health{code="memory_near_limit"} == 1'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A node uses four fifths of the memory at which it is full"
+          description: "A full cluster refuses whatever adds state, and every replica holds the same state. Delete hunts that are no longer needed, or give the nodes more memory. Their state grows with hunts, players, sessions and idempotency keys."
+          value: "{{ $value | humanize }}"
+          runbook: cluster-configs/operating/runbooks.md#memory_near_limit
       - alert: HuntlogDiskNearlyFull
         expr: 'max by (job, instance) (huntlog_health{code="disk_nearly_full"} == 1 or predict_linear(huntlog_disk_free_bytes[5m], 900) < 0 and huntlog_disk_free_bytes offset 2m)'
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "A node's disk has less than 1 GiB left, or only minutes"
-          description: "The node stops when the disk is full, and the other replicas grow as fast. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
+          summary: "A node's disk is near its floor of free space, or has only minutes left"
+          description: "A full cluster refuses new events, and the other replicas grow as fast. Free space or enlarge the disk, or set `retention.max_bytes` and restart the node. Delete nothing in the data directory."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_nearly_full
       - alert: HuntlogDiskHangs
@@ -618,7 +638,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Sessions, idempotency keys, hunts, subscribers, reads or connections are near their limit"
+          summary: "Sessions, idempotency keys, hunts, players, groups, subscribers, reads or connections are near their limit"
           description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit
@@ -749,7 +769,7 @@ groups:
           severity: warning
         annotations:
           summary: "At its present rate a node's disk is full within a day"
-          description: "The node stops when the disk is full, and the other replicas grow as fast. Enlarge the disk, or set `retention.max_bytes` and restart the node."
+          description: "A full cluster refuses new events, and the other replicas grow as fast. Enlarge the disk, or set `retention.max_bytes` and restart the node."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#disk_filling
       - alert: HuntlogDormantReplicas
@@ -822,16 +842,6 @@ groups:
           description: "No request returns the erased texts, but the node's files may still have them. Stop the node, run `huntlog-node compact --drop-dormant` with its configuration, and start it again. Do so for one node at a time. With placement, run `huntctl placement set --heal-after off` first, and set it back afterwards."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#erasure_pending
-      - alert: HuntlogMemoryNearLimit
-        expr: 'huntlog:limit_used:ratio{what="memory_bytes"} > 0.8'
-        for: 5m
-        labels:
-          severity: warning
-        annotations:
-          summary: "A node uses most of the memory that its machine or cgroup has"
-          description: "The kernel kills it at the limit, and every replica holds the same state. Give the nodes more memory. Their state grows with hunts, players, sessions and idempotency keys."
-          value: "{{ $value | humanize }}"
-          runbook: cluster-configs/operating/runbooks.md#memory_near_limit
       - alert: HuntlogDescriptorsNearLimit
         expr: 'process_open_fds / process_max_fds > 0.8 and on (job, instance) huntlog:up'
         for: 5m

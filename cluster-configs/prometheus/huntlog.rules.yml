@@ -95,6 +95,15 @@ groups:
         expr: huntlog_hunts / on (job, instance) group_left huntlog_limit{what="hunts"}
         labels: {what: hunts}
       - record: huntlog:limit_used:ratio
+        expr: huntlog_hunt_ids / on (job, instance) group_left huntlog_limit{what="hunt_ids"}
+        labels: {what: hunt_ids}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_hunt_players / on (job, instance) group_left huntlog_limit{what="hunt_players"}
+        labels: {what: hunt_players}
+      - record: huntlog:limit_used:ratio
+        expr: huntlog_groups / on (job, instance) group_left huntlog_limit{what="groups"}
+        labels: {what: groups}
+      - record: huntlog:limit_used:ratio
         expr: huntlog_subscribers / on (job, instance) group_left huntlog_limit{what="subscribers"}
         labels: {what: subscribers}
       - record: huntlog:limit_used:ratio

@@ -111,6 +111,9 @@ fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &
     gauges.idempotency_keys.set(keys(KeyWindow::Day));
     gauges.short_idempotency_keys.set(keys(KeyWindow::Short));
     gauges.hunts.set(counters.hunts);
+    gauges.hunt_ids.set(counters.hunt_ids);
+    gauges.hunt_players.set(counters.hunt_players);
+    gauges.groups.set(counters.groups);
     let counted = gauges.digests_uncomparable.get();
     gauges
         .digests_uncomparable

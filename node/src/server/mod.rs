@@ -340,7 +340,8 @@ fn expose_limits(
 ) {
     metrics.set_limit("sessions", machine.max_sessions.into());
     metrics.set_limit("idempotency_keys", machine.keys_per_identity_max.into());
-    metrics.set_limit("hunts", machine.hunts_max.into());
+    metrics.set_limit("hunt_players", machine.players_per_hunt_max.into());
+    metrics.set_limit("groups", machine.groups_max.into());
     metrics.set_limit("subscribers", limits::SUBSCRIBERS_MAX as u64);
     metrics.set_limit("reads", limits::READS_MAX as u64);
     metrics.set_limit("queued_reads", limits::READS_QUEUED_MAX as u64);

@@ -90,6 +90,12 @@ metric_set! {
             "Idempotency keys the partition remembers for ten minutes, of all identities";
         hunts: Level = "hunts",
             "Hunts the partition knows";
+        hunt_ids: Level = "hunt_ids",
+            "Hunts ever created, deleted ones included";
+        hunt_players: Level = "hunt_players",
+            "Players of the partition's largest hunt";
+        groups: Level = "groups",
+            "Consumer groups the partition knows";
         snapshot_bytes: Level = "snapshot" in Unit::Bytes,
             "Size of the newest snapshot here";
         snapshot_build_seconds: Seconds = "snapshot_build" in Unit::Seconds,

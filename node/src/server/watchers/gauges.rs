@@ -29,7 +29,23 @@ pub(in crate::server) async fn sample(context: Arc<NodeContext>) {
             .queued_reads
             .set(budgets.queued_reads() as u64);
         metrics.node.ready.set(u64::from(health.state().is_ready()));
+        expose_hunt_limits(&context);
     }
+}
+
+/// Exposes the limits on hunts, which rise with the feature level. The highest level counts, because
+/// a partition that is new or catching up passes through lower ones.
+fn expose_hunt_limits(context: &NodeContext) {
+    let partitions = context.partitions().all();
+    let replicas = partitions.values().map(|it| it.replica());
+    let Some(replica) = replicas.max_by_key(|it| it.level()) else {
+        return;
+    };
+    let level = replica.level();
+    let limits = replica.machine().view().limits().clone();
+    let metrics = context.metrics();
+    metrics.set_limit("hunts", limits.hunts_max_at(level).into());
+    metrics.set_limit("hunt_ids", limits.hunt_ids_max_at(level));
 }
 
 /// Drops the indexes of players' events that are no longer needed, and measures the rest.

@@ -865,6 +865,10 @@ pub(crate) const DISK_PER_LOG_BYTE_MAX: u64 = 2;
 pub(crate) const ROOM_REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// The least time between two requests of a leader for its members' room.
 pub(crate) const ROOM_REPORT_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// The number of hellos that a node with room may miss before callers get a refusal in place of a retry.
+pub(crate) const HELLOS_AWAITED_MAX: u32 = 5;
+/// The memory that a node needs for each thread that decodes requests, and for each long conversion.
+pub(crate) const MEMORY_PER_THREAD_BYTES: usize = 4 * huntlog_proto::codec::DECODED_BYTES_MAX;
 /// Time for which a follower waits for apply to make room, before it takes another entry anyway.
 pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_millis(200);
 /// Time for which a follower delays its refusal of entries. The others commit them meanwhile, if

@@ -140,9 +140,12 @@ fn run(arguments: &RunArgs) -> ExitStatus {
     // The node's files are for its own user only, whatever umask the process inherited.
     // sled leaves the mode of its files to the umask.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build();
+    let loaded = match arguments.load() {
+        Ok(loaded) => loaded,
+        Err(faults) => return fail(ExitStatus::Configuration, &faults.0),
+    };
+    let config = loaded.config;
+    let runtime = Node::runtime(&config);
     let started = runtime.and_then(|runtime| {
         let signals = runtime.block_on(async { StopSignals::handle() })?;
         Ok((runtime, signals))
@@ -154,11 +157,6 @@ fn run(arguments: &RunArgs) -> ExitStatus {
             return fail(ExitStatus::Environment, [message]);
         }
     };
-    let loaded = match arguments.load() {
-        Ok(loaded) => loaded,
-        Err(faults) => return fail(ExitStatus::Configuration, &faults.0),
-    };
-    let config = loaded.config;
     let metrics = Arc::new(Metrics::new(
         env!("CARGO_PKG_VERSION"),
         config.node.id,

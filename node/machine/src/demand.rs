@@ -32,6 +32,12 @@ impl Demand {
         Self::Essential,
     ];
 
+    /// Returns whether a command of this class can add state in proportion to its size.
+    #[must_use]
+    pub fn adds_state(self) -> bool {
+        self >= Self::Upkeep
+    }
+
     fn of_event(kind: EventType) -> Self {
         match kind {
             // A hunt has to end before it can be deleted.

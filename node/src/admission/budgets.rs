@@ -63,7 +63,7 @@ impl RequestBudgets {
             subscriber_budget: budget(shares.subscriber_messages),
             relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
-            long_conversions: Arc::new(Semaphore::new(limits::LONG_CONVERSIONS_MAX)),
+            long_conversions: Arc::new(Semaphore::new(shares.long_conversions)),
             unsent,
         }
     }

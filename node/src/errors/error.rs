@@ -349,7 +349,7 @@ impl Resource {
             ),
             Self::PartitionAppends => "this partition's appends in flight have used up their share of the connection or stream".to_owned(),
             Self::Definitions => "plain answers cannot be hashed while a definition may be in flight".to_owned(),
-            Self::LongConversions => format!("this node is normalising the texts of {} large batches, its limit", limits::LONG_CONVERSIONS_MAX),
+            Self::LongConversions => "this node is normalising the texts of as many large batches as it can".to_owned(),
             Self::GroupWorkers => "the group has 256 workers, its limit".to_owned(),
             Self::Folds => format!("{} queries about the past are waiting on this node, its limit", limits::FOLDS_WAITING_MAX),
             Self::ArrivingBytes => "this node has used up its budget for large messages in progress".to_owned(),

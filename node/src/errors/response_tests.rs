@@ -14,7 +14,7 @@ use tonic::Code;
 use super::*;
 use crate::cluster::{InitError, MemberError, keeps_quorum};
 use crate::errors::{Resource, Unauthenticated};
-use crate::partition::{ReadEventsError, ReadIndexError, TimeJump, WriteError};
+use crate::partition::{Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, WriteError};
 use crate::wire::InvalidRequest;
 
 const TWO: NodeId = NodeId(2);
@@ -31,6 +31,7 @@ fn address() -> String {
 fn write_errors() -> Vec<WriteError> {
     use WriteError::*;
     let node = MemberNode { client_address: address(), ..MemberNode::default() };
+    let lack = |resource| Lack { node: TWO, resource };
     vec![
         NotLeader { leader: TWO, node: Some(node) },
         NotLeader { leader: TWO, node: None },
@@ -38,6 +39,8 @@ fn write_errors() -> Vec<WriteError> {
         Overloaded { in_flight_bytes: 64 },
         FeatureLevel { have: 1, need: 2 },
         LevelNotServed { have: 1, need: 2 },
+        NoRoom(lack(RoomResource::Memory)), NoRoom(lack(RoomResource::Disk)),
+        HandingOver(lack(RoomResource::Memory)), RoomUncertain,
     ]
 }
 

@@ -85,7 +85,7 @@ table! {
     KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "retry later, when old keys have expired";
     DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys (in HTTP, `Idempotency-Window: short`)";
     SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
-    NO_MEMORY: NoRoom, ResourceExhausted, NOT, ROOM, "delete a hunt or a group that is no longer needed, wait until idempotency keys and idle sessions expire, or give the nodes more memory";
+    NO_MEMORY: NoRoom, ResourceExhausted, NOT, ROOM, "delete a hunt or a group that is no longer needed, wait until idempotency keys and idle sessions expire, send a large batch in parts, or give the nodes more memory";
     NO_DISK: NoRoom, ResourceExhausted, NOT, ROOM, "set or lower `retention.max_bytes` and restart the nodes, or give them more disk space";
     KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key for a new batch";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "open it again";

@@ -31,7 +31,7 @@ mod write;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
 use huntlog_machine::{Digest, DigestCheck, EncodedCommand};
@@ -81,6 +81,8 @@ pub(crate) struct Partition {
     id: PartitionId,
     count: u32,
     total: PartitionTotal,
+    /// The memory that the last command needed which this leader has left to a successor.
+    handed_over_bytes: AtomicU64,
     lowest_served_level: u32,
     /// Whether [`Self::is_founded`] has ever been true. Cached so that appends need not take the
     /// machine's lock.

@@ -9,13 +9,13 @@ use huntlog_machine::committed::Filter;
 use huntlog_machine::{ApplyError, DigestCheck, EntryRef, Machine};
 use huntlog_proto::peer;
 use huntlog_storage::PartitionLog;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{MappedMutexGuard, Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 
 use super::budgets::Budgets;
 use super::hosting::Elsewhere;
 use super::read::{AppliedMark, FanOut, Tail};
-use super::room::Unapplied;
+use super::room::{ReplicaRoom, Unapplied};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
@@ -34,9 +34,7 @@ pub(crate) struct Replica {
     bytes_since_snapshot: Arc<AtomicU64>,
     /// Payload bytes that the snapshot being built covers.
     bytes_in_snapshot: AtomicU64,
-    /// The memory of the node's state when this partition's newest snapshot was taken or loaded.
-    state_at_snapshot: AtomicU64,
-    /// The same for the snapshot that is being built.
+    /// The memory of the node's state when the snapshot that is being built was begun.
     state_in_snapshot: AtomicU64,
     pub(super) unapplied: Unapplied,
     level: AtomicU32,
@@ -91,7 +89,6 @@ impl Replica {
             metrics,
             bytes_since_snapshot,
             bytes_in_snapshot: AtomicU64::new(0),
-            state_at_snapshot: AtomicU64::new(0),
             state_in_snapshot: AtomicU64::new(0),
             unapplied: Unapplied::new(budgets.room.clone()),
             level: AtomicU32::new(level),
@@ -116,6 +113,7 @@ impl Replica {
     pub(super) fn release_budgets(&self) {
         self.tail.reset(self.tail.mark());
         self.unapplied.remove_through(u64::MAX);
+        self.budgets.room.forget_replica(self.log.id());
         self.budgets.snapshots.forget_partition(self.log.id());
         self.clock.forget_partition(self.log.id());
     }
@@ -259,8 +257,12 @@ impl Replica {
         self.bytes_since_snapshot.load(Ordering::Relaxed)
     }
 
+    pub(super) fn room(&self) -> MappedMutexGuard<'_, ReplicaRoom> {
+        self.budgets.room.of_replica(self.log.id())
+    }
+
     pub(super) fn state_at_snapshot(&self) -> u64 {
-        self.state_at_snapshot.load(Ordering::Relaxed)
+        self.room().state_at_snapshot
     }
 
     /// Returns whether a new snapshot would have much less state than the newest one.
@@ -461,9 +463,10 @@ impl ApplyObserver for Replica {
         self.bytes_in_snapshot.store(0, Ordering::Relaxed);
         self.metrics.snapshot(SnapshotKind::Installed).inc();
         self.unapplied.remove_through(u64::MAX);
+        *self.room() = ReplicaRoom::default();
         self.tail.reset(mark_of(machine));
         let state_bytes = self.budgets.room.measure().state_bytes();
-        self.state_at_snapshot.store(state_bytes, Ordering::Relaxed);
+        self.room().state_at_snapshot = state_bytes;
         self.group_versions.send_replace(());
     }
 
@@ -480,7 +483,7 @@ impl ApplyObserver for Replica {
         self.bytes_since_snapshot
             .fetch_sub(covered, Ordering::Relaxed);
         let state_bytes = self.state_in_snapshot.load(Ordering::Relaxed);
-        self.state_at_snapshot.store(state_bytes, Ordering::Relaxed);
+        self.room().state_at_snapshot = state_bytes;
         self.metrics.snapshot(SnapshotKind::Built).inc();
         self.metrics.replica.snapshot_bytes.set(size_bytes);
         self.metrics.replica.snapshot_build_seconds.observe(took);

@@ -196,6 +196,7 @@ impl Partition {
             id: parts.id,
             count: parts.count,
             total: parts.total.clone(),
+            handed_over_bytes: 0.into(),
             lowest_served_level: parts.rules.levels.lowest_served(),
             founded: AtomicBool::new(false),
             definitions_in_flight: Default::default(),

@@ -57,6 +57,23 @@ pub struct Node {
 }
 
 impl Node {
+    /// Builds the runtime for [`Self::start`]. It has a thread for each core, if the memory allows that.
+    ///
+    /// # Errors
+    /// When a thread cannot be started.
+    pub fn runtime(config: &Config) -> std::io::Result<tokio::runtime::Runtime> {
+        let memory_bytes = config
+            .node
+            .memory_within(OsPlatform::default().memory_bytes());
+        let threads_max = Shares::of(memory_bytes).threads;
+        let mut builder = tokio::runtime::Builder::new_multi_thread();
+        // Otherwise tokio chooses, which respects `TOKIO_WORKER_THREADS`.
+        if std::thread::available_parallelism().is_ok_and(|cores| cores.get() > threads_max) {
+            builder.worker_threads(threads_max);
+        }
+        builder.enable_all().build()
+    }
+
     /// Binds the ports, opens the data directory and begins to serve. Forming the cluster,
     /// recovering and catching up go on in the background, and readiness shows their
     /// progress.

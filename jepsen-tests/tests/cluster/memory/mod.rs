@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::proto::{self as v1, AppendRequest, Batch, event::Kind};
+use huntlog_client::proto::{self as v1, AppendRequest, Batch, HuntDefinition, event::Kind};
 use huntlog_client::{Client, event};
 use huntlog_jepsen::{Cluster, binary};
 use tokio::process::Command;
@@ -256,6 +256,33 @@ async fn a_request_beyond_the_budget_is_refused_once_with_its_size() {
     limited
         .after("hunt amend big --ends-at 2100-01-01T00:00:00Z --yes --reason r")
         .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all memory"]
+async fn the_past_gets_only_the_memory_that_other_hunts_leave() {
+    let limited = Limited::start(330, 4_000).await;
+    let mut filler = Filler::open(&long_timeout_client(&limited.cluster), "streams").await;
+    let definition = HuntDefinition {
+        no_clues: true,
+        ..HuntDefinition::default()
+    };
+    for step in 0..200 {
+        let create = |it| event::hunt_created(&format!("s{step}-{it}"), definition.clone());
+        filler.append((0..1_000).map(create).collect()).await;
+    }
+    filler.finish().await;
+    let what_ifs = [
+        "hunt whatif big --points c1=5",
+        "hunt whatif big --points c2=5",
+    ];
+    for line in ["hunt history big"].into_iter().chain(what_ifs) {
+        let answer = run(&limited.cluster, line).await;
+        limited.check(line).await;
+        if answer.status != 0 {
+            answer.refused("HUNT_TOO_LARGE");
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -199,7 +199,9 @@ const NODE: &[PanelRow] = &[
         graph("Cores used", "none", "{{instance}}",
             "rate(process_cpu_seconds_total{@}[~])"),
         graph("Resident memory", "bytes", "{{instance}}",
-            "process_resident_memory_bytes{@}")
+            "process_resident_memory_bytes{@}"),
+        graph("Memory in use", "bytes", "{{instance}}",
+            "huntlog_memory_used_bytes{@}")
             .runbook(MemoryNearLimit),
         graph("Descriptors used", "percentunit", "{{instance}}",
             "process_open_fds{@} / process_max_fds{@}")

@@ -76,12 +76,18 @@ impl HuntDefinition {
     }
 }
 
+/// The most faults that are collected. Each takes a hundred times the memory of the part that it is about.
+const FAULTS_MAX: usize = 256;
+
 /// A collector of faults. A part's path is formatted only if the part has a fault, because a
 /// definition can have hundreds of thousands of parts.
 struct Violations(Vec<DefinitionFault>);
 
 impl Violations {
     fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
+        if self.0.len() == FAULTS_MAX {
+            return;
+        }
         self.0.push(DefinitionFault {
             path: path.to_string(),
             message: message.into(),

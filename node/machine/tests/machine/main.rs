@@ -9,6 +9,7 @@
 mod answers;
 mod bounds;
 mod codec;
+mod demand;
 mod digests;
 mod expansive;
 mod forks;

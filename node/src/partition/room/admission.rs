@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use huntlog_machine::{CommandRef, Demand, EncodedCommand};
 use huntlog_raft::NodeId;
 
 use super::Room;
-use super::ledger::Verdict;
+use super::ledger::{Need, Verdict};
 use super::report::Bytes;
 use crate::partition::{Partition, WriteError};
 
@@ -17,12 +18,18 @@ pub(crate) struct Spending {
     bytes: Bytes,
 }
 
+/// Returns the most that `command` can take once it is applied.
+fn most_bytes(command: &EncodedCommand) -> Bytes {
+    let mut bytes = Bytes::of_entries(command.bytes().len() as u64);
+    if command.is_plain() {
+        bytes.memory = 0;
+    }
+    bytes
+}
+
 impl Spending {
     pub(in crate::partition) fn of(room: &Arc<Room>, command: &EncodedCommand) -> Self {
-        let mut bytes = Bytes::of_entries(command.bytes().len() as u64);
-        if command.is_plain() {
-            bytes.memory = 0;
-        }
+        let bytes = most_bytes(command);
         let mut ledger = room.ledger.lock();
         ledger.admitted = ledger.admitted.plus(bytes);
         Self {
@@ -43,35 +50,44 @@ impl Partition {
     /// Checks that this leader and a quorum have room for `command`.
     pub(crate) fn check_room(&self, command: &EncodedCommand) -> Result<(), WriteError> {
         let room = self.room();
+        let memory_bytes = most_bytes(command).memory;
+        let most = Need::new(Demand::State, memory_bytes);
         let ledger = room.ledger.lock();
         // Every leader spends from the same credits, and each asks for new ones half way.
         let leaders = u64::from(self.total.get()).min(ledger.node_count());
-        if ledger.is_ample(2 * leaders) || planted!(FullLeaderAdmits) {
+        if ledger.is_ample(2 * leaders, most) || planted!(FullLeaderAdmits) {
             return Ok(());
         }
 
         let voters = self.raft.state().voters();
-        if !ledger.has_credit(room.node_id, &voters, 2 * leaders) {
+        if !ledger.has_credit(room.node_id, &voters, 2 * leaders, most) {
             room.reports_wanted.notify_one();
         }
-        let has_credit = ledger.has_credit(room.node_id, &voters, leaders);
-        // A quorum with room for anything saves a look at the command.
-        if has_credit && ledger.judge(room.node_id, &voters, Demand::State) == Verdict::Admit {
+        // A quorum with room for the worst case saves a look at the command.
+        if ledger.has_credit(room.node_id, &voters, leaders, most)
+            && ledger.judge(room.node_id, &voters, most) == Verdict::Admit
+        {
             return Ok(());
         }
         drop(ledger);
 
         let decoded = CommandRef::decode(command.bytes()).expect("it was encoded on this node");
         let demand = self.replica.machine().demand_of(&decoded);
-        match self.judge(&voters, demand) {
+        let need = Need::new(demand, memory_bytes);
+        let has_credit = room
+            .ledger
+            .lock()
+            .has_credit(room.node_id, &voters, leaders, need);
+        match self.judge(&voters, need) {
             // The coordinator of a group cannot wait, and has only one command in flight.
             Verdict::Admit if has_credit || command.events() == 0 => Ok(()),
             Verdict::Admit if demand == Demand::Essential => Ok(()),
-            Verdict::Admit => Err(WriteError::RoomUncertain),
+            Verdict::Admit | Verdict::Wait => Err(WriteError::RoomUncertain),
             // A new leader may not have applied the batch that this one repeats.
             Verdict::Refuse(_) if self.lead.is_term_new() => Err(WriteError::NoLeader),
             Verdict::Refuse(lack) => Err(WriteError::NoRoom(lack)),
             Verdict::HandOver(lack, _) => {
+                self.handed_over_bytes.store(need.memory_bytes, Relaxed);
                 room.reports_wanted.notify_one();
                 Err(WriteError::HandingOver(lack))
             }
@@ -81,17 +97,20 @@ impl Partition {
     /// Returns the voters that could accept writes which this leader has to refuse.
     pub(crate) fn roomier_successors(&self) -> Option<BTreeSet<NodeId>> {
         let voters = self.raft.state().voters();
+        let memory_bytes = self.handed_over_bytes.swap(0, Relaxed);
         let mut demands = Demand::GREATEST_FIRST.into_iter();
-        demands.find_map(|demand| match self.judge(&voters, demand) {
-            Verdict::HandOver(_, successors) => Some(successors),
-            Verdict::Admit | Verdict::Refuse(_) => None,
-        })
+        demands.find_map(
+            |demand| match self.judge(&voters, Need::new(demand, memory_bytes)) {
+                Verdict::HandOver(_, successors) => Some(successors),
+                Verdict::Admit | Verdict::Wait | Verdict::Refuse(_) => None,
+            },
+        )
     }
 
     /// Returns the ledger's verdict, without the successors that are drained.
-    pub(super) fn judge(&self, voters: &BTreeSet<NodeId>, demand: Demand) -> Verdict {
+    pub(super) fn judge(&self, voters: &BTreeSet<NodeId>, need: Need) -> Verdict {
         let room = self.room();
-        let verdict = room.ledger.lock().judge(room.node_id, voters, demand);
+        let verdict = room.ledger.lock().judge(room.node_id, voters, need);
         let Verdict::HandOver(lack, successors) = verdict else {
             return verdict;
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use huntlog_machine::{Demand, encode_evict_sessions};
 
-use super::ledger::{Lack, Verdict};
+use super::ledger::{Lack, Need, Verdict};
 use super::report::Resource;
 use crate::limits;
 use crate::partition::Partition;
@@ -37,7 +37,7 @@ impl Partition {
         let state = self.raft.state();
         let verdict = state
             .leads()
-            .then(|| self.judge(&state.voters(), Demand::State));
+            .then(|| self.judge(&state.voters(), Need::of(Demand::State)));
         let Some(Verdict::Refuse(Lack {
             resource: Resource::Memory,
             ..

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use super::Room;
-use super::report::Resource;
+use super::report::{Bytes, Resource};
 use crate::limits;
 use crate::partition::Replica;
 
@@ -85,7 +85,9 @@ impl Replica {
             }
             if shortages.worst() == Some(Shortage::Exhausted) && !is_needed {
                 let lack = shortages.lack_for(Demand::Progress);
-                let essential = new.iter().take_while(|entry| self.is_essential(entry));
+                let is_essential =
+                    |entry: &&peer::Entry| self.needs_of(entry).0 == Demand::Essential;
+                let essential = new.iter().take_while(is_essential);
                 match essential.count() {
                     0 => return Err(lack.expect("a resource is exhausted")),
                     count => break count,
@@ -93,34 +95,54 @@ impl Replica {
             }
             let count = room.count_fitting(new);
             if count > 0 || self.unapplied.runs.lock().is_empty() {
-                break count.max(1);
+                break count;
             }
             // Entries of an earlier term commit only with a later one, so this wait needs an end.
             let applied = timeout(limits::INTAKE_WAIT_MAX, marks.changed());
             if !matches!(applied.await, Ok(Ok(()))) {
-                break 1;
+                break 0;
             }
         };
+        if count == 0 {
+            self.check_survival(&new[0])?;
+        }
+        let count = count.max(1);
         let taken = &new[..count];
         let bytes = taken.iter().map(|entry| entry.payload.len() as u64).sum();
+        self.room().refused_bytes = 0;
         self.unapplied.add(index_of(&taken[count - 1]), bytes);
         Ok(covered + count)
     }
 
-    /// Returns whether an entry adds nothing, so that even an exhausted node can take it.
-    fn is_essential(&self, entry: &peer::Entry) -> bool {
+    /// Checks that an entry which may not fit cannot get the node killed. After a refusal the node
+    /// counts as exhausted, so that it warns, and is offered a snapshot.
+    fn check_survival(&self, entry: &peer::Entry) -> Result<(), Resource> {
+        let (_, memory_bytes) = self.needs_of(entry);
+        let can_survive = self.budgets.room.measure().can_survive(memory_bytes);
+        if !can_survive {
+            self.room().refused_bytes = memory_bytes;
+            return Err(Resource::Memory);
+        }
+        Ok(())
+    }
+
+    /// Returns the greatest class of an entry's commands, and the most memory that they can add.
+    fn needs_of(&self, entry: &peer::Entry) -> (Demand, u64) {
+        // Raft's own entries have no commands. Raft refuses an entry that does not decode.
         let data = entry_data(&entry.payload).ok().flatten();
-        let Some(data) = data else {
-            return true;
-        };
-        let Ok(entry) = EntryRef::decode(data) else {
-            return false;
-        };
+        let entry = data.and_then(|data| EntryRef::decode(data).ok());
         let machine = self.machine();
-        entry.commands().all(|command| {
+        let mut greatest = Demand::Essential;
+        let mut state_bytes = 0;
+        for command in entry.iter().flat_map(EntryRef::commands) {
             let decoded = command.decode();
-            decoded.is_ok_and(|command| machine.demand_of(&command) == Demand::Essential)
-        })
+            let demand = decoded.map_or(Demand::State, |it| machine.demand_of(&it));
+            greatest = greatest.max(demand);
+            if demand.adds_state() {
+                state_bytes += command.bytes().len() as u64;
+            }
+        }
+        (greatest, Bytes::of_entries(state_bytes).memory)
     }
 
     /// Estimates the memory of the state in one of this partition's snapshots, from the file's size.

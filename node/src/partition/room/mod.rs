@@ -26,13 +26,14 @@ mod reading;
 mod report;
 mod shares;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use huntlog_raft::NodeId;
+use huntlog_raft::{NodeId, PartitionId};
 use huntlog_storage::Storage;
 use huntlog_validation::room::Shortage;
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 pub(crate) use admission::Spending;
@@ -65,8 +66,18 @@ pub(crate) struct Room {
     measure_at_bytes: AtomicU64,
     /// The bytes of the entries that this node has taken as a follower, and not applied.
     unapplied_bytes: AtomicU64,
+    replicas: Mutex<BTreeMap<PartitionId, ReplicaRoom>>,
     ledger: Mutex<Ledger>,
     reports_wanted: Notify,
+}
+
+/// The figures of one replica that a measurement needs.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct ReplicaRoom {
+    /// The memory of the node's state when the replica's newest snapshot was taken or loaded.
+    pub(super) state_at_snapshot: u64,
+    /// The most memory that its next entry can add, if it has refused that entry for its size.
+    refused_bytes: u64,
 }
 
 /// The sources of a node's measurements.
@@ -112,6 +123,7 @@ impl Room {
             unmeasured_bytes: AtomicU64::new(0),
             measure_at_bytes: AtomicU64::new(u64::MAX),
             unapplied_bytes: AtomicU64::new(0),
+            replicas: Mutex::default(),
             ledger: Mutex::default(),
             reports_wanted: Notify::new(),
         }
@@ -132,6 +144,16 @@ impl Room {
 
     pub(crate) fn watch(&self) -> watch::Receiver<Shortages> {
         self.shortages.subscribe()
+    }
+
+    pub(super) fn of_replica(&self, partition: PartitionId) -> MappedMutexGuard<'_, ReplicaRoom> {
+        MutexGuard::map(self.replicas.lock(), |all| {
+            all.entry(partition).or_default()
+        })
+    }
+
+    pub(super) fn forget_replica(&self, partition: PartitionId) {
+        self.replicas.lock().remove(&partition);
     }
 
     /// Follows a change of the memory limit. The shares stay as they are until the next start.
@@ -159,7 +181,12 @@ impl Room {
         let covered = self.ledger.lock().resolved;
         self.unmeasured_bytes.store(0, Relaxed);
         let memory = host.platform.memory_use();
+        let replicas = Vec::from_iter(self.replicas.lock().values().copied());
+        let at_snapshots = replicas.iter().map(|it| it.state_at_snapshot);
+        let refused = replicas.iter().map(|it| it.refused_bytes);
         let reading = last.followed_by(Sample {
+            state_at_snapshots: at_snapshots.min().unwrap_or(0),
+            refused_bytes: refused.max().unwrap_or(0),
             memory_bytes: *host.memory_bytes.lock(),
             heap_bytes: memory.used_bytes,
             past_bytes: self.past.used_bytes(),

@@ -22,6 +22,10 @@ pub(super) struct Sample {
     pub(super) disk: Option<DiskSpace>,
     /// The size of each partition's newest snapshot, added up.
     pub(super) snapshots_bytes: u64,
+    /// The memory of the state when the oldest of these snapshots was taken.
+    pub(super) state_at_snapshots: u64,
+    /// The most memory that an entry can add which this node has refused for its size; usually 0.
+    pub(super) refused_bytes: u64,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,7 +59,16 @@ impl Reading {
                 line.is_some_and(|(line, disk)| disk.free_bytes < line + margin(line))
             }),
         };
+        if !next.can_survive(sample.refused_bytes) {
+            next.shortages.memory = Some(Shortage::Exhausted);
+        }
         next
+    }
+
+    /// Returns whether the process stays alive if the state grows by `memory_bytes`.
+    pub(super) fn can_survive(&self, memory_bytes: u64) -> bool {
+        let limit = self.sample.memory_bytes.map_or(u64::MAX, heap_bytes);
+        memory_bytes <= limit.saturating_sub(self.used_bytes)
     }
 
     pub(crate) fn memory_bytes(&self) -> Option<u64> {
@@ -85,8 +98,13 @@ impl Reading {
     /// Returns the size that a snapshot of each partition would have now, at most.
     pub(super) fn next_snapshots_bytes(&self) -> u64 {
         // The state may have grown since the last snapshots, or there may be none yet.
-        let by_state = self.state_bytes() / limits::STATE_PER_SNAPSHOT_BYTE_MIN;
-        self.sample.snapshots_bytes.max(by_state)
+        let in_snapshots = |state_bytes| state_bytes / limits::STATE_PER_SNAPSHOT_BYTE_MIN;
+        let growth_bytes = self
+            .state_bytes()
+            .saturating_sub(self.sample.state_at_snapshots);
+        let by_growth = self.sample.snapshots_bytes + in_snapshots(growth_bytes);
+        let by_state = in_snapshots(self.state_bytes());
+        by_growth.min(by_state).max(self.sample.snapshots_bytes)
     }
 
     /// Returns whether the next snapshots fit above the disk's floor.
@@ -133,6 +151,7 @@ impl Reading {
             shortages: self.shortages,
             // Whatever a full node still takes has to get through too.
             credit: room.at_least(self.tolerance()),
+            headroom_bytes: self.room_until(Shortage::Exhausted).memory,
         }
     }
 

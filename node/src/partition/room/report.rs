@@ -93,6 +93,8 @@ pub(crate) struct Report {
     pub(crate) shortages: Shortages,
     /// What the leaders may add before they ask again.
     pub(super) credit: Bytes,
+    /// The memory that is left before the node is exhausted. No command may need more.
+    pub(super) headroom_bytes: u64,
 }
 
 impl Report {
@@ -106,6 +108,7 @@ impl Report {
             memory: u64::MAX,
             disk: u64::MAX,
         },
+        headroom_bytes: u64::MAX,
     };
 
     pub(crate) fn to_proto(self) -> peer::RoomReport {
@@ -114,6 +117,7 @@ impl Report {
             disk: level_to_proto(self.shortages.disk).into(),
             memory_credit_bytes: self.credit.memory,
             disk_credit_bytes: self.credit.disk,
+            headroom_bytes: self.headroom_bytes,
         }
     }
 
@@ -130,6 +134,7 @@ impl Report {
                 memory: report.memory_credit_bytes,
                 disk: report.disk_credit_bytes,
             },
+            headroom_bytes: report.headroom_bytes,
         }
     }
 }

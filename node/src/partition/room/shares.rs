@@ -4,7 +4,7 @@ use crate::limits;
 
 const MIB: usize = 1 << 20;
 
-/// The budgets of one node, in bytes. Each is a fraction of the node's memory. It is at least what
+/// The budgets of one node, most of them in bytes. Each is a fraction of the node's memory. It is at least what
 /// the largest message needs, and at most its limit in [`limits`], beyond which it would not help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Shares {
@@ -31,6 +31,10 @@ pub(crate) struct Shares {
     pub(crate) player_indexes: usize,
     /// Events that groups read ahead.
     pub(crate) look_ahead: usize,
+    /// The most threads of a runtime. Each can hold a decoded request.
+    pub(crate) threads: usize,
+    /// The number of large batches that are converted at once, beside those threads.
+    pub(crate) long_conversions: usize,
 }
 
 impl Shares {
@@ -59,6 +63,12 @@ impl Shares {
             responses: messages(limits::UNSENT_BYTES_MAX),
             player_indexes: share(8, MIB, threshold!(PLAYER_INDEXES_BYTES_MAX)),
             look_ahead: share(32, 4 * MIB, limits::LOOK_AHEAD_NODE_BYTES_MAX),
+            threads: share(limits::MEMORY_PER_THREAD_BYTES, 2, usize::MAX),
+            long_conversions: share(
+                2 * limits::MEMORY_PER_THREAD_BYTES,
+                1,
+                limits::LONG_CONVERSIONS_MAX,
+            ),
         }
     }
 }

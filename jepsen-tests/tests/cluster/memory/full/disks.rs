@@ -5,10 +5,11 @@ use std::os::unix::fs::symlink;
 
 use huntlog_client::proto::ErrorReason;
 use huntlog_jepsen::LoopDisk;
+use tokio::time::Instant;
 
 use super::growth::{Growth, refusal_of};
 use super::{PATIENCE, Small, position};
-use crate::support::{ended, prepare, require, until_within};
+use crate::support::{end_offset, ended, prepare, require, until_within};
 
 /// The exit status of a node that lacks room on its disk.
 const LACKING: i32 = 3;
@@ -56,11 +57,13 @@ async fn events_fill_the_disks_until_retention_is_set() {
     small.check_recovery().await;
 
     // With retention, the disks take several times their size.
-    let goal = small.steps + 1_000;
-    let began = tokio::time::Instant::now();
-    while small.steps < goal {
+    let goal = end_offset(&small.cluster).await + 400_000;
+    let began = Instant::now();
+    while end_offset(&small.cluster).await < goal {
         assert!(began.elapsed() < PATIENCE, "retention frees too little");
-        small.grow(Growth::Events, 100, &[]).await;
+        if let Some(refusal) = small.grow(Growth::Events, 200, &[]).await {
+            tokio::time::sleep(refusal.retry_after.expect("a delay")).await;
+        }
     }
     small.check_recovery().await;
 }
@@ -77,7 +80,7 @@ async fn nodes_with_spent_reserves_start_once_a_segment_is_moved_away() {
         small.cluster.node(id).kill().await.expect("killed");
         let data_dir = small.cluster.node(id).spec().data_dir();
         fs::remove_file(data_dir.join("reserve")).expect("removed");
-        small.cluster.disk(id).fill(0).expect("filled");
+        small.cluster.disk(id).fill(64 << 10).expect("filled");
         small.cluster.node(id).start().expect("started");
         assert_eq!(ended(small.cluster.node(id)).await, LACKING);
 

@@ -15,6 +15,8 @@ pub(super) enum Growth {
     Streams,
     /// Ten hunts with 200 clues each.
     Hunts,
+    /// 4,096 hunts with 16 clues each, which are near the limit of a decoded request.
+    LargestBatches,
     Sessions,
     /// An idempotency key with the short window.
     Keys,
@@ -43,6 +45,10 @@ pub(super) fn crowds() -> Vec<Event> {
     events.collect()
 }
 
+fn with_clues(count: usize) -> HuntDefinition {
+    hunt_of((0..count).map(|number| clue(&format!("c{number}"), "a", 1)))
+}
+
 #[track_caller]
 pub(super) fn refusal_of(error: &AppendError) -> Refusal {
     match error.cause() {
@@ -61,7 +67,11 @@ impl Growth {
 
     /// Returns the hunts that `step` creates.
     pub(super) fn hunts(self, step: u64) -> impl Iterator<Item = String> {
-        let count = if self == Self::Streams { 1_000 } else { 10 };
+        let count = match self {
+            Self::LargestBatches => 4_096,
+            Self::Streams => 1_000,
+            _ => 10,
+        };
         (0..count).map(move |number| format!("hunt-{step}-{number}"))
     }
 
@@ -79,7 +89,8 @@ impl Growth {
                 no_clues: true,
                 ..HuntDefinition::default()
             }),
-            Self::Hunts => create(hunt_of((0..200).map(|it| clue(&format!("c{it}"), "a", 1)))),
+            Self::Hunts => create(with_clues(200)),
+            Self::LargestBatches => create(with_clues(16)),
             Self::Events => mebibyte(step),
             Self::Sessions | Self::Keys => position(),
         }

@@ -73,6 +73,21 @@ async fn hunts_and_streams_fill_the_memory_until_they_are_deleted() {
     }
 }
 
+/// One such batch adds about 50 MB, and takes as much again while it is converted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all memory"]
+async fn the_largest_batches_kill_no_node() {
+    for limits_mib in [[256; 3], [1_024, 1_024, 256]] {
+        let mut small = Small::with_memory(limits_mib).await;
+        small.create_crowds().await;
+        assert_eq!(small.grow(Growth::Players, 70, &[]).await, None);
+        let refusal = small.grow(Growth::LargestBatches, u64::MAX, &[]).await;
+        assert_eq!(refusal.expect("a refusal").reason, ErrorReason::NoRoom);
+        small.grow(Growth::LargestBatches, u64::MAX, &[]).await;
+        small.print_peaks();
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all memory"]
 async fn keys_fill_the_memory_until_they_expire() {

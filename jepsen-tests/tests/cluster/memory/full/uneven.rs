@@ -3,7 +3,8 @@
 use super::growth::{CROWDS, Growth};
 use super::{Small, assert_alive};
 use crate::support::{
-    assert_contains, check_all_nodes, end_offset, get, prepare, run, spec_of, take_snapshot,
+    assert_contains, check_all_nodes, end_offset, get, limit_memory, metric_of, prepare, run,
+    spec_of, start_nodes, started_by, take_snapshot, until,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,7 +26,7 @@ async fn a_node_with_little_memory_steps_back_and_catches_up_after_a_deletion() 
                 .contains("node_full")
                 .then_some(())
         };
-        crate::support::until(&small.cluster, "a warning", is_full).await;
+        until(&small.cluster, "a warning", is_full).await;
         small.print_peaks();
         assert_alive(&small.cluster);
 
@@ -33,7 +34,7 @@ async fn a_node_with_little_memory_steps_back_and_catches_up_after_a_deletion() 
         small.cluster.node(1).start().expect("started");
         assert_eq!(small.grow(Growth::Players, 10, &[]).await, None);
         let responds = async || small.cluster.replica(1, 0).await;
-        crate::support::until(&small.cluster, "its start", responds).await;
+        until(&small.cluster, "its start", responds).await;
     }
     small.delete_crowds(CROWDS).await;
     small.check_recovery().await;
@@ -64,7 +65,7 @@ async fn a_node_with_a_small_disk_steps_back_and_catches_up_with_more() {
 #[ignore = "scripts/test --all memory"]
 async fn a_follower_installs_a_snapshot_in_the_memory_of_one_state() {
     let mut cluster = prepare(3, 1, "[retention]\nmax_bytes = 134217728\n");
-    let groups = crate::support::limit_memory(&mut cluster, &[450; 3]);
+    let groups = limit_memory(&mut cluster, &[450; 3]);
     let mut small = Small::start(cluster, groups).await;
     small.create_crowds().await;
     assert_eq!(small.grow(Growth::Players, 170, &[]).await, None);
@@ -83,4 +84,22 @@ async fn a_follower_installs_a_snapshot_in_the_memory_of_one_state() {
     )
     .await;
     assert_contains!(metrics, "kind=\"installed\"} 1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_uses_the_lower_of_its_setting_and_its_limit() {
+    for (setting_mib, ulimit_mib) in [(128_u64, 4_096), (4_096, 128)] {
+        let mut cluster = prepare(1, 1, "");
+        let limited = format!("ulimit -m {}\nexec \"$node\" \"$@\"", ulimit_mib << 10);
+        let program = started_by(cluster.dir(), &limited);
+        let node = cluster.node(1);
+        node.set_program(&program);
+        node.set_env(
+            "HUNTLOG_NODE__MEMORY_BYTES",
+            &(setting_mib << 20).to_string(),
+        );
+        start_nodes(&mut cluster).await;
+        let limit = metric_of(spec_of(&cluster, 1), "huntlog_limit{what=\"memory_bytes\"}").await;
+        assert_eq!(limit.to_string(), (128 << 20).to_string());
+    }
 }

@@ -19,11 +19,14 @@ use crate::network::Network;
 const DISK_BYTES: u64 = 1 << 30;
 /// The same with placement, which copies only to a disk that keeps 1 GiB free.
 const PLACED_DISK_BYTES: u64 = 3 << 30;
+/// The same under the nemesis `disk-full`. On a larger disk, a node with [`SCARCE_BYTES`] would
+/// count as full, and refuse writes without a fault.
+const SMALL_DISK_BYTES: u64 = 320 << 20;
 
 /// The free space on a node's disk under the nemesis `disk-full`, until a fault fills
 /// it. It is less than a segment, so that no segment can be preallocated and every
 /// write to the log needs more space.
-pub(super) const SCARCE_BYTES: u64 = 48 << 20;
+pub(super) const SCARCE_BYTES: u64 = 60 << 20;
 
 /// The file that sets a node's clock offset. `dir` is the node's directory.
 pub(super) fn clock_file(dir: &Path) -> PathBuf {
@@ -88,6 +91,7 @@ pub(super) fn equip(cluster: &mut Cluster, plan: &Plan, id: u64) -> Result<(), R
     if needed.contains(&Requirement::LoopDisks) {
         let bytes = match plan.workload {
             Workload::Placement => PLACED_DISK_BYTES,
+            _ if plan.nemesis == Nemesis::One(Fault::DiskFull) => SMALL_DISK_BYTES,
             _ => DISK_BYTES,
         };
         cluster.add_disk(id, bytes)?;

@@ -9,6 +9,8 @@ pub static ENTRIES_SCANNED: Meter = Meter::new();
 pub static PAGES_QUEUED: Meter = Meter::new();
 /// The matches that one feed lists.
 pub static FEED_PLACES: Meter = Meter::new();
+/// The times that a follower near its limit has taken only a part of a leader's message.
+pub static MESSAGES_SPLIT: Meter = Meter::new();
 
 /// The sum and the largest of the amounts that this process has recorded.
 pub struct Meter {

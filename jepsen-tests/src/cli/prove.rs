@@ -174,6 +174,10 @@ fn world_of(bug: KnownBug) -> SeedRun {
         | KnownBug::WatermarkOverrulesSegments
         | KnownBug::FutureStampsPin
         | KnownBug::RetentionTrustsClock => of_kind(WorldKind::Timed, None),
+        KnownBug::FullLeaderAdmits | KnownBug::FullLeaderStays => {
+            of_kind(WorldKind::Plain, Some(Fault::MemoryFull))
+        }
+        KnownBug::FollowerStopsWhenFull => of_kind(WorldKind::Plain, Some(Fault::DiskFull)),
         KnownBug::SlowStreamDropped => of_kind(WorldKind::Plain, Some(Fault::LimitedBandwidth)),
         KnownBug::QuorumlessLeaderBeats | KnownBug::HeartbeatProvesCurrent => {
             of_kind(WorldKind::Plain, Some(Fault::PartitionGraph))

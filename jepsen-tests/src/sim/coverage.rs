@@ -32,6 +32,8 @@ pub(super) struct Coverage {
     pub(super) keys_reused: u64,
     /// Batches refused because there were too many keys.
     pub(super) keys_full: u64,
+    /// Writes refused for lack of memory or disk space.
+    pub(super) no_room: u64,
     /// Keys that were applied again after their window.
     pub(super) keys_expired: u64,
     /// Checks of acknowledged entries against the disks.
@@ -105,6 +107,10 @@ pub(super) struct Coverage {
     pub(super) frames_rewritten: u64,
     pub(super) snapshots_taken: u64,
     pub(super) snapshots_installed: u64,
+    /// Snapshots that a leader has offered to an exhausted follower, and that the follower took.
+    pub(super) offers_taken: u64,
+    /// Cuts that followers near their limit have made in their leaders' messages.
+    pub(super) messages_split: u64,
     pub(super) log_truncated: u64,
     pub(super) segments_lost: u64,
     pub(super) segments_stalled: u64,
@@ -140,6 +146,8 @@ pub(super) struct Coverage {
     pub(super) firewalls_judged: u64,
     pub(super) slow_elections_judged: u64,
     pub(super) clocks_judged: u64,
+    /// Shortages of memory or disk under which each kind of write was judged.
+    pub(super) shortages_judged: u64,
     /// Large batches that had to cross slow links.
     pub(super) transfers_judged: u64,
     /// Changes of members that were completed in several partitions.
@@ -231,6 +239,7 @@ impl Coverage {
             ("keyed_duplicates", self.keyed_duplicates),
             ("keys_reused", self.keys_reused),
             ("keys_full", self.keys_full),
+            ("no_room", self.no_room),
             ("keys_expired", self.keys_expired),
             ("disks_judged", self.disks_judged),
             ("bounds_judged", self.bounds_judged),
@@ -274,6 +283,8 @@ impl Coverage {
             ("frames_rewritten", self.frames_rewritten),
             ("snapshots_taken", self.snapshots_taken),
             ("snapshots_installed", self.snapshots_installed),
+            ("offers_taken", self.offers_taken),
+            ("messages_split", self.messages_split),
             ("log_truncated", self.log_truncated),
             ("segments_lost", self.segments_lost),
             ("segments_stalled", self.segments_stalled),
@@ -296,6 +307,7 @@ impl Coverage {
             ("firewalls_judged", self.firewalls_judged),
             ("slow_elections_judged", self.slow_elections_judged),
             ("clocks_judged", self.clocks_judged),
+            ("shortages_judged", self.shortages_judged),
             ("transfers_judged", self.transfers_judged),
             ("members_followed", self.members_followed),
             ("removals_judged", self.removals_judged),

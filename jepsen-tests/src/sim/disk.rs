@@ -43,6 +43,8 @@ struct State {
     slow: BTreeMap<u64, Range<Duration>>,
     /// The free space that the disk always reports, if it is small.
     free_bytes: Option<u64>,
+    /// The free space that it reports instead during a shortage.
+    scarce_bytes: Option<u64>,
     /// Whether no write completes any more.
     is_hung: bool,
     /// Whether a write of the latest process waits for the hung disk.
@@ -243,6 +245,7 @@ impl Disk {
                 random,
                 slow: BTreeMap::new(),
                 free_bytes: None,
+                scarce_bytes: None,
                 is_hung: false,
                 is_awaited: false,
                 counts: Counts::default(),
@@ -330,7 +333,28 @@ impl Disk {
     /// Keeps the free space at `bytes`, whatever is written. `None` makes the disk large.
     pub(super) fn set_free_bytes(&self, bytes: Option<u64>) {
         self.state.lock().free_bytes = bytes;
-        self.files.set_capacity(bytes);
+        self.reset_capacity();
+    }
+
+    /// Keeps the free space at `bytes` during a shortage. `None` ends the shortage.
+    pub(super) fn set_scarce_bytes(&self, bytes: Option<u64>) {
+        self.state.lock().scarce_bytes = bytes;
+        self.reset_capacity();
+    }
+
+    fn reported_free_bytes(&self) -> Option<u64> {
+        let state = self.state.lock();
+        state.scarce_bytes.or(state.free_bytes)
+    }
+
+    /// Does the same as [`Self::resize`], whether or not a storage is open.
+    fn reset_capacity(&self) {
+        let capacity = self.reported_free_bytes().map(|free_bytes| {
+            let names = self.files.names();
+            let files = names.iter().filter_map(|name| self.files.bytes(name));
+            free_bytes + files.map(|file| file.len() as u64).sum::<u64>()
+        });
+        self.files.set_capacity(capacity);
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {
@@ -339,7 +363,7 @@ impl Disk {
 
     /// Makes the capacity of a small disk follow its contents.
     fn resize(&self, storage: &Storage) {
-        if let Some(free_bytes) = self.free_bytes()
+        if let Some(free_bytes) = self.reported_free_bytes()
             && let Ok(space) = storage.disk_space()
         {
             let used_bytes = space.total_bytes - space.free_bytes;

@@ -69,6 +69,10 @@ pub enum Fault {
     DiskStalled,
     /// A sync of a disk fails.
     DiskFailing,
+    /// One disk, a majority or all of them have little free space.
+    DiskFull,
+    /// One machine, a majority or all of them have little free memory.
+    MemoryFull,
     /// A machine's wall clock jumps, by up to an hour either way.
     ClockJump,
     /// A machine's clocks run fast or slow, by up to a tenth.

@@ -28,6 +28,7 @@ mod random;
 mod request_faults;
 mod restore;
 mod run;
+mod scarcity;
 mod thresholds;
 mod trace;
 mod world;

@@ -16,7 +16,8 @@ use huntlog_node::config::{
     SnapshotConfig, TlsConfig, TlsMode,
 };
 use huntlog_node::platform::{
-    BindError, ByteStream, Dial, Listen, NodeId, Platform, PlatformStorageError, Port as NodePort,
+    BindError, ByteStream, Dial, Listen, MemoryUse, NodeId, Platform, PlatformStorageError,
+    Port as NodePort,
 };
 use huntlog_node::server::Node;
 use huntlog_node::telemetry::Metrics;
@@ -30,6 +31,7 @@ use super::kind::WorldKind;
 use super::nemesis::{NEW, Upgrade};
 use super::net::{Net, Pair, Port, Socket};
 use super::request_faults::RequestFaultInjector;
+use super::scarcity::Memory;
 use crate::liveness::Graph;
 
 pub(super) const CLIENT_PORT: u16 = 7650;
@@ -215,6 +217,7 @@ struct SimPlatform {
     way: Route,
     disk: Disk,
     boot: Boot,
+    memory: Memory,
     limits: Limits,
     look_ahead_bytes: usize,
     levels: LevelRange,
@@ -249,6 +252,17 @@ impl Platform for SimPlatform {
     fn store_clock(&self, _: &Path, record: &[u8]) -> io::Result<()> {
         self.boot.store(record);
         Ok(())
+    }
+
+    fn memory_bytes(&self) -> Option<u64> {
+        self.memory.limit_bytes()
+    }
+
+    fn memory_use(&self) -> MemoryUse {
+        MemoryUse {
+            used_bytes: self.memory.used_bytes(),
+            idle_bytes: 0,
+        }
     }
 
     fn look_ahead_bytes(&self) -> usize {
@@ -426,6 +440,7 @@ pub(super) fn node_process(
     way: Route,
     disk: Disk,
     boot: Boot,
+    memory: Memory,
 ) -> (impl Future<Output = ()> + Send + use<>, NodeHandle) {
     let handle = NodeHandle {
         stop: Arc::default(),
@@ -445,6 +460,7 @@ pub(super) fn node_process(
             way,
             disk,
             boot,
+            memory,
             limits,
             look_ahead_bytes,
             levels,

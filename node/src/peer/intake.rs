@@ -79,6 +79,7 @@ impl<S: Stream<Item = Result<AppendEntriesRequest, Status>> + Unpin> Cutter<S> {
         if entries.is_empty() {
             self.is_first = false;
         } else {
+            measured!(MESSAGES_SPLIT, 1);
             self.rest = Some(AppendEntriesRequest {
                 prev_log_id: part.entries[count - 1].log_id,
                 entries,

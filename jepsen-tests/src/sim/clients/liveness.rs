@@ -16,6 +16,7 @@ use crate::liveness::{Graph, Probe, Transfer};
 use crate::sim::net::{Effect, LOW_BANDWIDTHS, pairs};
 use crate::sim::node::{client_address, cuts_of, node_ip};
 use crate::sim::random::Random;
+use crate::sim::scarcity::Scarcity;
 
 /// The time for the watcher to see the current leader.
 const WATCHED: Duration = Duration::from_millis(250);
@@ -37,6 +38,8 @@ pub(in crate::sim) enum Frozen {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::sim) enum MachineChange {
     Kill,
+    Start,
+    Fill(Scarcity),
     SyncTime(Duration),
     ClockAheadMs(i64),
     /// The same, for a step that an operator is going to accept.

@@ -16,6 +16,7 @@ mod operator;
 mod prober;
 mod producer;
 mod reader;
+mod room;
 mod router;
 mod straggler;
 mod stray;
@@ -35,6 +36,7 @@ use futures::future::BoxFuture;
 use huntlog_client::proto::{CommittedEvent, ErrorReason};
 use huntlog_client::{
     AppendError, Appended, ByteStream, CallError, Cause, Client, ClientOptions, Dialer, Dialing,
+    Refusal,
 };
 use huntlog_ids::Layout;
 use hyper_util::rt::TokioIo;
@@ -56,6 +58,7 @@ pub(super) use operator::{Operator, Order, State as OperatorState};
 pub(super) use prober::Prober;
 pub(super) use producer::{Disk as ProducerDisk, Producer, TIMEOUTS as PRODUCER_TIMEOUTS};
 pub(super) use reader::{Disk as ReaderDisk, Reader};
+pub(super) use room::RoomCheck;
 pub(super) use router::Router;
 pub(super) use straggler::{HeldLeader, Straggler};
 pub(super) use stray::Stray;
@@ -66,7 +69,7 @@ pub(super) use writer::Writer;
 
 use super::coverage::Coverage;
 use super::faults::Fault;
-use super::invariants::Erased;
+use super::invariants::{Erased, Shortages, Write};
 use super::kind::WorldKind;
 use super::node::{Dialed, Route, client_address};
 use super::random::Random;
@@ -119,6 +122,7 @@ pub(super) struct Shared {
     /// Values that must not be in the log (I9).
     pub(super) never: Arc<Mutex<BTreeSet<u64>>>,
     pub(super) erased: Arc<Mutex<Erased>>,
+    pub(super) shortages: Arc<Mutex<Shortages>>,
     /// The sessions opened so far, by their names in the history.
     pub(super) opened: Arc<Mutex<BTreeSet<String>>>,
 }
@@ -238,14 +242,39 @@ impl Shared {
         entries
     }
 
-    /// Checks that the error of an append gives its reason correctly (I10).
+    /// Checks that the error of an append gives its reason correctly (I10, I54).
     fn judge_append(&self, error: &AppendError) {
         self.seen.lock().violations.extend(fault_of_append(error));
+        if let Cause::Refused(refusal) = error.cause() {
+            self.judge_room(refusal);
+        }
     }
 
-    /// Checks the error of a call other than an append (I10).
+    /// Checks the error of a call other than an append (I10, I54).
     fn judge_call(&self, error: &CallError) {
         self.seen.lock().violations.extend(fault_of_call(error));
+        if let CallError::Refused(refusal) = error {
+            self.judge_room(refusal);
+        }
+    }
+
+    fn judge_room(&self, refusal: &Refusal) {
+        self.coverage.lock().no_room += u64::from(refusal.reason == ErrorReason::NoRoom);
+        let judged = self.shortages.lock().judge_refusal(refusal, self.now());
+        self.judged(judged);
+    }
+
+    /// Checks that there was room for a write that `began` at that time, and has just been
+    /// acknowledged (I54).
+    fn judge_admitted(&self, write: Write, began: Duration) {
+        let nodes = self.members.lock().clone();
+        let judged = (self.shortages.lock()).judge_acknowledged(write, &nodes, began);
+        self.judged(judged);
+    }
+
+    /// Returns the world's time.
+    fn now(&self) -> Duration {
+        Duration::from_nanos(self.recorder.now_ns())
     }
 
     /// Records that a node has deleted the history before some offset. That is a

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use super::{Phase, Program, Shared, is_refused};
 use crate::history::{Append, Op, Open};
+use crate::sim::invariants::Write;
 use crate::sim::random::Random;
 use crate::values::{PendingBatch, definition, value_event};
 
@@ -300,6 +301,7 @@ impl Producer {
         ticket: huntlog_client::Ticket<Appended>,
     ) -> BoxFuture<'static, bool> {
         let (shared, this) = (shared.clone(), Arc::clone(self));
+        let began = shared.now();
         let op = if again { Op::Resend } else { Op::Append };
         let mut recordings: Vec<_> = sent
             .appends
@@ -312,6 +314,9 @@ impl Producer {
             match ticket.await {
                 Ok(appended) => {
                     shared.note_acknowledged(&this.session, &appended);
+                    if !again && !appended.duplicate {
+                        shared.judge_admitted(Write::Event, began);
+                    }
                     if sent.level > FIRST_LEVEL {
                         shared.note_announced(sent.level, appended.log_index);
                     }

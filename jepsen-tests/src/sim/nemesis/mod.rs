@@ -8,6 +8,7 @@ mod machines;
 mod network;
 mod placement;
 mod releases;
+mod room;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -23,6 +24,7 @@ use super::kind::WorldKind;
 use super::net::{Effect, Impairment, Pair, PipeId};
 use super::node::node_ip;
 use super::random::Random;
+use super::scarcity::Resource;
 use super::world::World;
 use crate::history::Phase as FaultPhase;
 use crate::middlebox::Cut;
@@ -68,6 +70,7 @@ enum Undo {
         number: u64,
     },
     Undrain(u64),
+    MakeRoom(Resource),
     Flap {
         left: u64,
         pairs: Vec<Pair>,
@@ -285,6 +288,11 @@ impl Nemesis {
                 }
             }
             Undo::SetRight { node, number } => world.set_clock_right(node, number),
+            Undo::MakeRoom(resource) => {
+                for id in &nodes {
+                    world.make_room(*id, resource);
+                }
+            }
             Undo::Undrain(node) => {
                 // The fault ends when the operator has carried out this order.
                 world.operator().order(Order::Drain { node, undo: true });
@@ -400,6 +408,7 @@ impl Nemesis {
             }
             Fault::DiskSlowAll => self.slow_all_disks(world, fault, scene),
             Fault::DiskFailing => self.failed_sync(world, someone)?,
+            Fault::DiskFull | Fault::MemoryFull => self.fill(world, fault, scene)?,
             Fault::ClockJump => self.clock_jump(world, fault, scene)?,
             Fault::ClockDrift => self.clock_drift(world, fault, scene)?,
             Fault::Restart => {

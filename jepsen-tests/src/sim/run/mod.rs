@@ -17,8 +17,8 @@ use tokio::sync::Notify;
 
 use super::clients::{
     self, Archiver, Claimer, Collector, Frozen, GroupRole, Grouped, Keyed, Liveness, Operator,
-    Phase, Prober, Producer, Program, Reader, Router, Straggler, Stray, Subscriber, Unlocker,
-    Watcher,
+    Phase, Prober, Producer, Program, Reader, RoomCheck, Router, Straggler, Stray, Subscriber,
+    Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::faults::Fault;
@@ -30,6 +30,7 @@ use super::net::LinkQuality;
 use super::node::Setup;
 use super::random::Random;
 use super::request_faults::{Mischief, RequestFaultInjector};
+use super::scarcity::Resource;
 use super::thresholds;
 use super::trace::{Panic, Trace};
 use super::world::{Group, World};
@@ -133,11 +134,12 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         Some(Fault::ClockJump) => Some(Frozen::Clocks),
         _ => None,
     };
+    let favoured_resource = plan.favoured.and_then(Resource::of);
     // Progress is judged only without the middlebox, which answers pings and buffers whole messages.
     // Other favoured faults may need it.
     let has_request_faults = match (plan.favoured, random.one_in(2)) {
         (Some(Fault::PartitionGraph | Fault::LimitedBandwidth), _) => false,
-        _ if favoured_check.is_some() => false,
+        _ if favoured_check.is_some() || favoured_resource.is_some() => false,
         (favoured, drawn) => drawn || favoured.is_some(),
     };
     let request_faults =
@@ -237,6 +239,9 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         }
         stages.add_eraser(Random::new(plan.seed, 11));
         let game = stages.add_game(Random::new(plan.seed, 21));
+        if !has_request_faults {
+            stages.check_room(favoured_resource, Random::new(plan.seed, 22));
+        }
         stages.world.add_operators(original..partitions);
         if kind.is_placed() {
             stages.run_placed(plan.chaos);
@@ -489,6 +494,34 @@ impl Stages {
             slack: setup.raft.election_max_ms as f64 / ELECTION_MAX_MS as f64,
             random: Random::new(random.next(), 0),
             finished: Mutex::new(false),
+            changes: Mutex::default(),
+        });
+        self.run_to_end(group, check.clone(), LIVENESS_LIMIT, |world| {
+            for (id, change) in check.changes.lock().drain(..) {
+                world.change_machine(id, change);
+            }
+        });
+    }
+
+    /// Judges I54 in one original partition of some worlds, while a shortage is the only fault. The
+    /// check's sessions must last until it needs them.
+    fn check_room(&mut self, favoured: Option<Resource>, mut random: Random) {
+        let setup = &self.world.setup;
+        if setup.expires_sessions() {
+            return;
+        }
+        let resources = match favoured {
+            Some(resource) => vec![resource; 2],
+            None if random.one_in(3) => vec![*random.pick(&[Resource::Memory, Resource::Disk])],
+            None => return,
+        };
+        let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
+        let usual_keys_max = Limits::default().keys_per_identity_max;
+        let check = Arc::new(RoomCheck {
+            resources,
+            uses_keys: setup.limits.keys_per_identity_max == usual_keys_max,
+            random,
+            has_ended: false.into(),
             changes: Mutex::default(),
         });
         self.run_to_end(group, check.clone(), LIVENESS_LIMIT, |world| {

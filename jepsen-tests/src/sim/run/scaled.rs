@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::{RECOVERY, Stages};
 use crate::sim::clients::{Filler, Order, Phase, Program as _, Subscriber, SubscriberDisk};
+use crate::sim::faults::Fault;
 use crate::sim::invariants::{REPLICAS, Standing, converged, no_early_healing, unpinned};
 use crate::sim::kind::WorldKind;
 use crate::sim::nemesis::heal_after;
@@ -174,7 +175,11 @@ impl Stages {
 
     /// Waits until the placement is at rest. Returns false after reporting that it is not.
     pub(super) fn converge(&mut self) -> bool {
-        if self.world.common().coverage.lock().small_disks > 0 {
+        let had_small_disks = {
+            let coverage = self.world.common().coverage.lock();
+            coverage.small_disks > 0 || coverage.faults[&Fault::DiskFull] > 0
+        };
+        if had_small_disks {
             self.world.run_until(ROOM_KNOWN_WITHIN, |_| false);
         }
         if !self.await_moves(judge_placement) {

@@ -8,7 +8,9 @@ use super::{ClockFault, World};
 use crate::history::Phase as FaultPhase;
 use crate::sim::clients::MachineChange;
 use crate::sim::faults::Fault;
+use crate::sim::host::Process;
 use crate::sim::interpose::true_time_ms;
+use crate::sim::scarcity::{Resource, Scarcity};
 
 impl World {
     /// Makes the change that a liveness check has asked for.
@@ -17,6 +19,8 @@ impl World {
         const FAULT: u64 = 0;
         match change {
             MachineChange::Kill => self.crash_node(id, Crash::Process),
+            MachineChange::Start => self.start_node(id),
+            MachineChange::Fill(scarcity) => self.take_room(id, scarcity),
             MachineChange::SyncTime(time) => {
                 let times = time..time + Duration::from_millis(1);
                 self.nodes[&id].disk.slow_down(FAULT, times);
@@ -38,10 +42,45 @@ impl World {
             MachineChange::Repair => {
                 self.set_clock_right(id, FAULT);
                 self.nodes[&id].disk.speed_up(FAULT);
+                self.make_room(id, Resource::Memory);
+                self.make_room(id, Resource::Disk);
                 if self.nodes[&id].process.is_none() {
                     self.start_node(id);
                 }
             }
+        }
+    }
+
+    /// Leaves the node's machine short of a resource.
+    pub(in crate::sim) fn take_room(&self, id: u64, scarcity: Scarcity) {
+        let machine = &self.nodes[&id];
+        match scarcity.resource {
+            Resource::Memory => machine.memory.set_scarcity(Some(scarcity)),
+            Resource::Disk => {
+                let free_bytes = scarcity.free_disk_bytes();
+                machine.disk.set_scarce_bytes(Some(free_bytes));
+            }
+        }
+        self.common().shortages.lock().begin(id, scarcity, self.now);
+        self.trace
+            .line(&format!("world: node {id} has {scarcity:?}"));
+    }
+
+    /// Ends the shortage of `resource` on the node's machine, if it has one.
+    pub(in crate::sim) fn make_room(&self, id: u64, resource: Resource) {
+        let machine = &self.nodes[&id];
+        match resource {
+            Resource::Memory => machine.memory.set_scarcity(None),
+            Resource::Disk => machine.disk.set_scarce_bytes(None),
+        }
+        self.common().shortages.lock().end(id, resource, self.now);
+    }
+
+    /// Tells the check of I54 if a node is paused.
+    pub(super) fn note_pauses(&self) {
+        let mut processes = self.nodes.values().flat_map(|node| &node.process);
+        if processes.any(Process::is_paused) {
+            self.common().shortages.lock().note_pause(self.now);
         }
     }
 

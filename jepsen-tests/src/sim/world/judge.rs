@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use huntlog_machine::LOWEST_SERVED_LEVEL;
+use huntlog_planted::meters::MESSAGES_SPLIT;
 
 use super::{Group, World};
 use crate::sim::disk::Remains;
@@ -209,6 +210,8 @@ impl World {
         coverage.requests_repeated = done.repeated;
         coverage.requests_delayed = done.delayed;
         coverage.requests_lost = done.lost;
+        coverage.offers_taken = self.trace.seen("a peer has taken the offered snapshot");
+        coverage.messages_split = MESSAGES_SPLIT.total() as u64;
         coverage.log_truncated = self.trace.seen(LOG_IS_CUT);
         coverage.segments_lost = net.lost;
         coverage.segments_stalled = net.stalled;

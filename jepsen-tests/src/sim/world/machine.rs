@@ -14,6 +14,7 @@ use crate::sim::faults::Fault;
 use crate::sim::host::Process;
 use crate::sim::invariants::MachineClock;
 use crate::sim::node::NodeHandle;
+use crate::sim::scarcity::Memory;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::sim) struct ClockFault {
@@ -28,6 +29,7 @@ pub(in crate::sim) struct NodeMachine {
     pub(in crate::sim) handle: Option<NodeHandle>,
     pub(in crate::sim) disk: Disk,
     pub(super) boot: Boot,
+    pub(super) memory: Memory,
     pub(super) initial: Vec<u64>,
     pub(super) clock_faults: BTreeMap<u64, ClockFault>,
     /// The feature levels that its process reads.
@@ -54,12 +56,13 @@ pub(in crate::sim) struct NodeMachine {
 }
 
 impl NodeMachine {
-    pub(super) fn new(disk: Disk, initial: &[u64], levels: LevelRange) -> Self {
+    pub(super) fn new(disk: Disk, memory: Memory, initial: &[u64], levels: LevelRange) -> Self {
         Self {
             process: None,
             handle: None,
             disk,
             boot: Boot::default(),
+            memory,
             initial: initial.to_vec(),
             clock_faults: BTreeMap::new(),
             levels,
@@ -119,8 +122,8 @@ mod tests {
 
     #[test]
     fn removing_one_clock_fault_keeps_the_others() {
-        let mut machine =
-            NodeMachine::new(Disk::new(1, Random::new(1, 1)), &[], LevelRange::SUPPORTED);
+        let disk = Disk::new(1, Random::new(1, 1));
+        let mut machine = NodeMachine::new(disk, Memory::default(), &[], LevelRange::SUPPORTED);
         let jump = ClockFault {
             wall_ahead_ms: 3_600_000,
             drift_ppm: 0,

@@ -32,6 +32,7 @@ use super::net::{LinkQuality, Net};
 use super::node::{Ending, Route, Setup, config, node_ip, node_process};
 use super::random::Random;
 use super::request_faults::RequestFaultInjector;
+use super::scarcity::Memory;
 use super::trace::{Trace, set_place};
 use crate::history::{Phase as FaultPhase, Recorder};
 use crate::middlebox::Middlebox;
@@ -118,6 +119,7 @@ impl World {
             large: Arc::default(),
             never: Arc::default(),
             erased: Arc::default(),
+            shortages: Arc::default(),
             opened: Arc::default(),
             gives_up: setup.retention_bytes.is_some(),
             forgotten: setup.expires_sessions().then(Arc::default),
@@ -192,8 +194,9 @@ impl World {
 
     /// Does the same as [`Self::add_node`], with a given disk.
     pub(super) fn add_node_on(&mut self, disk: Disk, id: u64, initial: &[u64], levels: LevelRange) {
+        let memory = Memory::draw(Random::new(self.seed, 3_000 + id));
         self.nodes
-            .insert(id, NodeMachine::new(disk, initial, levels));
+            .insert(id, NodeMachine::new(disk, memory, initial, levels));
         self.start_node(id);
     }
 
@@ -219,6 +222,7 @@ impl World {
             self.groups[0].shared.way.clone(),
             machine.disk.clone(),
             machine.boot.clone(),
+            machine.memory.clone(),
         );
         machine.boot.power_on();
         let drops = machine.next_compaction.take();
@@ -434,6 +438,7 @@ impl World {
         self.judge_new_entries();
         self.note_deletions();
         self.note_failed_syncs();
+        self.note_pauses();
         self.darken_broken();
         self.bury_ended();
         self.bring_back();

@@ -4,6 +4,7 @@
 //! before it takes an entry.
 
 use crate::codec::batch::{BatchRef, CommandRef};
+use crate::codec::event::EventRef;
 use crate::groups::{GroupChange, GroupCommand};
 use crate::{EventType, Machine, PoolCommand};
 
@@ -58,6 +59,18 @@ impl Demand {
     }
 }
 
+impl CommandRef<'_> {
+    /// Returns whether this is a batch of `Custom` events only, whose payloads never become state.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        let Self::Batch(batch) = self else {
+            return false;
+        };
+        let mut events = batch.events().into_iter().flatten().flatten();
+        events.all(|event| event.kind.event_type() == EventType::Custom)
+    }
+}
+
 impl Machine {
     /// Returns the class of `command`, if it were applied next.
     #[must_use]
@@ -84,7 +97,7 @@ impl Machine {
 
     fn demand_of_batch(&self, batch: &BatchRef<'_>) -> Demand {
         let events = batch.events().into_iter().flatten().flatten();
-        let demands = events.map(|event| Demand::of_event(event.kind.event_type()));
+        let demands = events.map(|event| self.demand_of_event(&event));
         let of_events = demands.max().unwrap_or(Demand::State);
         if of_events == Demand::Essential {
             return of_events;
@@ -99,6 +112,20 @@ impl Machine {
             // A new key is state itself.
             Some(_) => Demand::State,
             None => of_events,
+        }
+    }
+
+    fn demand_of_event(&self, event: &EventRef<'_>) -> Demand {
+        let demand = Demand::of_event(event.kind.event_type());
+        let is_amending = || {
+            self.view()
+                .hunt(event.hunt)
+                .is_some_and(|it| it.amending().is_some())
+        };
+        // A hunt accepts no other growth until its amendment has ended, and cannot end either.
+        match demand == Demand::State && is_amending() {
+            true => Demand::Progress,
+            false => demand,
         }
     }
 

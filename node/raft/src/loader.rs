@@ -124,7 +124,7 @@ impl Loader {
             return self.replace_beside(restore, is_whole).await;
         }
 
-        // Readers wait for the lock meanwhile, so none of them sees the empty machine.
+        // Readers wait for the lock meanwhile. A failure leaves the machine empty, and stops Raft.
         let machine = self.machine.clone();
         let rules = self.rules.clone();
         let observer = observer.clone();

@@ -63,7 +63,7 @@ pub(crate) use retention::{
     fill_records, replay_stored, snapshot_fault, verify_snapshot,
 };
 pub(crate) use room::{
-    Lack, Reading, Report, Resource as RoomResource, Room, Shares, Shortages, evict_sessions,
+    Lack, Offer, Reading, Report, Resource as RoomResource, Room, Shares, Shortages, evict_sessions,
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{

@@ -267,8 +267,13 @@ impl Replica {
 
     /// Returns whether a new snapshot would have much less state than the newest one.
     pub(crate) fn has_shrunk(&self) -> bool {
-        let state_bytes = self.budgets.room.reading().state_bytes();
-        state_bytes < self.state_at_snapshot() / 8 * 7
+        let reading = self.budgets.room.reading();
+        let freed_bytes = self
+            .state_at_snapshot()
+            .saturating_sub(reading.state_bytes());
+        // Buffers come and go, so only a part of the whole memory is a sign of a deletion.
+        let memory_bytes = reading.memory_bytes().unwrap_or(u64::MAX);
+        freed_bytes > memory_bytes / 16
     }
 
     /// Waits until the log is applied through `index`.
@@ -441,6 +446,7 @@ impl ApplyObserver for Replica {
         }
         self.budgets.room.note_applied(entry.data.len());
         self.unapplied.remove_through(entry.index());
+        self.room().note_applied(entry.index());
         self.tail.push(entry, mark_of(machine));
         if machine.last_had_topics() {
             self.topics_end.send_replace(machine.view().end_offset());

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tonic::Status;
 
 use crate::limits;
-use crate::partition::Replica;
+use crate::partition::{Offer, Replica};
 
 /// Whether each part that awaits its response is the last of its request, oldest first.
 #[derive(Clone, Default)]
@@ -67,6 +67,7 @@ impl Parts {
 
 impl<S: Stream<Item = Result<AppendEntriesRequest, Status>> + Unpin> Cutter<S> {
     async fn next_part(&mut self) -> Result<Option<AppendEntriesRequest>, Status> {
+        let is_rest = self.rest.is_some();
         let request = match self.rest.take() {
             Some(rest) => Some(rest),
             None => self.requests.try_next().await?,
@@ -74,7 +75,7 @@ impl<S: Stream<Item = Result<AppendEntriesRequest, Status>> + Unpin> Cutter<S> {
         let Some(mut part) = request else {
             return Ok(None);
         };
-        let count = self.count_to_take(&part).await?;
+        let count = self.count_to_take(&part, is_rest).await?;
         let entries = part.entries.split_off(count);
         if entries.is_empty() {
             self.is_first = false;
@@ -91,13 +92,22 @@ impl<S: Stream<Item = Result<AppendEntriesRequest, Status>> + Unpin> Cutter<S> {
         Ok(Some(part))
     }
 
-    async fn count_to_take(&self, request: &AppendEntriesRequest) -> Result<usize, Status> {
-        // After a refusal and a pause, the leader opens a new stream. If the entries are still not
-        // committed then, it needs this node. It has admitted them before it knew of the shortage,
-        // and could commit no deletion behind them.
+    async fn count_to_take(
+        &self,
+        request: &AppendEntriesRequest,
+        is_rest: bool,
+    ) -> Result<usize, Status> {
         let committed = request.leader_commit.map(|id| id.index);
-        let is_needed = self.is_first && request.prev_log_id.map(|id| id.index) >= committed;
-        let taken = self.replica.take_entries(&request.entries, is_needed);
+        let previous = request.prev_log_id.map(|id| id.index);
+        let offer = Offer {
+            // After a refusal and a pause, the leader opens a new stream. If the entries are still not
+            // committed then, it needs this node. It has admitted them before it knew of the shortage,
+            // and could commit no deletion behind them.
+            is_needed: self.is_first && previous >= committed,
+            // The leader does not know of the earlier parts, so it tells this node of no further commit.
+            can_wait: !is_rest || previous <= committed,
+        };
+        let taken = self.replica.take_entries(&request.entries, offer);
         let resource = match taken.await {
             Ok(count) => return Ok(count),
             Err(resource) => resource,

@@ -9,7 +9,7 @@
 //! | [`Shortage::Critical`] | 186 MiB | 25 MB, 256 MiB | refuses whatever can wait |
 //! | [`Shortage::Exhausted`] | 202 MiB | 12.5 MB, 128 MiB | takes only entries that add nothing |
 //!
-//! The first two figures for the disk are higher by the room for snapshots.
+//! All but the last figure for the disk are higher by the room for snapshots.
 
 const MIB: u64 = 1 << 20;
 
@@ -59,12 +59,12 @@ impl Shortage {
         let step_bytes = (disk_bytes / 32).clamp(8 * MIB, 128 * MIB);
         // Retention frees nothing before it has written two snapshots: the one from which the
         // remaining log starts, and a newer one.
-        let retention_bytes = 2 * snapshot_bytes;
+        // A node takes its periodic snapshots only above the floor, so it warns one snapshot earlier.
         match self {
-            Self::Low => 8 * step_bytes + retention_bytes,
-            Self::Full => 4 * step_bytes + retention_bytes,
-            Self::Severe => 3 * step_bytes,
-            Self::Critical => 2 * step_bytes,
+            Self::Low => 8 * step_bytes + 3 * snapshot_bytes,
+            Self::Full => 4 * step_bytes + 2 * snapshot_bytes,
+            Self::Severe => 3 * step_bytes + 2 * snapshot_bytes,
+            Self::Critical => 2 * step_bytes + snapshot_bytes,
             Self::Exhausted => step_bytes,
         }
     }

@@ -47,9 +47,7 @@ use crate::level::{
     FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS,
     LEVEL_PARTITIONS, LEVEL_POOLS, release_of,
 };
-use crate::{
-    Batch, EventKind, EventType, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason,
-};
+use crate::{Batch, EventKind, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -211,8 +209,9 @@ impl EncodedCommand {
 
     /// Wraps a command that another node has encoded, after checking it.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut is_plain = false;
-        let (events, level) = match CommandRef::decode(&bytes)? {
+        let command = CommandRef::decode(&bytes)?;
+        let is_plain = command.is_plain();
+        let (events, level) = match command {
             CommandRef::OpenSession {
                 fingerprint: 1.., ..
             } => (0, LEVEL_EVENT_LOG),
@@ -225,8 +224,6 @@ impl EncodedCommand {
             CommandRef::Batch(batch) => {
                 batch.acks()?;
                 let body = Body::decode(batch.body)?;
-                let mut events = body.events.clone().flatten();
-                is_plain = events.all(|event| event.kind.event_type() == EventType::Custom);
                 (body.events.remaining, batch.level().max(body.validate()?))
             }
         };

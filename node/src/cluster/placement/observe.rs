@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use huntlog_proto::peer;
 use huntlog_raft::{Members, NodeId, PartitionId};
+use huntlog_validation::room::Shortage;
 
 use super::survey::{Node, Standing, State, Survey};
 use crate::cluster::roster::table::Table;
 use crate::cluster::state::ClusterState;
 use crate::limits;
+use crate::partition::Report;
 
 /// Returns whether a trouble has `lasted` for the healing delay. A delay of zero never ends.
 fn is_over(lasted: Duration, heal_after: Duration) -> bool {
@@ -49,6 +51,11 @@ fn judge(
             Standing::Full,
             format!("the disk of node {id} is nearly full, hangs, or has a quarantined replica"),
         ),
+        None if Report::from_proto(report.room.as_ref()).shortages.worst()
+            >= Some(Shortage::Full) =>
+        {
+            (Standing::Full, format!("node {id} is full"))
+        }
         None if report.draining => (Standing::Drained, format!("node {id} is drained")),
         None if !report.fit_to_lead => (Standing::Starting, format!("node {id} is not ready")),
         None => (Standing::Ready, String::new()),

@@ -20,7 +20,7 @@ pub(super) enum Standing {
     Starting,
     /// It responds, and is out of service.
     Drained,
-    /// It responds, and its disk is nearly full, hangs, or has a quarantined replica.
+    /// It responds, and it is full, or its disk is nearly full, hangs, or has a quarantined replica.
     Full,
     /// It has just stopped responding.
     Silent,

@@ -84,6 +84,10 @@ impl PastMemory {
         self.is_overdrawn.load(Relaxed)
     }
 
+    pub(in crate::partition) fn is_replaying(&self) -> bool {
+        *self.reserved.lock() > 0
+    }
+
     pub(crate) fn budget_bytes(&self) -> u64 {
         self.budget.lock().bytes
     }

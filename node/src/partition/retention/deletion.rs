@@ -174,7 +174,7 @@ impl RetentionTask {
                 }
                 Ok(())
             }
-            Base::Alone if self.total.is_several() => self.duplicate_newest().await,
+            Base::Alone if self.total.is_several() || is_disk_full => self.duplicate_newest().await,
             Base::Alone | Base::Later if is_overdue => {
                 // Replay only a few segments at a time, so that space is freed early and a restart loses
                 // little work.
@@ -248,7 +248,10 @@ impl RetentionTask {
         // The second state counts as a replay of the past, so that it gives way to writes.
         let room = self.replica.budgets.room.clone();
         let reservation = Reservation::new(room.past.clone());
-        reservation.wait_for(room.reading().state_bytes()).await;
+        let newest_bytes = snapshots.last().map_or(0, |info| info.size_bytes);
+        reservation
+            .wait_for(self.replica.estimate_memory(newest_bytes))
+            .await;
         let start = snapshots.iter().rfind(|info| info.log_id.index < index);
         let start_bytes = start.map_or(0, |info| self.replica.estimate_memory(info.size_bytes));
         if start_bytes > room.past.budget_bytes() {

@@ -63,8 +63,9 @@ pub(in crate::partition) async fn take_snapshots(
         // Whether a peer's snapshot fits is judged by the sizes of this node's own.
         let is_exhausted = room.shortages().memory == Some(Shortage::Exhausted);
         let was_exhausted = std::mem::replace(&mut is_known_exhausted, is_exhausted);
-        let is_time =
-            last_taken.elapsed() >= every.interval || by_size() || (is_exhausted && !was_exhausted);
+        // A start must not load deleted hunts beside what other partitions have added since.
+        let for_room = replica.has_shrunk() || (is_exhausted && !was_exhausted);
+        let is_time = last_taken.elapsed() >= every.interval || by_size() || for_room;
         // The room below the floor is for the snapshots that retention takes.
         let due = (failed || (bytes > 0 && is_time)) && room.reading().has_disk_for_snapshots();
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {

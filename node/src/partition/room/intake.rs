@@ -5,7 +5,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 
 use huntlog_machine::{Demand, EntryRef};
 use huntlog_proto::peer;
@@ -22,8 +21,8 @@ use crate::partition::Replica;
 /// The entries that one replica has taken from its leaders, and not applied.
 pub(in crate::partition) struct Unapplied {
     room: Arc<Room>,
-    /// The last log index and the size of each run of entries, in the order of their arrival.
-    runs: Mutex<VecDeque<(u64, u64)>>,
+    /// The last log index and the cost of each run of entries, in the order of their arrival.
+    runs: Mutex<VecDeque<(u64, Bytes)>>,
 }
 
 impl Unapplied {
@@ -34,23 +33,34 @@ impl Unapplied {
         }
     }
 
-    fn add(&self, last_index: u64, bytes: u64) {
-        // A leader that sends these again, or others in their place, has replaced the later ones.
+    fn add(&self, last_index: u64, bytes: Bytes) {
         let mut runs = self.runs.lock();
+        let mut total = self.room.unapplied.lock();
+        // A leader that sends these again, or others in their place, has replaced the later ones.
         while let Some((_, replaced)) = runs.pop_back_if(|(last, _)| *last >= last_index) {
-            self.room.unapplied_bytes.fetch_sub(replaced, Relaxed);
+            *total = total.less(replaced);
         }
         runs.push_back((last_index, bytes));
-        self.room.unapplied_bytes.fetch_add(bytes, Relaxed);
+        *total = total.plus(bytes);
     }
 
     /// Forgets the entries up to and including `index`.
     pub(in crate::partition) fn remove_through(&self, index: u64) {
         let mut runs = self.runs.lock();
         while let Some((_, bytes)) = runs.pop_front_if(|(last, _)| *last <= index) {
-            self.room.unapplied_bytes.fetch_sub(bytes, Relaxed);
+            let mut total = self.room.unapplied.lock();
+            *total = total.less(bytes);
         }
     }
+}
+
+/// What a follower knows of the entries that it is sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Offer {
+    /// Whether the leader cannot commit them without this node.
+    pub(crate) is_needed: bool,
+    /// Whether the entries before them can be applied before the leader gets a response.
+    pub(crate) can_wait: bool,
 }
 
 fn index_of(entry: &peer::Entry) -> u64 {
@@ -59,14 +69,13 @@ fn index_of(entry: &peer::Entry) -> u64 {
 
 impl Replica {
     /// Waits for room for the first of `entries`, and returns how many of them to take now.
-    /// `is_needed` says that the leader cannot commit them without this node.
     ///
     /// # Errors
     /// The resource that is exhausted.
     pub(crate) async fn take_entries(
         &self,
         entries: &[peer::Entry],
-        is_needed: bool,
+        offer: Offer,
     ) -> Result<usize, Resource> {
         let room = &self.budgets.room;
         let mut marks = self.tail().watch();
@@ -78,71 +87,96 @@ impl Replica {
             return Ok(covered);
         }
 
-        let count = loop {
+        let (count, bytes) = loop {
             let shortages = room.shortages();
             if planted!(FollowerStopsWhenFull) && shortages.worst() >= Some(Shortage::Full) {
                 return Err(Resource::Memory);
             }
-            if shortages.worst() == Some(Shortage::Exhausted) && !is_needed {
+            if shortages.worst() == Some(Shortage::Exhausted) && !offer.is_needed {
                 let lack = shortages.lack_for(Demand::Progress);
-                let is_essential =
-                    |entry: &&peer::Entry| self.needs_of(entry).0 == Demand::Essential;
-                let essential = new.iter().take_while(is_essential);
-                match essential.count() {
-                    0 => return Err(lack.expect("a resource is exhausted")),
-                    count => break count,
+                let (demand, bytes) = self.needs_of(&new[0]);
+                match demand {
+                    Demand::Essential => break (1, bytes),
+                    _ => return Err(lack.expect("a resource is exhausted")),
                 }
             }
-            let count = room.count_fitting(new);
-            if count > 0 || self.unapplied.runs.lock().is_empty() {
-                break count;
+            if let fitting @ (1.., _) = self.fitting(new) {
+                break fitting;
             }
-            // Entries of an earlier term commit only with a later one, so this wait needs an end.
+            // Entries of an earlier term commit only with a later one, so the wait needs an end.
+            let has_unapplied = !self.unapplied.runs.lock().is_empty();
             let applied = timeout(limits::INTAKE_WAIT_MAX, marks.changed());
-            if !matches!(applied.await, Ok(Ok(()))) {
-                break 0;
+            if !(has_unapplied && offer.can_wait && matches!(applied.await, Ok(Ok(())))) {
+                break (1, self.check_survival(&new[0])?);
             }
         };
-        if count == 0 {
-            self.check_survival(&new[0])?;
-        }
-        let count = count.max(1);
-        let taken = &new[..count];
-        let bytes = taken.iter().map(|entry| entry.payload.len() as u64).sum();
-        self.room().refused_bytes = 0;
-        self.unapplied.add(index_of(&taken[count - 1]), bytes);
+        self.unapplied.add(index_of(&new[count - 1]), bytes);
         Ok(covered + count)
     }
 
-    /// Checks that an entry which may not fit cannot get the node killed. After a refusal the node
-    /// counts as exhausted, so that it warns, and is offered a snapshot.
-    fn check_survival(&self, entry: &peer::Entry) -> Result<(), Resource> {
-        let (_, memory_bytes) = self.needs_of(entry);
-        let can_survive = self.budgets.room.measure().can_survive(memory_bytes);
-        if !can_survive {
-            self.room().refused_bytes = memory_bytes;
-            return Err(Resource::Memory);
+    /// Returns how many of `entries` fit beside those that are not applied yet, and their cost.
+    fn fitting(&self, entries: &[peer::Entry]) -> (usize, Bytes) {
+        let room = &self.budgets.room;
+        let left = room.reading().room_until(Shortage::Exhausted);
+        let left = left.less(*room.unapplied.lock());
+        let size_bytes = entries.iter().map(|it| it.payload.len() as u64).sum();
+        // Usually even the worst case fits, which saves a look at the commands.
+        let most = Bytes::of_entries(size_bytes);
+        if most.is_within(left) {
+            return (entries.len(), most);
         }
-        Ok(())
+
+        let mut taken = Bytes::default();
+        for (count, entry) in entries.iter().enumerate() {
+            let more = taken.plus(self.needs_of(entry).1);
+            if !more.is_within(left) {
+                return (count, taken);
+            }
+            taken = more;
+        }
+        (entries.len(), taken)
     }
 
-    /// Returns the greatest class of an entry's commands, and the most memory that they can add.
-    fn needs_of(&self, entry: &peer::Entry) -> (Demand, u64) {
+    /// Checks that an entry which may not fit cannot get the node killed, and returns its cost. If it
+    /// could do so alone, the node counts as exhausted, so that it warns, and is offered a snapshot.
+    fn check_survival(&self, entry: &peer::Entry) -> Result<Bytes, Resource> {
+        let room = &self.budgets.room;
+        let (_, bytes) = self.needs_of(entry);
+        let reading = room.measure();
+        if !reading.can_survive(bytes.memory) {
+            self.room().refused = Some((index_of(entry), bytes.memory));
+        }
+        let with_unapplied = bytes.plus(*room.unapplied.lock());
+        match bytes.memory == 0 || reading.can_survive(with_unapplied.memory) {
+            true => Ok(bytes),
+            false => Err(Resource::Memory),
+        }
+    }
+
+    /// Returns the greatest class of an entry's commands, and the most that they can take.
+    fn needs_of(&self, entry: &peer::Entry) -> (Demand, Bytes) {
         // Raft's own entries have no commands. Raft refuses an entry that does not decode.
         let data = entry_data(&entry.payload).ok().flatten();
-        let entry = data.and_then(|data| EntryRef::decode(data).ok());
+        let decoded = data.and_then(|data| EntryRef::decode(data).ok());
         let machine = self.machine();
         let mut greatest = Demand::Essential;
         let mut state_bytes = 0;
-        for command in entry.iter().flat_map(EntryRef::commands) {
-            let decoded = command.decode();
-            let demand = decoded.map_or(Demand::State, |it| machine.demand_of(&it));
+        for encoded in decoded.iter().flat_map(EntryRef::commands) {
+            let Ok(command) = encoded.decode() else {
+                continue;
+            };
+            let demand = machine.demand_of(&command);
             greatest = greatest.max(demand);
-            if demand.adds_state() {
-                state_bytes += command.bytes().len() as u64;
+            // The leader counts in the same way. Otherwise it could propose what no follower takes.
+            if demand.adds_state() && !command.is_plain() {
+                state_bytes += encoded.bytes().len() as u64;
             }
         }
-        (greatest, Bytes::of_entries(state_bytes).memory)
+        let bytes = Bytes {
+            memory: Bytes::of_entries(state_bytes).memory,
+            disk: Bytes::of_entries(entry.payload.len() as u64).disk,
+        };
+        (greatest, bytes)
     }
 
     /// Estimates the memory of the state in one of this partition's snapshots, from the file's size.
@@ -176,6 +210,12 @@ impl Replica {
         let own_bytes = u64::try_from(own_bytes).unwrap_or(u64::MAX);
         let room_bytes = reading.memory_line(Shortage::Critical).unwrap_or(u64::MAX);
         let room_bytes = room_bytes.saturating_sub(reading.used_bytes.saturating_sub(own_bytes));
+        // A snapshot that is being written and a replay each keep the old state alive.
+        let is_held = self.budgets.snapshots.building.try_lock().is_err()
+            || self.budgets.room.past.is_replaying();
+        if is_held && incoming_bytes.saturating_add(own_bytes) > room_bytes {
+            return Err("this node cannot free its state for the snapshot yet".to_owned());
+        }
         match incoming_bytes <= room_bytes {
             true => Ok(()),
             false => Err(format!(
@@ -188,17 +228,6 @@ impl Replica {
 }
 
 impl Room {
-    /// Returns how many of `entries` fit beside those that are not applied yet.
-    fn count_fitting(&self, entries: &[peer::Entry]) -> usize {
-        let room_bytes = self.reading().room_until(Shortage::Exhausted).entry_bytes();
-        let mut bytes = self.unapplied_bytes.load(Relaxed);
-        let fitting = entries.iter().take_while(|entry| {
-            bytes += entry.payload.len() as u64;
-            bytes <= room_bytes
-        });
-        fitting.count()
-    }
-
     /// Returns whether any state of a snapshot of `size_bytes` fits beside all that is in memory.
     pub(in crate::partition) fn fits_beside(&self, size_bytes: u64) -> bool {
         let reading = self.reading();

@@ -38,6 +38,7 @@ use tokio::sync::{Notify, watch};
 
 pub(crate) use admission::Spending;
 pub(crate) use eviction::evict_sessions;
+pub(crate) use intake::Offer;
 pub(super) use intake::Unapplied;
 pub(crate) use ledger::Lack;
 pub(crate) use reading::Reading;
@@ -64,8 +65,8 @@ pub(crate) struct Room {
     unmeasured_bytes: AtomicU64,
     /// The value of `unmeasured_bytes` at which apply measures again.
     measure_at_bytes: AtomicU64,
-    /// The bytes of the entries that this node has taken as a follower, and not applied.
-    unapplied_bytes: AtomicU64,
+    /// The most that the entries can take which this node has taken as a follower, and not applied.
+    unapplied: Mutex<Bytes>,
     replicas: Mutex<BTreeMap<PartitionId, ReplicaRoom>>,
     ledger: Mutex<Ledger>,
     reports_wanted: Notify,
@@ -76,8 +77,14 @@ pub(crate) struct Room {
 pub(super) struct ReplicaRoom {
     /// The memory of the node's state when the replica's newest snapshot was taken or loaded.
     pub(super) state_at_snapshot: u64,
-    /// The most memory that its next entry can add, if it has refused that entry for its size.
-    refused_bytes: u64,
+    /// The log index of an entry that it has refused for its size, and the most memory that it can add.
+    refused: Option<(u64, u64)>,
+}
+
+impl ReplicaRoom {
+    pub(super) fn note_applied(&mut self, index: u64) {
+        self.refused.take_if(|(refused, _)| *refused <= index);
+    }
 }
 
 /// The sources of a node's measurements.
@@ -122,7 +129,7 @@ impl Room {
             shortages: watch::Sender::default(),
             unmeasured_bytes: AtomicU64::new(0),
             measure_at_bytes: AtomicU64::new(u64::MAX),
-            unapplied_bytes: AtomicU64::new(0),
+            unapplied: Mutex::default(),
             replicas: Mutex::default(),
             ledger: Mutex::default(),
             reports_wanted: Notify::new(),
@@ -183,7 +190,7 @@ impl Room {
         let memory = host.platform.memory_use();
         let replicas = Vec::from_iter(self.replicas.lock().values().copied());
         let at_snapshots = replicas.iter().map(|it| it.state_at_snapshot);
-        let refused = replicas.iter().map(|it| it.refused_bytes);
+        let refused = replicas.iter().filter_map(|it| Some(it.refused?.1));
         let reading = last.followed_by(Sample {
             state_at_snapshots: at_snapshots.min().unwrap_or(0),
             refused_bytes: refused.max().unwrap_or(0),
@@ -201,7 +208,7 @@ impl Room {
         let tolerance = reading.tolerance();
         let step_bytes = tolerance.entry_bytes() / 2;
         self.measure_at_bytes.store(step_bytes, Relaxed);
-        let report = reading.report(self.unapplied_bytes.load(Relaxed));
+        let report = reading.report(*self.unapplied.lock());
         self.ledger
             .lock()
             .note_report(self.node_id, report, covered);
@@ -253,9 +260,9 @@ impl Room {
 
     /// Returns this node's report for a hello.
     pub(crate) fn report(&self) -> Report {
-        let unmeasured_bytes = self.unmeasured_bytes.load(Relaxed);
-        let pending_bytes = unmeasured_bytes + self.unapplied_bytes.load(Relaxed);
-        self.reading().report(pending_bytes)
+        let unmeasured = Bytes::of_entries(self.unmeasured_bytes.load(Relaxed));
+        let pending = unmeasured.plus(*self.unapplied.lock());
+        self.reading().report(pending)
     }
 
     /// Returns the commands that a report covers if it is asked for now. Pass it to [`Self::note_report`].

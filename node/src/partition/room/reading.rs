@@ -130,8 +130,8 @@ impl Reading {
         }
     }
 
-    /// Returns a third of the distance between the last two levels. A node can exceed a level by
-    /// this much without harm.
+    /// Returns a third of the distance between the last two levels, without the room for snapshots.
+    /// A node can exceed a level by this much without harm.
     pub(super) fn tolerance(&self) -> Bytes {
         let gap = |line: &dyn Fn(Shortage) -> Option<u64>| {
             let lines = line(Shortage::Critical).zip(line(Shortage::Exhausted));
@@ -139,14 +139,14 @@ impl Reading {
         };
         Bytes {
             memory: gap(&|level| self.memory_line(level)),
-            disk: gap(&|level| self.disk_line(level)),
+            disk: gap(&|level| Some(level.free_disk_bytes(self.sample.disk?.total_bytes, 0))),
         }
     }
 
-    /// Returns the node's report, if entries of `pending_bytes` are not part of this reading yet.
-    pub(super) fn report(&self, pending_bytes: u64) -> Report {
+    /// Returns the node's report, if entries that can take `pending` are not part of this reading yet.
+    pub(super) fn report(&self, pending: Bytes) -> Report {
         let room = self.room_until(Shortage::Full);
-        let room = room.less(Bytes::of_entries(pending_bytes));
+        let room = room.less(pending);
         Report {
             shortages: self.shortages,
             // Whatever a full node still takes has to get through too.
@@ -249,6 +249,6 @@ mod tests {
         let large = 4_000_000_000_000;
         assert_eq!(disk(large, 1_024, 0), None);
         assert_eq!(disk(large, 511, 0), Some(Full));
-        assert_eq!(disk(large, 20_000, 10_000), Some(Full));
+        assert_eq!(disk(large, 20_500, 10_000), Some(Full));
     }
 }

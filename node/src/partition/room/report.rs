@@ -68,6 +68,10 @@ impl Bytes {
         by_memory.min(self.disk / limits::DISK_PER_LOG_BYTE_MAX)
     }
 
+    pub(super) fn is_within(self, other: Self) -> bool {
+        self.memory <= other.memory && self.disk <= other.disk
+    }
+
     pub(super) fn plus(self, other: Self) -> Self {
         self.combined(other, u64::saturating_add)
     }

@@ -43,19 +43,36 @@ impl Sizes {
     }
 }
 
+/// Returns the first bytes of an id. They sort like the id, and spare most comparisons a cache miss.
+fn sort_prefix(id: &str) -> [u8; 16] {
+    std::array::from_fn(|place| id.as_bytes().get(place).copied().unwrap_or(0))
+}
+
 impl Hunts {
     /// Builds the table from the hunts by slot. Returns `None` if two of them have the same id.
     pub(crate) fn restore(slots: Vec<Arc<Hunt>>, deleted: DeletedHunts) -> Option<Self> {
-        // Inserting a million ids in their order avoids most cache misses, and fills the maps' nodes.
-        let mut order = Vec::from_iter(slots.iter().map(|it| it.id()).zip(0_u32..));
-        order.sort_unstable();
         let mut hunts = Self {
             deleted,
             ..Self::default()
         };
-        for (_, slot) in order {
-            hunts.index(slot, &slots[slot as usize]);
+        let mut ids = Vec::with_capacity(slots.len());
+        let mut due = Vec::new();
+        for (hunt, slot) in slots.iter().zip(0_u32..) {
+            ids.push((sort_prefix(&hunt.id), Arc::clone(&hunt.id), slot));
+            if let Some((due_ms, _)) = hunt.due() {
+                due.push((due_ms, sort_prefix(&hunt.id), Arc::clone(&hunt.id)));
+            }
+            hunts.note_game(hunt);
         }
+
+        // Inserting a million keys in their order avoids most cache misses, and fills the maps' nodes.
+        ids.sort_unstable();
+        due.sort_unstable();
+        hunts.by_id = ids.into_iter().map(|(_, id, slot)| (id, slot)).collect();
+        hunts.due = due
+            .into_iter()
+            .map(|(due_ms, _, id)| (due_ms, id))
+            .collect();
         hunts.slots = slots.into_iter().collect();
         (hunts.by_id.len() == hunts.slots.len()).then_some(hunts)
     }
@@ -129,21 +146,21 @@ impl Hunts {
     /// Above 2^32 hunts.
     pub(crate) fn add(&mut self, hunt: Hunt) -> u32 {
         let slot = u32::try_from(self.slots.len()).expect("fewer than 2^32 hunts");
-        let hunt = Arc::new(hunt);
-        self.index(slot, &hunt);
-        self.slots.push_back(hunt);
-        slot
-    }
-
-    fn index(&mut self, slot: u32, hunt: &Hunt) {
         if let Some((due_ms, _)) = hunt.due() {
             self.due.insert((due_ms, Arc::clone(&hunt.id)));
         }
+        self.note_game(&hunt);
+        self.by_id.insert(Arc::clone(&hunt.id), slot);
+        self.slots.push_back(Arc::new(hunt));
+        slot
+    }
+
+    /// Enters a new hunt into `frozen` and `sizes`.
+    fn note_game(&mut self, hunt: &Hunt) {
         if hunt.frozen().is_some() {
             self.frozen.insert(Arc::clone(&hunt.id));
         }
         self.sizes.replace(0, hunt.player_count());
-        self.by_id.insert(Arc::clone(&hunt.id), slot);
     }
 
     /// Removes a hunt, and moves the last one to its slot.

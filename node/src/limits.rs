@@ -828,7 +828,7 @@ pub(crate) const READ_RUN_ENTRIES: u64 = 4_096;
 pub(crate) const WRITE_AGE_MAX: Duration = Duration::from_secs(1);
 pub(crate) const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Free disk space that a copy of a replica has to leave. A busy log fills it in a few minutes.
-pub const DISK_FREE_BYTES_WARNING: u64 = 1 << 30;
+pub const DISK_SPARE_BYTES_MIN: u64 = 1 << 30;
 
 /// Speed at which a scrub reads sealed segments. It is low, to leave the disk to the log
 /// and its readers: a terabyte takes a day and a half.

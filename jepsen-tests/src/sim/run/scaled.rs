@@ -7,7 +7,7 @@ use std::time::Duration;
 use huntlog_client::proto::PlacementState;
 use huntlog_ids::{Layout, Pool};
 use huntlog_machine::Limits;
-use huntlog_node::limits::DISK_FREE_BYTES_WARNING;
+use huntlog_node::limits::DISK_SPARE_BYTES_MIN;
 use huntlog_storage::Crash;
 use parking_lot::Mutex;
 
@@ -39,10 +39,10 @@ const PROFILES: u64 = 12;
 const RARE: Duration = Duration::from_secs(12);
 /// The free space of small disks: no room at all, and room for ever larger copies.
 const FREE_BYTES: [u64; 4] = [
-    DISK_FREE_BYTES_WARNING - (1 << 20),
-    DISK_FREE_BYTES_WARNING + 1_000,
-    DISK_FREE_BYTES_WARNING + 10_000,
-    DISK_FREE_BYTES_WARNING + 200_000,
+    DISK_SPARE_BYTES_MIN - (1 << 20),
+    DISK_SPARE_BYTES_MIN + 1_000,
+    DISK_SPARE_BYTES_MIN + 10_000,
+    DISK_SPARE_BYTES_MIN + 200_000,
 ];
 
 /// Turns the settings of a plain world into those of `setup.kind`. Returns the number of nodes.

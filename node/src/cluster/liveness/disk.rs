@@ -85,7 +85,7 @@ impl ClusterState {
     /// such a move too, but it may be slower than the copy, or have no quorum.
     pub(crate) fn check_room_for_copy(&self, partition: PartitionId) -> Result<(), Status> {
         let free_bytes = self.own().disk.lock().as_ref().map(|it| it.free_bytes);
-        let is_full = free_bytes.is_some_and(|it| it < limits::DISK_FREE_BYTES_WARNING);
+        let is_full = free_bytes.is_some_and(|it| it < limits::DISK_SPARE_BYTES_MIN);
         match is_full && self.partition(partition)?.is_dormant() && !planted!(CopyIgnoresRoom) {
             true => Err(Status::aborted("this node's disk has no room for a copy")),
             false => Ok(()),

@@ -216,7 +216,7 @@ impl Survey {
         let copies =
             copies.filter(|id| *id != partition && self.table.rows[&to].partitions.contains(id));
         let promised: u64 = copies.filter_map(|id| self.copy_bytes(id, to)).sum();
-        let spare = (disk.free_bytes).checked_sub(limits::DISK_FREE_BYTES_WARNING + needed);
+        let spare = (disk.free_bytes).checked_sub(limits::DISK_SPARE_BYTES_MIN + needed);
         match spare {
             Some(spare) if spare >= promised => Verdict::Now,
             Some(_) => Verdict::Later,
@@ -224,7 +224,7 @@ impl Survey {
                 "the disk of node {to} has {} MiB free, but the copy needs {} MiB, and {} MiB must remain",
                 disk.free_bytes >> 20,
                 needed.div_ceil(1 << 20),
-                limits::DISK_FREE_BYTES_WARNING >> 20
+                limits::DISK_SPARE_BYTES_MIN >> 20
             )),
         }
     }

@@ -345,6 +345,7 @@ fn every_key_can_be_set_by_variable_and_by_flag() {
         "/data",
         "rack-1",
         "default,gps",
+        "134217728",
         "quay",
         members,
         "12",

@@ -13,6 +13,8 @@ pub(super) struct SnapshotTurns {
     /// The bytes that each partition has applied since its newest snapshot. A restart replays
     /// their sum.
     pending_bytes: Mutex<BTreeMap<PartitionId, Arc<AtomicU64>>>,
+    /// The number of calls of [`Self::request_all`].
+    requests: AtomicU64,
     /// Held while a snapshot is written.
     pub(super) building: tokio::sync::Mutex<()>,
     /// Held while retention replays a log for a snapshot, which takes memory for a second state.
@@ -23,6 +25,15 @@ impl SnapshotTurns {
     /// Returns the cell in which a partition counts its bytes since its newest snapshot.
     pub(super) fn track_partition(&self, id: PartitionId) -> Arc<AtomicU64> {
         self.pending_bytes.lock().entry(id).or_default().clone()
+    }
+
+    /// Asks each partition with new entries for a snapshot.
+    pub(super) fn request_all(&self) {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
     }
 
     pub(super) fn forget_partition(&self, id: PartitionId) {

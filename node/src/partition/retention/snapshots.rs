@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use huntlog_raft::RaftGroup;
 use huntlog_storage::SnapshotStore;
-use huntlog_validation::room::Shortage;
 
 use crate::partition::error::AdminError;
 use crate::partition::replica::Replica;
@@ -43,7 +42,7 @@ pub(in crate::partition) async fn take_snapshots(
     mut attempts: Attempts,
 ) {
     let mut last_taken = Instant::now();
-    let mut is_known_exhausted = false;
+    let mut known_requests = 0;
     let mut pause = replica.rounds(SNAPSHOT_CHECK_INTERVAL);
     loop {
         pause.tick().await;
@@ -60,11 +59,10 @@ pub(in crate::partition) async fn take_snapshots(
                 .is_due(replica.log().id(), every.bytes)
         };
         let room = &replica.budgets.room;
-        // Whether a peer's snapshot fits is judged by the sizes of this node's own.
-        let is_exhausted = room.shortages().memory == Some(Shortage::Exhausted);
-        let was_exhausted = std::mem::replace(&mut is_known_exhausted, is_exhausted);
+        let requests = replica.budgets.snapshots.requests();
+        let is_requested = std::mem::replace(&mut known_requests, requests) != requests;
         // A start must not load deleted hunts beside what other partitions have added since.
-        let for_room = replica.has_shrunk() || (is_exhausted && !was_exhausted);
+        let for_room = replica.has_shrunk() || is_requested;
         let is_time = last_taken.elapsed() >= every.interval || by_size() || for_room;
         // The room below the floor is for the snapshots that retention takes.
         let due = (failed || (bytes > 0 && is_time)) && room.reading().has_disk_for_snapshots();

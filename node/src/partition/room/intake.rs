@@ -216,14 +216,19 @@ impl Replica {
         if is_held && incoming_bytes.saturating_add(own_bytes) > room_bytes {
             return Err("this node cannot free its state for the snapshot yet".to_owned());
         }
-        match incoming_bytes <= room_bytes {
-            true => Ok(()),
-            false => Err(format!(
-                "the snapshot needs about {} MiB of memory, and this node has room for {} MiB",
-                incoming_bytes >> 20,
-                room_bytes >> 20
-            )),
+        if incoming_bytes <= room_bytes {
+            return Ok(());
         }
+
+        // This replica's share may be greater than old snapshots say. The next attempt uses new ones.
+        if self.bytes_since_snapshot() > 0 {
+            self.budgets.snapshots.request_all();
+        }
+        Err(format!(
+            "the snapshot needs about {} MiB of memory, and this node has room for {} MiB",
+            incoming_bytes >> 20,
+            room_bytes >> 20
+        ))
     }
 }
 

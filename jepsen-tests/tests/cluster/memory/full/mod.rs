@@ -195,7 +195,7 @@ impl Small {
         for node in self.cluster.nodes_mut().iter_mut().filter(|it| !it.runs()) {
             node.start().expect("started");
         }
-        let settled = self.cluster.settled_digests_within(PATIENCE).await;
+        let settled = self.cluster.settled_digests_within(PATIENCE / 4).await;
         let (_, digests) = settled.expect("all nodes catch up");
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]));
         assert_alive(&self.cluster);

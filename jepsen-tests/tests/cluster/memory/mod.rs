@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::join_all;
-use huntlog_client::proto::{self as v1, AppendRequest, Batch, HuntDefinition, event::Kind};
+use huntlog_client::proto::{self as v1, AppendRequest, Batch, event::Kind};
 use huntlog_client::{Client, event};
 use huntlog_jepsen::{Cluster, binary};
 use tokio::process::Command;
@@ -263,7 +263,7 @@ async fn a_request_beyond_the_budget_is_refused_once_with_its_size() {
 async fn the_past_gets_only_the_memory_that_other_hunts_leave() {
     let limited = Limited::start(330, 4_000).await;
     let mut filler = Filler::open(&long_timeout_client(&limited.cluster), "streams").await;
-    let definition = HuntDefinition {
+    let definition = v1::HuntDefinition {
         no_clues: true,
         ..HuntDefinition::default()
     };

@@ -286,19 +286,19 @@ async fn memory_near_the_cgroup_limit_is_detected() {
     let producer = client.session("players").await.expect("a session");
     let admin = monitored.cluster.node(1).spec().admin_address();
     let mut players = 0..;
-    for (condition, name) in [
-        (MemoryNearLimit, "memory_near_limit"),
-        (NodeFull, "node_full"),
-    ] {
-        while !get(&admin, "/readyz").await.contains(name) {
+    let mut register_until = async |condition: &str| {
+        while !get(&admin, "/readyz").await.contains(condition) {
             let names = players.by_ref().take(500).map(|it: u32| it.to_string());
             let events = names.map(|it| event::player_registered(HUNT, &it, ""));
             let ticket = producer.append_batch(events.collect()).await.expect("room");
             // The last batches are refused.
             let _ = ticket.await;
         }
-        monitored.finds(condition, "memory").await;
-    }
+    };
+    register_until("memory_near_limit").await;
+    monitored.finds(MemoryNearLimit, "MiB of memory").await;
+    register_until("node_full").await;
+    monitored.finds(NodeFull, "short of memory").await;
 }
 
 /// A starting node waits a second for a silent peer. Its slow clock stretches that second.

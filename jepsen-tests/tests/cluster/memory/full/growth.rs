@@ -1,7 +1,11 @@
 //! The writes that fill a cluster.
 
-use huntlog_client::proto::{Event, HuntDefinition};
+use std::time::Duration;
+
+use huntlog_client::proto::event_service_client::EventServiceClient;
+use huntlog_client::proto::{Event, HuntDefinition, OpenSessionRequest};
 use huntlog_client::{AppendError, CallError, Cause, Client, Refusal, event};
+use tonic::transport::Channel;
 
 use super::position;
 use crate::support::{Acknowledged, HUNT, clue, created, hunt_of, mebibyte, offsets_of};
@@ -100,13 +104,14 @@ impl Growth {
     pub(super) async fn write(
         self,
         client: &Client,
+        channel: &Channel,
         writer: usize,
         take_step: impl Fn() -> Option<u64>,
     ) -> Written {
         let mut written = Written::default();
         let steps = std::iter::from_fn(take_step);
         let result = match self {
-            Self::Sessions => open_sessions(client, steps).await,
+            Self::Sessions => open_sessions(client, channel, steps).await,
             Self::Keys => use_keys(client, steps, &mut written).await,
             _ => self.append(client, writer, steps, &mut written).await,
         };
@@ -146,14 +151,25 @@ impl Growth {
     }
 }
 
-async fn open_sessions(client: &Client, steps: impl Iterator<Item = u64>) -> Result<(), Refusal> {
+/// Opens the sessions with stock gRPC, since the library keeps something of each. An opening that
+/// fails is repeated with the library, which waits for a restart, and parses a refusal.
+async fn open_sessions(
+    client: &Client,
+    channel: &Channel,
+    steps: impl Iterator<Item = u64>,
+) -> Result<(), Refusal> {
+    let mut events = EventServiceClient::new(channel.clone());
     for step in steps {
-        let opened = client.session(&format!("session-{step}")).await;
-        opened
-            .map_err(refusal_of_call)?
-            .close()
-            .await
-            .expect("idle");
+        let session = format!("session-{step}");
+        let request = OpenSessionRequest {
+            session: session.clone(),
+            nonce: "eight bytes".into(),
+            ..OpenSessionRequest::default()
+        };
+        if events.open_session(request).await.is_err() {
+            client.session(&session).await.map_err(refusal_of_call)?;
+            tokio::time::sleep(Duration::from_millis(500)).await;
+        }
     }
     Ok(())
 }

@@ -15,9 +15,9 @@ use huntlog_jepsen::Cluster;
 use tokio::time::Instant;
 
 use crate::support::{
-    Acknowledged, HUNT, MemoryGroup, append_batch, assert_contains, check_all_nodes, end_offset,
-    get, limit_memory, long_timeout_client, no_node_panicked, offsets_of, open_hunt, prepare, run,
-    start_nodes, until, until_within,
+    Acknowledged, HUNT, MemoryGroup, append_batch, assert_contains, channel_to, check_all_nodes,
+    end_offset, get, limit_memory, long_timeout_client, no_node_panicked, offsets_of, open_hunt,
+    prepare, run, start_nodes, until, until_within,
 };
 use growth::{Growth, refusal_of};
 
@@ -72,12 +72,14 @@ impl Small {
     /// `restarted` are killed and started in turn.
     async fn grow(&mut self, growth: Growth, steps_max: u64, restarted: &[u64]) -> Option<Refusal> {
         let first_offset = end_offset(&self.cluster).await;
+        let leader = self.cluster.leader().await.expect("a leader");
+        let channel = channel_to(&self.cluster, leader).await;
         let next_step = Cell::new(self.steps);
         let steps = self.steps.saturating_add(steps_max);
         let writers = (0..growth.writers()).map(|number| {
             let take_step =
                 || Some(next_step.replace(next_step.get() + 1)).filter(|it| *it < steps);
-            growth.write(&self.client, number, take_step)
+            growth.write(&self.client, &channel, number, take_step)
         });
         let written = tokio::select! {
             written = tokio::time::timeout(PATIENCE, join_all(writers)) => written,

@@ -265,7 +265,7 @@ async fn the_past_gets_only_the_memory_that_other_hunts_leave() {
     let mut filler = Filler::open(&long_timeout_client(&limited.cluster), "streams").await;
     let definition = v1::HuntDefinition {
         no_clues: true,
-        ..HuntDefinition::default()
+        ..v1::HuntDefinition::default()
     };
     for step in 0..200 {
         let create = |it| event::hunt_created(&format!("s{step}-{it}"), definition.clone());

@@ -50,13 +50,16 @@ impl Reading {
             shortages: Shortages::default(),
         };
         next.shortages = Shortages {
-            memory: level_after(self.shortages.memory, |level, margin| {
-                let line = next.memory_line(level);
-                line.is_some_and(|line| next.used_bytes >= line - margin(line))
+            memory: Shortage::ALL.into_iter().rfind(|&level| {
+                next.memory_line(level).is_some_and(|line| {
+                    next.used_bytes >= line - margin(self.shortages.memory, level, line)
+                })
             }),
-            disk: level_after(self.shortages.disk, |level, margin| {
+            disk: Shortage::ALL.into_iter().rfind(|&level| {
                 let line = next.disk_line(level).zip(sample.disk);
-                line.is_some_and(|(line, disk)| disk.free_bytes < line + margin(line))
+                line.is_some_and(|(line, disk)| {
+                    disk.free_bytes < line + margin(self.shortages.disk, level, line)
+                })
             }),
         };
         if !next.can_survive(sample.refused_bytes) {
@@ -93,6 +96,18 @@ impl Reading {
     pub(crate) fn disk_line(&self, level: Shortage) -> Option<u64> {
         let disk_bytes = self.sample.disk?.total_bytes;
         Some(level.free_disk_bytes(disk_bytes, self.next_snapshots_bytes()))
+    }
+
+    /// Returns the memory in use from which the node is full, given whether it is full already.
+    pub(crate) fn memory_ceiling(&self) -> Option<u64> {
+        let line = self.memory_line(Shortage::Full)?;
+        Some(line - margin(self.shortages.memory, Shortage::Full, line))
+    }
+
+    /// Returns the free disk space below which the node is full, given whether it is full already.
+    pub(crate) fn disk_floor(&self) -> Option<u64> {
+        let line = self.disk_line(Shortage::Full)?;
+        Some(line + margin(self.shortages.disk, Shortage::Full, line))
     }
 
     /// Returns the size that a snapshot of each partition would have now, at most.
@@ -162,16 +177,10 @@ impl Reading {
     }
 }
 
-/// Returns the worst level that `is_reached`. A level that has begun ends only a twentieth beyond its
-/// line, so that it does not flicker. The test gets a function that returns this margin for a line.
-fn level_after(
-    before: Option<Shortage>,
-    is_reached: impl Fn(Shortage, &dyn Fn(u64) -> u64) -> bool,
-) -> Option<Shortage> {
-    Shortage::ALL.into_iter().rfind(|&level| {
-        let has_begun = Some(level) <= before;
-        is_reached(level, &|line| if has_begun { line / 20 } else { 0 })
-    })
+/// Returns how far beyond its `line` a `level` ends, on a node that has `reached` this level or
+/// another. The margin keeps a level from flickering.
+fn margin(reached: Option<Shortage>, level: Shortage, line: u64) -> u64 {
+    if Some(level) <= reached { line / 20 } else { 0 }
 }
 
 #[cfg(test)]

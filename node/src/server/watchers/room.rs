@@ -27,7 +27,7 @@ pub(in crate::server) async fn watch_room(room: Arc<Room>, health: Health, metri
         gauges.state_bytes.set(reading.state_bytes());
         gauges.past_bytes.set(room.past.used_bytes());
         gauges.past_budget_bytes.set(room.past.budget_bytes());
-        if let Some(floor_bytes) = reading.disk_line(Shortage::Full) {
+        if let Some(floor_bytes) = reading.disk_floor() {
             gauges.disk_floor_bytes.set(floor_bytes);
         }
 
@@ -43,7 +43,7 @@ fn describe_memory(reading: &Reading) -> Option<String> {
         "{} of {} MiB of memory are in use, and the node is full from {} MiB on",
         reading.used_bytes >> 20,
         reading.memory_bytes()? >> 20,
-        reading.memory_line(Shortage::Full)? >> 20
+        reading.memory_ceiling()? >> 20
     ))
 }
 
@@ -52,7 +52,7 @@ fn describe_disk(reading: &Reading) -> Option<String> {
     Some(format!(
         "{} MiB are free on the data directory's disk, and the node is full below {} MiB",
         reading.disk()?.free_bytes >> 20,
-        reading.disk_line(Shortage::Full)? >> 20
+        reading.disk_floor()? >> 20
     ))
 }
 

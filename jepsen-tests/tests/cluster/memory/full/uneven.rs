@@ -65,13 +65,14 @@ async fn a_node_with_a_small_disk_steps_back_and_catches_up_with_more() {
 #[ignore = "scripts/test --all memory"]
 async fn a_follower_installs_a_snapshot_in_the_memory_of_one_state() {
     let mut cluster = prepare(3, 1, "[retention]\nmax_bytes = 134217728\n");
-    let groups = limit_memory(&mut cluster, &[450; 3]);
+    let groups = limit_memory(&mut cluster, &[512; 3]);
     let mut small = Small::start(cluster, groups).await;
     small.create_crowds().await;
     assert_eq!(small.grow(Growth::Players, 170, &[]).await, None);
     small.cluster.settled_digests().await.expect("settled");
     let leader = small.cluster.leader().await.expect("a leader");
     let follower = leader % 3 + 1;
+    let one_state = small.cluster.node(follower).peak_bytes().expect("it runs");
     small.cluster.node(follower).kill().await.expect("killed");
     for _ in 0..5 {
         assert_eq!(small.grow(Growth::Events, 100, &[]).await, None);
@@ -84,6 +85,8 @@ async fn a_follower_installs_a_snapshot_in_the_memory_of_one_state() {
     )
     .await;
     assert_contains!(metrics, "kind=\"installed\"} 1");
+    let peak = small.cluster.node(follower).peak_bytes().expect("it runs");
+    assert!(peak < one_state / 2 * 3, "{peak} bytes, after {one_state}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -76,11 +76,12 @@ async fn nodes_with_spent_reserves_start_once_a_segment_is_moved_away() {
     small.grow(Growth::Events, u64::MAX, &[]).await;
     let elsewhere = tempfile::tempdir().expect("a directory");
     let mut links = Vec::new();
+    let mut ballasts = Vec::new();
     for id in 1..=3 {
         small.cluster.node(id).kill().await.expect("killed");
         let data_dir = small.cluster.node(id).spec().data_dir();
         fs::remove_file(data_dir.join("reserve")).expect("removed");
-        small.cluster.disk(id).fill(64 << 10).expect("filled");
+        ballasts.push(small.cluster.disk(id).fill(64 << 10).expect("filled"));
         small.cluster.node(id).start().expect("started");
         assert_eq!(ended(small.cluster.node(id)).await, LACKING);
 
@@ -101,5 +102,9 @@ async fn nodes_with_spent_reserves_start_once_a_segment_is_moved_away() {
         are_gone,
     )
     .await;
+    // The ballast stands for further segments, which retention would have deleted too.
+    for ballast in ballasts {
+        fs::remove_file(ballast).expect("removed");
+    }
     small.check_recovery().await;
 }

@@ -69,7 +69,7 @@ mod chosen {
 
     pub(crate) const COUNTER: Allocator = Allocator {
         memory_use,
-        release_memory: || (),
+        release_memory,
     };
 
     fn memory_use() -> MemoryUse {
@@ -78,6 +78,16 @@ mod chosen {
         MemoryUse {
             used_bytes: allocated + allocated / 4,
             idle_bytes: 0,
+        }
+    }
+
+    /// glibc keeps freed memory for the thread that allocated it, so no other could reuse it.
+    fn release_memory() {
+        #[cfg(all(target_os = "linux", target_env = "gnu"))]
+        #[expect(unsafe_code, reason = "rustix has no form of this call")]
+        // SAFETY: the call touches only memory that is free.
+        unsafe {
+            libc::malloc_trim(0);
         }
     }
 }

@@ -79,12 +79,8 @@ async fn a_follower_installs_a_snapshot_in_the_memory_of_one_state() {
         take_snapshot(&small.cluster, leader).await;
     }
     small.check_recovery().await;
-    let metrics = get(
-        &spec_of(&small.cluster, follower).admin_address(),
-        "/metrics",
-    )
-    .await;
-    assert_contains!(metrics, "kind=\"installed\"} 1");
+    let installed = "huntlog_snapshots_total{partition=\"0\",result=\"installed\"}";
+    assert!(metric_of(spec_of(&small.cluster, follower), installed).await > 0.0);
     let peak = small.cluster.node(follower).peak_bytes().expect("it runs");
     assert!(peak < one_state / 2 * 3, "{peak} bytes, after {one_state}");
 }

@@ -60,3 +60,22 @@ fn the_end_of_a_hunt_gets_room_for_its_key() {
     let finish = short(OWNER, "key", vec![event("h", "", EventKind::HuntFinished)]);
     assert_eq!(demand(&replica(), &finish), Essential);
 }
+
+/// A follower that priced a batch higher than its leader could refuse it for ever.
+#[test]
+fn leader_and_follower_agree_on_which_batches_are_plain() {
+    let position = || custom("h", b"x");
+    for (command, is_plain) in [
+        (encode_batch(&batch("s", 1, 1, vec![position()])), true),
+        (short(OWNER, "key", vec![position()]), true),
+        (
+            short(OWNER, "key", vec![position(), register("h", "ann")]),
+            false,
+        ),
+        (encode_open_session("s", b"nonce"), false),
+    ] {
+        assert_eq!(command.is_plain(), is_plain);
+        let received = CommandRef::decode(command.bytes()).expect("sound");
+        assert_eq!(received.is_plain(), is_plain);
+    }
+}

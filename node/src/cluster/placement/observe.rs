@@ -126,3 +126,28 @@ impl ClusterState {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_node_gets_no_replica_and_one_that_only_warns_does() {
+        for (memory, standing) in [
+            (peer::Shortage::Low, Standing::Ready),
+            (peer::Shortage::Full, Standing::Full),
+        ] {
+            let room = peer::RoomReport {
+                memory: memory.into(),
+                ..Default::default()
+            };
+            let hello = peer::HelloResponse {
+                room: Some(room),
+                fit_to_lead: true,
+                ..Default::default()
+            };
+            let state = judge(NodeId(1), Some(&hello), Duration::ZERO, Duration::ZERO);
+            assert_eq!(state.standing, standing);
+        }
+    }
+}

@@ -1,15 +1,16 @@
 //! Amendments that take several entries. The hunt waits for their end, and any node can finish them.
 
 use huntlog_machine::{
-    Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition, LATEST_LEVEL, Limits,
-    RejectReason, RulingKind, Setting, limits::AMENDMENT_ENTRY_EVENTS_MAX,
+    CommandRef, Demand, Event, EventKind, EventOutcome, EventType, Hunt, HuntDefinition,
+    LATEST_LEVEL, Limits, RejectReason, RulingKind, Setting, encode_batch,
+    limits::AMENDMENT_ENTRY_EVENTS_MAX,
 };
 
 use super::live::{advance, begin};
 use super::plays::{Game, HUNT, definition, ruling, seconds};
 use super::what_if::{board, is_nothing, points_of, question, what_if};
 use super::{Shelf, describe};
-use crate::support::{attempt, event, register};
+use crate::support::{attempt, batch, event, register};
 
 pub(super) fn append_accepted(game: &mut Game, events: Vec<Event>) {
     let outcomes = game.append(0, events.clone());
@@ -109,6 +110,21 @@ fn half_amended() -> (Game, HuntDefinition) {
 fn finish(game: &mut Game) {
     let rest = what_if(&game.replica, HUNT, &game.hunt().definition(), &[]);
     append_accepted(game, rest.amendment.events);
+}
+
+#[test]
+fn a_full_node_lets_an_amendment_end_but_not_begin() {
+    let demand_of_rest = |game: &Game, wanted: &HuntDefinition| {
+        let events = what_if(&game.replica, HUNT, wanted, &[]).amendment.events;
+        let command = encode_batch(&batch("amender", 1, 1, events));
+        let command = CommandRef::decode(command.bytes()).unwrap();
+        game.replica.machine.demand_of(&command)
+    };
+    let (game, changed) = solved();
+    assert_eq!(demand_of_rest(&game, &changed), Demand::State);
+    let (game, _) = half_amended();
+    let wanted = game.hunt().definition();
+    assert_eq!(demand_of_rest(&game, &wanted), Demand::Progress);
 }
 
 #[test]

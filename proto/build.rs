@@ -37,6 +37,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .out_dir(encoded_dir)
         .codec_path("crate::codec::EventCodec")
+        .extern_path(".huntlog.v1.AppendRequest", "crate::encoded::EncodedAppend")
         .extern_path(".huntlog.v1.ReadResponse", "crate::encoded::Page")
         .extern_path(".huntlog.v1.SubscribeResponse", "crate::encoded::Page")
         .extern_path(".huntlog.v1.WorkResponse", "crate::encoded::WorkPage")

@@ -307,6 +307,8 @@ pub(crate) const STREAM_BUFFER_BYTES_MAX: usize = 128 * KIB;
 pub(crate) const CONVERSION_SHORT_BYTES_MAX: usize = 128 * KIB;
 /// Maximum number of such conversions at once. Each takes a thread.
 pub(crate) const LONG_CONVERSIONS_MAX: usize = 8;
+/// The most memory that an append takes once it is decoded, without waiting for a turn.
+pub(crate) const DECODED_SMALL_BYTES_MAX: usize = 8 * MIB;
 /// Maximum number of refusals that wait for earlier responses, on a stream of several partitions.
 /// At this number the node stops reading from the stream.
 pub(crate) const APPEND_STREAM_REFUSALS_MAX: usize = 4096;

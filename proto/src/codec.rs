@@ -3,22 +3,15 @@
 use std::any::Any;
 use std::marker::PhantomData;
 
-use prost::Message;
 use prost::bytes::Buf as _;
+use prost::{DecodeError, Message};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder};
 use tonic_prost::{ProstCodec, ProstEncoder};
 
-use crate::decoded_size::{self, fields_numbered};
+use crate::decoded_size;
 pub use crate::decoded_size::{DECODED_BYTES_MAX, TOO_MANY_ITEMS};
-use crate::v1;
-
-/// The number of events in the largest valid batch.
-const RESERVED_EVENTS_MAX: usize = 4096;
-/// The number of the field `AppendRequest.batch`.
-const BATCH: u32 = 2;
-/// The number of the field `Batch.events`.
-const EVENTS: u32 = 4;
+use crate::encoded::EncodedAppend;
 
 /// Prost's encoder, with a [`BoundedDecoder`].
 #[derive(Debug, Clone)]
@@ -60,25 +53,18 @@ impl<U: Message + Default + 'static> Decoder for BoundedDecoder<U> {
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         // Advancing through `Bytes` is cheaper than through the stream's buffer, and copies nothing.
         let message = message.copy_to_bytes(message.remaining());
-        decoded_size::check::<U>(&message)?;
         let mut decoded = U::default();
         if let Some(append) = (&mut decoded as &mut dyn Any).downcast_mut() {
-            reserve_events(append, &message);
+            *append = EncodedAppend::checked(message)?;
+        } else {
+            decoded_size::check::<U>(&message)?;
+            decoded.merge(message).map_err(malformed)?;
         }
-        decoded
-            .merge(message)
-            .map_err(|error| Status::internal(error.to_string()))?;
         Ok(Some(decoded))
     }
 }
 
-/// Makes room for the events in `message`. A list that grows by doubling would copy them all again.
-fn reserve_events(append: &mut v1::AppendRequest, message: &[u8]) {
-    let batches = fields_numbered(BATCH, message);
-    let events = batches.flat_map(|batch| fields_numbered(EVENTS, batch));
-    let count = events.count();
-    if count > 0 {
-        let batch = append.batch.get_or_insert_default();
-        batch.events.reserve_exact(count.min(RESERVED_EVENTS_MAX));
-    }
+/// Returns the error that tonic's own decoder would.
+pub(crate) fn malformed(error: DecodeError) -> Status {
+    Status::internal(error.to_string())
 }

@@ -1,11 +1,12 @@
 //! `EventService` and `GroupService` as a node serves them, with the events of a page as encoded
 //! bytes. Events are encoded once, from the log. A node that gets them from another node passes
-//! them on unchanged.
+//! them on unchanged. So does a node that forwards an append.
 
 use prost::bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{self, DecodeContext, WireType};
 use prost::{DecodeError, Message};
 
+pub use crate::encoded_append::EncodedAppend;
 use crate::v1;
 
 #[allow(

@@ -22,6 +22,7 @@ mod decoded_size;
 #[doc(hidden)]
 pub mod disposition;
 pub mod encoded;
+mod encoded_append;
 pub mod keepalive;
 pub mod resolver;
 mod sized_codec;

@@ -5,8 +5,10 @@
 
 use std::io;
 use std::ops::{Deref, DerefMut};
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt as _;
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
@@ -70,6 +72,13 @@ pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
     } else {
         tokio::task::block_in_place(work)
     }
+}
+
+/// Waits for `future` on this thread, like [`in_place`]. On a single-threaded runtime it has to be ready.
+pub fn wait_in_place<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(tokio::task::unconstrained(future));
+    let ready = future.as_mut().now_or_never();
+    ready.unwrap_or_else(|| in_place(|| Handle::current().block_on(future)))
 }
 
 /// The number of [`long_write`]s in this process.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use huntlog_validation::room::Shortage;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 
 use super::message_budget::MessageBudget;
@@ -70,6 +70,18 @@ impl RequestBudgets {
 
     pub(crate) fn shares(&self) -> &Shares {
         self.room.shares()
+    }
+
+    pub(crate) fn room(&self) -> &Arc<Room> {
+        &self.room
+    }
+
+    /// Counts a request of `bytes` that has arrived, and has to wait.
+    pub(crate) fn reserve_arriving(&self, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        let permit = self.arriving_bytes.try_acquire_many(bytes);
+        let resource = Resource::ArrivingBytes;
+        permit.map_err(|_| ApiError::TooMuch { resource })
     }
 
     /// Returns the node's budget for appends, forwarded ones included.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use huntlog_machine::CommandResult;
+use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::encoded::event_service_server::EventService;
 use huntlog_proto::{FILTERED_HEADER, PARTITION_HEADER, v1};
 use huntlog_raft::PartitionId;
@@ -57,8 +58,8 @@ impl EventService for EventApi {
 
     handlers! { EventApi:
         open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
-        append(v1::AppendRequest) -> v1::AppendResponse;
-        append_stream(Streaming<v1::AppendRequest>) -> AppendStream;
+        append(EncodedAppend) -> v1::AppendResponse;
+        append_stream(Streaming<EncodedAppend>) -> AppendStream;
         read(v1::ReadRequest) -> NoPages;
         subscribe(v1::SubscribeRequest) -> NoPages;
     }
@@ -96,7 +97,7 @@ impl EventApi {
 
     async fn append(
         &self,
-        request: Request<v1::AppendRequest>,
+        request: Request<EncodedAppend>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
         let call = Call::of(&request);
         let connection = request.extensions().get::<ConnectionInfo>().cloned();
@@ -111,7 +112,7 @@ impl EventApi {
 
     async fn append_stream(
         &self,
-        request: Request<Streaming<v1::AppendRequest>>,
+        request: Request<Streaming<EncodedAppend>>,
     ) -> Result<Response<AppendStream>, Status> {
         let Call {
             caller, forwarded, ..

@@ -3,7 +3,7 @@
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use huntlog_json::{ParseError, parse_events};
+use huntlog_json::{PARSED_BYTES_PER_VALUE_MAX, ParseError, parse_events};
 use huntlog_proto::v1;
 use huntlog_util::time::format_time_if;
 use prost::Message as _;
@@ -16,7 +16,9 @@ use super::exchange::Exchange;
 use super::json::line;
 use super::problem::Problem;
 use super::{Responded, reserve, response};
-use crate::limits::{CLIENT_MESSAGE_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX};
+use crate::limits::{
+    CLIENT_MESSAGE_BYTES_MAX, DECODED_SMALL_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX,
+};
 
 pub(super) const KEY_HEADER: &str = "Idempotency-Key";
 pub(super) const WINDOW_HEADER: &str = "Idempotency-Window";
@@ -50,10 +52,11 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
         }
     };
     let (body, room) = read(body, &exchange.api.waiting_bytes).await?;
+    let events = parse_in_turn(&exchange, body).await?;
     let batch = v1::Batch {
         idempotency_key: key,
         idempotency_window: window.into(),
-        events: exchange.convert(body.len(), move || parse(&body)).await??,
+        events,
         ..Default::default()
     };
     drop(room);
@@ -127,12 +130,34 @@ async fn read<'b>(
     }
 }
 
-fn parse(body: &[u8]) -> Result<Vec<v1::Event>, Problem> {
-    if body.len() > HTTP_BODY_VALUES_MAX && count_values(body) > HTTP_BODY_VALUES_MAX {
+/// Parses a body. One with many values first waits for the memory that they take.
+async fn parse_in_turn(exchange: &Exchange, body: Vec<u8>) -> Result<Vec<v1::Event>, Problem> {
+    let parsed_bytes = parsed_bytes(&body)?;
+    let room = exchange.context().budgets().room();
+    let expansion = match parsed_bytes > DECODED_SMALL_BYTES_MAX {
+        true => Some(room.reserve_expansion(parsed_bytes).await),
+        false => None,
+    };
+    let body_bytes = body.len();
+    let parse = move || {
+        let _expansion = expansion;
+        parse(&body)
+    };
+    exchange.convert(body_bytes, parse).await?
+}
+
+/// Returns the most memory that parsing `body` takes. Refuses a body with too many values.
+fn parsed_bytes(body: &[u8]) -> Result<usize, Problem> {
+    let values = count_values(body);
+    if values > HTTP_BODY_VALUES_MAX {
         return Err(too_large(format!(
             "it has more than {HTTP_BODY_VALUES_MAX} JSON values"
         )));
     }
+    Ok(values * PARSED_BYTES_PER_VALUE_MAX)
+}
+
+fn parse(body: &[u8]) -> Result<Vec<v1::Event>, Problem> {
     parse_events(body).map_err(|error| match error {
         ParseError::Field(line, error) if !error.path.is_empty() => {
             Problem::invalid(&error.path, format!("{} (line {line})", error.message))
@@ -172,8 +197,9 @@ mod tests {
         let many = r#"{\"\":0},"#.repeat(HTTP_BODY_VALUES_MAX);
         let quoted = format!(r#"{{"hunt":"h","custom":{{"type":"t","text":"{many}"}}}}"#);
         assert_eq!(parse(quoted.as_bytes()).ok().map(|it| it.len()), Some(1));
+        assert!(parsed_bytes(quoted.as_bytes()).is_ok_and(|it| it < DECODED_SMALL_BYTES_MAX));
         let values = format!("[{}0]", many.replace('\\', ""));
-        let refused = parse(values.as_bytes()).err().map(status_of);
+        let refused = parsed_bytes(values.as_bytes()).err().map(status_of);
         assert_eq!(refused, Some(StatusCode::PAYLOAD_TOO_LARGE));
     }
 

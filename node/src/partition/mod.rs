@@ -63,7 +63,8 @@ pub(crate) use retention::{
     fill_records, replay_stored, snapshot_fault, verify_snapshot,
 };
 pub(crate) use room::{
-    Lack, Offer, Reading, Report, Resource as RoomResource, Room, Shares, Shortages, evict_sessions,
+    Expansion, Lack, Offer, Reading, Report, Resource as RoomResource, Room, Shares, Shortages,
+    evict_sessions,
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
 pub(crate) use write::{

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::{Stream, StreamExt as _};
+use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::encoded::event_service_server::{EventService, EventServiceServer};
 use huntlog_proto::v1;
 use huntlog_proto::v1::append_stream_response::Result as Wire;
@@ -43,11 +44,12 @@ impl EventService for ScriptedLeader {
 
     async fn append(
         &self,
-        request: Request<v1::AppendRequest>,
+        request: Request<EncodedAppend>,
     ) -> Result<Response<v1::AppendResponse>, Status> {
         assert!(is_forwarded(request.metadata()));
         match request
             .into_inner()
+            .decode()?
             .batch
             .unwrap_or_default()
             .session
@@ -64,12 +66,12 @@ impl EventService for ScriptedLeader {
 
     async fn append_stream(
         &self,
-        request: Request<Streaming<v1::AppendRequest>>,
+        request: Request<Streaming<EncodedAppend>>,
     ) -> Result<Response<Self::AppendStreamStream>, Status> {
         assert!(is_forwarded(request.metadata()));
         self.streams.fetch_add(1, Ordering::Relaxed);
         let responses = request.into_inner().take(self.responses).map(|request| {
-            let v1::AppendRequest { partition, batch } = request?;
+            let v1::AppendRequest { partition, batch } = request?.decode()?;
             let batch = batch.unwrap_or_default();
             Ok(v1::AppendStreamResponse {
                 partition,

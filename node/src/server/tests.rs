@@ -32,6 +32,7 @@ mod relay;
 mod repeats;
 mod replacement;
 mod retention;
+mod room;
 mod routing;
 mod silence;
 mod snapshots;

@@ -14,6 +14,9 @@ use crate::source::{json_error, parse_event, syntax_error};
 /// The size of the parts in which a source is read, unless one event is larger.
 const PART_BYTES: usize = 256 << 10;
 
+/// The most memory that [`parse_events`] takes for each JSON value.
+pub const PARSED_BYTES_PER_VALUE_MAX: usize = 416;
+
 /// Events, each with the line on which it begins, counted from 1.
 type Part = Vec<(proto::Event, usize)>;
 

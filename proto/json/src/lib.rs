@@ -25,7 +25,7 @@ mod tree;
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};
 pub use event::{Event, event_schemas, kind_name};
-pub use event_reader::{EventReader, parse_events};
+pub use event_reader::{EventReader, PARSED_BYTES_PER_VALUE_MAX, parse_events};
 pub use hunt::{
     further_winners, hunt, hunt_summary, lockouts, player, player_points, player_response,
     player_status, players_response,

@@ -3,11 +3,11 @@
 #[path = "../../src/decoded_size/tests/allocator.rs"]
 mod allocator;
 
-use huntlog_json::parse_events;
+use huntlog_json::{PARSED_BYTES_PER_VALUE_MAX, parse_events};
 
 /// The node's limit on a body. It counts each `{`, `[` and `,`.
 const VALUES_MAX: usize = 131_072;
-const PARSED_BYTES_MAX: usize = 52 << 20;
+const PARSED_BYTES_MAX: usize = VALUES_MAX * PARSED_BYTES_PER_VALUE_MAX;
 
 fn count_values(text: &str) -> usize {
     text.matches(['{', '[', ',']).count()

@@ -21,12 +21,13 @@ pub const DECODED_BYTES_MAX: usize = 32 << 20;
 pub const TOO_MANY_ITEMS: &str = "too many items in ";
 
 /// Checks that `message` decodes within [`DECODED_BYTES_MAX`], if `M` is the request of a method.
-pub(crate) fn check<M: 'static>(message: &[u8]) -> Result<(), Status> {
+/// Returns the memory of its lists and texts, or `None` if the message is too short to need a look.
+pub(crate) fn check<M: 'static>(message: &[u8]) -> Result<Option<usize>, Status> {
     let Some(schema) = schema_of::<M>() else {
-        return Ok(());
+        return Ok(None);
     };
     if message.len().saturating_mul(schema.expansion_max) <= DECODED_BYTES_MAX {
-        return Ok(());
+        return Ok(None);
     }
     let mut longest = Longest::default();
     // Prost would allocate for everything before a fault, so it must not see a malformed message.
@@ -36,7 +37,7 @@ pub(crate) fn check<M: 'static>(message: &[u8]) -> Result<(), Status> {
         let list = longest.name;
         return Err(Status::out_of_range(format!("{TOO_MANY_ITEMS}{list}")));
     }
-    Ok(())
+    Ok(Some(bytes - message.len()))
 }
 
 /// The longest list of a request, which a refusal names.

@@ -1,6 +1,7 @@
 //! The steps of an append, which [`unary`] and [`stream`] share: a batch is routed, admitted and
 //! converted to a command, and the command's result is converted to the response.
 
+mod decoding;
 mod definitions;
 pub(super) mod stream;
 pub(super) mod unary;
@@ -10,17 +11,19 @@ use std::time::Duration;
 
 use huntlog_ids::pool_named_by;
 use huntlog_machine::{BatchResult, CommandResult, Refusal, key_session};
+use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, blocking};
 use prost::Message as _;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
+use tonic::Status;
 
 use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
-use crate::partition::{Committed, Partition, WriteError, WriteResult};
+use crate::partition::{Committed, Expansion, Partition, WriteError, WriteResult};
 use crate::routing::NodeContext;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
@@ -35,14 +38,14 @@ struct Routed {
     batch: Option<v1::Batch>,
     /// The batch's encoded size.
     bytes: usize,
+    expansion: Option<Expansion>,
 }
 
 impl Routed {
     /// A keyed batch goes to the partition of its first hunt, and any other to the one that is named.
-    fn new(
-        context: &NodeContext,
-        v1::AppendRequest { partition, batch }: v1::AppendRequest,
-    ) -> Self {
+    fn new(context: &NodeContext, encoded: &EncodedAppend) -> Result<Self, Status> {
+        let (request, expansion) = decoding::decode(context, encoded)?;
+        let v1::AppendRequest { partition, batch } = request;
         let partition = match &batch {
             Some(batch) if !batch.idempotency_key.is_empty() => {
                 let hunt = batch.events.first().map_or("", |it| &it.hunt);
@@ -50,11 +53,21 @@ impl Routed {
             }
             _ => PartitionId(partition),
         };
-        Self {
+        Ok(Self {
             partition,
             bytes: batch.as_ref().map_or(0, v1::Batch::encoded_len),
             batch,
-        }
+            expansion,
+        })
+    }
+
+    fn into_batch(self) -> Result<DecodedBatch, InvalidRequest> {
+        let missing = || InvalidRequest::of_field("batch", "a batch is needed");
+        Ok(DecodedBatch {
+            batch: self.batch.ok_or_else(missing)?,
+            bytes: self.bytes,
+            expansion: self.expansion,
+        })
     }
 
     /// Returns the batch's session and sequence, for its response and for log messages.
@@ -83,10 +96,17 @@ fn cut_to_id(id: &str) -> &str {
     &id[..id.floor_char_boundary(limits::ID_BYTES_MAX)]
 }
 
+/// A batch with its encoded size, and with the turn that it needs, if any.
+struct DecodedBatch {
+    batch: v1::Batch,
+    bytes: usize,
+    expansion: Option<Expansion>,
+}
+
 /// A batch that may be proposed or forwarded.
 struct Admitted {
     partition: Arc<Partition>,
-    batch: v1::Batch,
+    decoded: DecodedBatch,
     /// A guard that counts the batch against the connection's in-flight limit.
     counted: Option<CountedAppend>,
 }
@@ -97,24 +117,21 @@ fn admit_append(
     context: &NodeContext,
     caller: &Caller,
     connection: Option<&ConnectionInfo>,
-    Routed {
-        partition,
-        batch,
-        bytes,
-    }: Routed,
+    routed: Routed,
     has_share: bool,
 ) -> Result<Admitted, ApiError> {
-    if let Some(batch) = &batch {
+    if let Some(batch) = &routed.batch {
         caller.admit_batch(batch)?;
     }
     let counted = match connection {
-        Some(connection) => connection.count_append(context, partition, bytes)?,
+        Some(connection) => connection.count_append(context, routed.partition, routed.bytes)?,
         None => None,
     };
-    let partition = context.to_write(partition)?;
-    let batch = batch.ok_or_else(|| InvalidRequest::of_field("batch", "a batch is needed"))?;
+    let partition = context.to_write(routed.partition)?;
+    let decoded = routed.into_batch()?;
+    let batch = &decoded.batch;
     if !batch.idempotency_key.is_empty() || batch.idempotency_window != 0 {
-        check_keyed(&batch, &context.partitions().layout())?;
+        check_keyed(batch, &context.partitions().layout())?;
     }
     if !has_share {
         let resource = Resource::PartitionAppends;
@@ -122,7 +139,7 @@ fn admit_append(
     }
     Ok(Admitted {
         partition,
-        batch,
+        decoded,
         counted,
     })
 }
@@ -140,14 +157,21 @@ fn count_overload(context: &NodeContext, partition: PartitionId, error: &ApiErro
     }
 }
 
-/// Builds the command that this node will propose for `batch`, whose encoded size is `bytes`.
+/// Builds the command that this node will propose for a batch.
 fn batch_to_propose(
     context: &NodeContext,
     partition: &Partition,
     caller: &Caller,
-    mut batch: v1::Batch,
-    bytes: usize,
+    decoded: DecodedBatch,
 ) -> Result<NamedCommand, ApiError> {
+    let DecodedBatch {
+        expansion,
+        bytes,
+        mut batch,
+    } = decoded;
+    if let Some(expansion) = &expansion {
+        expansion.check_room()?;
+    }
     // Charge the quota first, so that a caller over its quota costs the leader little work.
     caller.charge_write(
         context.partitions(),

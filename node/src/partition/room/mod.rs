@@ -16,10 +16,12 @@
 //! | `ledger` | a leader's record of the reports, and its verdicts |
 //! | `admission` | the leader's check of a command |
 //! | `eviction` | the leader's eviction of idle sessions that have filled the memory |
+//! | `expansion` | the memory of requests that are far larger once decoded |
 //! | `intake` | the follower's check of entries and snapshots |
 
 mod admission;
 mod eviction;
+mod expansion;
 mod intake;
 mod ledger;
 mod reading;
@@ -34,10 +36,11 @@ use huntlog_raft::{NodeId, PartitionId};
 use huntlog_storage::Storage;
 use huntlog_validation::room::Shortage;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 pub(crate) use admission::Spending;
 pub(crate) use eviction::evict_sessions;
+pub(crate) use expansion::Expansion;
 pub(crate) use intake::Offer;
 pub(super) use intake::Unapplied;
 pub(crate) use ledger::Lack;
@@ -59,6 +62,9 @@ pub(crate) struct Room {
     shares: Shares,
     pub(crate) past: Arc<PastMemory>,
     pub(crate) player_indexes: PlayerIndexes,
+    expansion_turns: Arc<Semaphore>,
+    /// The memory that the holders of those turns have reserved.
+    expansion_bytes: AtomicU64,
     reading: Mutex<Reading>,
     shortages: watch::Sender<Shortages>,
     /// The bytes of the entries that were applied since the last measurement.
@@ -125,6 +131,8 @@ impl Room {
             shares,
             past: Arc::default(),
             player_indexes: PlayerIndexes::new(shares.player_indexes),
+            expansion_turns: Arc::new(Semaphore::new(shares.long_conversions)),
+            expansion_bytes: AtomicU64::new(0),
             reading: Mutex::default(),
             shortages: watch::Sender::default(),
             unmeasured_bytes: AtomicU64::new(0),
@@ -196,7 +204,7 @@ impl Room {
             refused_bytes: refused.max().unwrap_or(0),
             memory_bytes: *host.memory_bytes.lock(),
             heap_bytes: memory.used_bytes,
-            past_bytes: self.past.used_bytes(),
+            reserved_bytes: self.past.used_bytes() + self.expansion_bytes.load(Relaxed),
             index_bytes: self.player_indexes.size_bytes() as u64,
             tail_bytes: host.storage.tail_bytes() as u64,
             disk: host.storage.disk_space().ok(),

@@ -13,8 +13,8 @@ pub(super) struct Sample {
     pub(super) memory_bytes: Option<u64>,
     /// The memory in use, by the allocator.
     pub(super) heap_bytes: u64,
-    /// The part of it that the past has reserved. The past may use less than that.
-    pub(super) past_bytes: u64,
+    /// The part of it that the past and decoded requests have reserved. They may use less than that.
+    pub(super) reserved_bytes: u64,
     /// The part of it that the indexes of players' events take.
     pub(super) index_bytes: u64,
     /// The part of it that the cache of the newest entries takes.
@@ -31,8 +31,8 @@ pub(super) struct Sample {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Reading {
     pub(super) sample: Sample,
-    /// The memory that counts against the limit. It leaves out the past and the indexes of players'
-    /// events, which give way to writes.
+    /// The memory that counts against the limit. It leaves out the reservations, which soon end, and
+    /// the indexes of players' events, which give way to writes.
     pub(crate) used_bytes: u64,
     pub(crate) shortages: Shortages,
 }
@@ -40,10 +40,10 @@ pub(crate) struct Reading {
 impl Reading {
     /// Returns the reading that follows this one.
     pub(super) fn followed_by(&self, sample: Sample) -> Self {
-        // The allocator cannot tell how much of its reservation the past uses. So the last figure
+        // The allocator cannot tell how much of a reservation is used. So the last figure
         // stands for as long as it is possible. Without a reservation, the new one is exact.
         let most = sample.heap_bytes.saturating_sub(sample.index_bytes);
-        let least = most.saturating_sub(sample.past_bytes);
+        let least = most.saturating_sub(sample.reserved_bytes);
         let mut next = Self {
             sample,
             used_bytes: self.used_bytes.clamp(least, most),
@@ -193,7 +193,7 @@ mod tests {
         Sample {
             memory_bytes: Some(256 * MIB),
             heap_bytes: heap_mib * MIB,
-            past_bytes: past_mib * MIB,
+            reserved_bytes: past_mib * MIB,
             ..Sample::default()
         }
     }

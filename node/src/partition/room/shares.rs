@@ -33,7 +33,8 @@ pub(crate) struct Shares {
     pub(crate) look_ahead: usize,
     /// The most threads of a runtime. Each can hold a decoded request.
     pub(crate) threads: usize,
-    /// The number of large batches that are converted at once, beside those threads.
+    /// The number of large batches that are converted at once, beside those threads. As many
+    /// requests can have an [`Expansion`](super::Expansion).
     pub(crate) long_conversions: usize,
 }
 

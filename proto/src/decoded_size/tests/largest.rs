@@ -6,6 +6,7 @@ use prost::Message;
 
 use super::receive;
 use crate::codec::DECODED_BYTES_MAX;
+use crate::encoded::EncodedAppend;
 use crate::v1::event::Kind;
 use crate::{peer, v1};
 
@@ -15,12 +16,11 @@ const BATCH_EVENTS_MAX: usize = 4_096;
 const CLUES_MAX: usize = 4_096;
 const ID_BYTES_MAX: usize = 128;
 
-fn assert_decodes<M: Message + Default + PartialEq + Debug + 'static>(request: &M) -> M {
+fn assert_decodes<M: Message + Default + PartialEq + Debug + 'static>(request: &M) {
     let (result, peak) = receive::<M>(&request.encode_to_vec());
     let decoded = result.unwrap();
     assert!(decoded == *request);
     assert!(peak <= DECODED_BYTES_MAX, "{peak}");
-    decoded
 }
 
 /// Returns different ids, the shortest first.
@@ -96,7 +96,8 @@ fn a_full_batch_with_the_most_metadata() {
 
 #[test]
 fn a_batch_has_no_spare_capacity() {
-    let decoded = assert_decodes(&append(v1::Event::default(), 100));
+    let request = append(v1::Event::default(), 100);
+    let decoded = EncodedAppend::from(request).decode().unwrap();
     assert_eq!(decoded.batch.unwrap().events.capacity(), 100);
 }
 

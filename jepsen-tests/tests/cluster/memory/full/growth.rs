@@ -79,7 +79,7 @@ impl Growth {
         (0..count).map(move |number| format!("hunt-{step}-{number}"))
     }
 
-    fn batch(self, step: u64) -> Vec<Event> {
+    pub(super) fn batch(self, step: u64) -> Vec<Event> {
         let create = |definition: HuntDefinition| {
             let hunts = self.hunts(step);
             Vec::from_iter(hunts.map(|hunt| event::hunt_created(&hunt, definition.clone())))

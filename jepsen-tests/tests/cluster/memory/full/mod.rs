@@ -2,6 +2,7 @@
 
 mod disks;
 mod growth;
+mod requests;
 mod states;
 mod uneven;
 

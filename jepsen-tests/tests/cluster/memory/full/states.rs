@@ -1,6 +1,6 @@
 //! Three nodes of 256 MiB, filled with each kind of state.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use huntlog_client::proto::ErrorReason;
 use huntlog_client::{NotDone, WorkerOptions, event};
@@ -8,7 +8,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::growth::{CROWDS, Growth, crowd, crowds, refusal_of};
 use super::{PATIENCE, Small, registration};
-use crate::support::{HUNT, append_batch, libfaketime, run, until_within};
+use crate::support::{
+    HUNT, append_batch, libfaketime, resident_bytes, run, take_snapshot, until_within,
+};
 
 impl Small {
     pub(super) async fn create_crowds(&self) {
@@ -73,18 +75,28 @@ async fn hunts_and_streams_fill_the_memory_until_they_are_deleted() {
     }
 }
 
-/// One such batch adds about 50 MB, and takes as much again while it is converted.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all memory"]
-async fn the_largest_batches_kill_no_node() {
-    for limits_mib in [[256; 3], [1_024, 1_024, 256]] {
-        let mut small = Small::with_memory(limits_mib).await;
-        small.create_crowds().await;
-        assert_eq!(small.grow(Growth::Players, 70, &[]).await, None);
-        let refusal = small.grow(Growth::LargestBatches, u64::MAX, &[]).await;
-        assert_eq!(refusal.expect("a refusal").reason, ErrorReason::NoRoom);
-        small.grow(Growth::LargestBatches, u64::MAX, &[]).await;
-        small.print_peaks();
+async fn a_partition_holds_a_million_streams_in_500_mb() {
+    let mut small = Small::with_memory([1_024; 3]).await;
+    assert_eq!(small.grow(Growth::Streams, 1_000, &[]).await, None);
+    small.cluster.settled_digests().await.expect("settled");
+    let leader = small.cluster.leader().await.expect("a leader");
+    let follower = leader % 3 + 1;
+    take_snapshot(&small.cluster, follower).await;
+    small.print_peaks();
+
+    let node = small.cluster.node(follower);
+    node.kill().await.expect("killed");
+    let began = Instant::now();
+    node.start().expect("started");
+    let ready = small.cluster.wait_ready_within(PATIENCE).await;
+    ready.expect("it starts");
+    println!("a restart takes {:.1?}", began.elapsed());
+    for node in small.cluster.nodes() {
+        let resident_mb = resident_bytes(node) / 1_000_000;
+        println!("node {} has {resident_mb} MB", node.spec().id);
+        assert!(resident_mb <= 500);
     }
 }
 

@@ -7,6 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::v1;
 use huntlog_proto::v1::append_stream_response::Result as WireResult;
 use huntlog_raft::{PartitionId, Purpose};
@@ -41,7 +42,7 @@ struct LeaderStream {
     leader: RemoteNode,
     metrics: PartitionMetrics,
     /// The channel for batches; `None` once no more are sent on the link.
-    requests: Option<mpsc::Sender<v1::AppendRequest>>,
+    requests: Option<mpsc::Sender<EncodedAppend>>,
     responses: StreamState,
     /// A future that completes once another node leads and `leader` has had time to send its
     /// last responses.
@@ -79,23 +80,15 @@ impl LeaderStreams {
         metrics: &PartitionMetrics,
         leader: RemoteNode,
         deposed: impl FnOnce() -> BoxFuture<'static, ()>,
-        request: v1::AppendRequest,
+        (partition, request): (PartitionId, EncodedAppend),
         room: AppendRoom,
     ) -> Result<u64, ApiError> {
         let position = self.links.iter().position(|link| {
-            link.partition == PartitionId(request.partition)
-                && link.leader.id == leader.id
-                && link.takes_more()
+            link.partition == partition && link.leader.id == leader.id && link.takes_more()
         });
         let position = match position {
             Some(position) => position,
-            None => self.open(
-                context,
-                metrics,
-                leader,
-                deposed(),
-                PartitionId(request.partition),
-            )?,
+            None => self.open(context, metrics, leader, deposed(), partition)?,
         };
         let link = &mut self.links[position];
         let Some(requests) = &link.requests else {

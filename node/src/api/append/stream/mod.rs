@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures::{Stream, StreamExt as _};
+use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::keepalive::PROGRESS_BYTES;
 use huntlog_proto::v1::{self, append_stream_response::Result as Wire};
 use huntlog_raft::PartitionId;
@@ -51,7 +52,7 @@ const RESPONSES_IN_A_ROW_MAX: usize = 64;
 ///
 /// When the client goes away, only its responses are lost: the batches already taken are
 /// proposed all the same.
-pub(crate) struct AppendStream<S = RequestStream<v1::AppendRequest>> {
+pub(crate) struct AppendStream<S = RequestStream<EncodedAppend>> {
     context: Arc<NodeContext>,
     caller: Caller,
     /// The client's requests; `None` once there are no more.
@@ -124,7 +125,7 @@ enum Taking {
 
 impl<S> AppendStream<S>
 where
-    S: Stream<Item = Result<v1::AppendRequest, Status>> + Unpin,
+    S: Stream<Item = Result<EncodedAppend, Status>> + Unpin,
 {
     /// Creates the stream of responses to `requests`. Batches for another leader are
     /// forwarded, unless the stream itself was `forwarded`.
@@ -193,10 +194,11 @@ where
             };
             match requests.poll_next_unpin(cx) {
                 Poll::Pending => return Taking::Done,
-                Poll::Ready(Some(Ok(request))) => self.take_request(request),
-                Poll::Ready(Some(Err(status))) => {
-                    self.requests = None;
-                    self.requests_failed = Some(named_fault(status));
+                Poll::Ready(Some(request)) => {
+                    if let Err(status) = request.and_then(|it| self.take_request(it)) {
+                        self.requests = None;
+                        self.requests_failed = Some(named_fault(status));
+                    }
                 }
                 Poll::Ready(None) => self.requests = None,
             }
@@ -204,8 +206,9 @@ where
         Taking::Interrupted
     }
 
-    fn take_request(&mut self, request: v1::AppendRequest) {
-        let routed = Routed::new(&self.context, request);
+    /// Fails only if the request is not decoded, so that no response can name its batch.
+    fn take_request(&mut self, request: EncodedAppend) -> Result<(), Status> {
+        let routed = Routed::new(&self.context, &request)?;
         let trace = routed.begin_trace(&self.context, Method::APPEND_STREAM, self.forwarded);
         self.add_queues();
         let batch = &routed.batch;
@@ -214,7 +217,8 @@ where
         let epoch = batch.as_ref().map_or(0, |batch| batch.epoch);
         let (partition, (session, sequence)) = (routed.partition, routed.identity());
         let (session, received) = (session.to_owned(), Instant::now());
-        let (pending, bytes, counted) = self.propose(routed, trace).unwrap_or_else(|error| {
+        let proposed = self.propose(routed, request, trace);
+        let (pending, bytes, counted) = proposed.unwrap_or_else(|error| {
             count_overload(&self.context, partition, &error);
             (Pending::Failed(Box::new(error.into_failure())), 0, None)
         });
@@ -243,6 +247,7 @@ where
             pending,
             _counted: counted,
         });
+        Ok(())
     }
 
     fn enqueue_batch(&mut self, taken: InFlight) {
@@ -261,6 +266,7 @@ where
     fn propose(
         &mut self,
         routed: Routed,
+        request: EncodedAppend,
         mut trace: Box<AppendTrace>,
     ) -> Result<(Pending, usize, Option<CountedAppend>), ApiError> {
         let (partition, bytes) = (routed.partition, routed.bytes);
@@ -269,11 +275,11 @@ where
             || queued + self.in_flight < limits::APPEND_STREAM_IN_FLIGHT_BATCHES_MAX;
         let (context, connection) = (&self.context, self.connection.as_ref());
         let admitted = admit_append(context, &self.caller, connection, routed, has_share)?;
-        let (served, batch) = (admitted.partition, admitted.batch);
+        let (served, decoded) = (admitted.partition, admitted.decoded);
         match Route::of(&served, self.forwarded)? {
             Route::Local => {
-                let order = DefinitionOrder::of(&served, &batch)?;
-                let named = batch_to_propose(context, &served, &self.caller, batch, bytes)?;
+                let order = DefinitionOrder::of(&served, &decoded.batch)?;
+                let named = batch_to_propose(context, &served, &self.caller, decoded)?;
                 let bytes = match self.is_shared() {
                     // Use the request's size, as the connection's per-partition limit does.
                     true => bytes,
@@ -287,19 +293,15 @@ where
                 Ok((pending, bytes, admitted.counted))
             }
             Route::Forward(leader) => {
-                let room = served.reserve_append(bytes)?;
-                session_id(&batch)?;
-                let request = v1::AppendRequest {
-                    partition: partition.0,
-                    batch: Some(batch),
-                };
+                let room = served.reserve_append(request.size_bytes())?;
+                session_id(&decoded.batch)?;
                 let id = leader.id;
                 let link = self.links.send(
                     &self.context,
                     served.metrics(),
                     leader,
                     || served.deposed(id),
-                    request,
+                    (partition, request),
                     room,
                 )?;
                 trace.forward_to(id);
@@ -439,7 +441,7 @@ where
 
 impl<S> Stream for AppendStream<S>
 where
-    S: Stream<Item = Result<v1::AppendRequest, Status>> + Unpin,
+    S: Stream<Item = Result<EncodedAppend, Status>> + Unpin,
 {
     type Item = Result<v1::AppendStreamResponse, Status>;
 

@@ -36,8 +36,8 @@ fn context_with(partitions: u32) -> Arc<NodeContext> {
     ))
 }
 
-fn request(session: &str, sequence: u64) -> v1::AppendRequest {
-    v1::AppendRequest {
+fn request(session: &str, sequence: u64) -> EncodedAppend {
+    EncodedAppend::from(v1::AppendRequest {
         partition: 0,
         batch: Some(v1::Batch {
             session: session.to_owned(),
@@ -45,7 +45,7 @@ fn request(session: &str, sequence: u64) -> v1::AppendRequest {
             sequence,
             ..v1::Batch::default()
         }),
-    }
+    })
 }
 
 fn reason(response: &v1::AppendStreamResponse) -> &str {
@@ -160,7 +160,7 @@ async fn a_flood_for_a_stuck_partition_is_answered_in_order_after_a_short_wait()
 /// I10: a batch has a deadline although its stream has none.
 #[tokio::test(start_paused = true)]
 async fn each_overdue_batch_fails_as_unknown_at_its_own_deadline() {
-    let requests = futures::stream::pending::<Result<v1::AppendRequest, Status>>();
+    let requests = futures::stream::pending::<Result<EncodedAppend, Status>>();
     let mut stream = AppendStream::new(context(), Caller::local(), requests, false, None);
     let started = Instant::now();
     let mut senders = Vec::new();
@@ -223,7 +223,7 @@ impl Sending {
             &metrics,
             leader.clone(),
             || deposed,
-            request("s", sequence),
+            (PartitionId(0), request("s", sequence)),
             room,
         )
     }

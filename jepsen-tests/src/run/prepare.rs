@@ -24,9 +24,8 @@ const PLACED_DISK_BYTES: u64 = 3 << 30;
 const SMALL_DISK_BYTES: u64 = 320 << 20;
 
 /// The free space on a node's disk under the nemesis `disk-full`, until a fault fills
-/// it. It is less than a segment, so that no segment can be preallocated and every
-/// write to the log needs more space.
-pub(super) const SCARCE_BYTES: u64 = 60 << 20;
+/// it. A segment preallocates only an eighth of that, so the log soon needs more space.
+pub(super) const SCARCE_BYTES: u64 = 80 << 20;
 
 /// The file that sets a node's clock offset. `dir` is the node's directory.
 pub(super) fn clock_file(dir: &Path) -> PathBuf {

@@ -13,7 +13,7 @@ use super::random::Random;
 
 const MEMORY_BYTES: u64 = 256 << 20;
 /// The memory that a node uses without a fault.
-const USUAL_USED_BYTES: u64 = 4 << 20;
+const USUAL_USED_BYTES: u64 = 1 << 20;
 /// The memory that is left before the next level, at the end of a level. It is less than some
 /// messages need, so that a follower splits them.
 const LAST_BYTES: u64 = 4 << 10;

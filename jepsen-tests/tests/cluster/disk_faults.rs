@@ -101,7 +101,7 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
 async fn a_node_reports_a_disk_full_of_segments_and_recovers_with_space() {
-    a_full_disk(60 << 20, 128 << 10).await;
+    a_full_disk(100 << 20, 128 << 10).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use super::budgets::Budgets;
 use super::hosting::Elsewhere;
 use super::read::{AppliedMark, FanOut, Tail};
-use super::room::{ReplicaRoom, Unapplied};
+use super::room::{Reading, ReplicaRoom, Unapplied};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
@@ -263,6 +263,13 @@ impl Replica {
 
     pub(super) fn state_at_snapshot(&self) -> u64 {
         self.room().state_at_snapshot
+    }
+
+    /// Notes that nothing was applied since the newest snapshot. So the growth in `reading` is that of
+    /// other partitions.
+    pub(super) fn note_idle(&self, reading: &Reading) {
+        let mut room = self.room();
+        room.state_at_snapshot = room.state_at_snapshot.max(reading.state_bytes());
     }
 
     /// Returns whether a new snapshot would have much less state than the newest one.

@@ -177,7 +177,7 @@ fn memory_is_exhausted_where_a_node_warns() {
 
 #[test]
 fn disk_space_is_exhausted_where_a_node_warns() {
-    for (disk, log_bytes) in [("400 MB", 300e6), ("10 GB", 8.93e9)] {
+    for (disk, log_bytes) in [("400 MB", 287e6), ("10 GB", 8.93e9)] {
         let plan = plan("duration = '1h'", 1, &format!("[machine]\ndisk = '{disk}'"));
         let limit = limit_of(&plan, &Resource::DiskSpace);
         let grown_bytes = plan.model(0).growth(limit.multiple) * 3_600.0;

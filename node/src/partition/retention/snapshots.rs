@@ -65,7 +65,12 @@ pub(in crate::partition) async fn take_snapshots(
         let for_room = replica.has_shrunk() || is_requested;
         let is_time = last_taken.elapsed() >= every.interval || by_size() || for_room;
         // The room below the floor is for the snapshots that retention takes.
-        let due = (failed || (bytes > 0 && is_time)) && room.reading().has_disk_for_snapshots();
+        let reading = room.reading();
+        let is_periodic = (failed || (bytes > 0 && is_time)) && reading.has_disk_for_snapshots();
+        if bytes == 0 {
+            replica.note_idle(&reading);
+        }
+        let due = is_periodic || reading.wants_snapshot_measured(replica.state_at_snapshot());
         let Some(applied) = replica.machine().view().last_applied().filter(|_| due) else {
             continue;
         };

@@ -127,6 +127,20 @@ impl Reading {
         self.room_until(Shortage::Full).disk > self.next_snapshots_bytes()
     }
 
+    /// Returns whether the disk is short, and a new snapshot could lower its floor. The floor allows for
+    /// the most that the state's growth since `state_at_snapshot` can add, which is often several times the truth.
+    pub(crate) fn wants_snapshot_measured(&self, state_at_snapshot: u64) -> bool {
+        let Some(disk) = self.sample.disk.filter(|_| self.shortages.disk.is_some()) else {
+            return false;
+        };
+        let growth_bytes = self.state_bytes().saturating_sub(state_at_snapshot);
+        let guessed_bytes = growth_bytes / limits::STATE_PER_SNAPSHOT_BYTE_MIN;
+        // It may take the room of retention's snapshots, since it is one of the two.
+        let last_bytes = Shortage::Exhausted.free_disk_bytes(disk.total_bytes, 0);
+        let fits = disk.free_bytes > last_bytes + self.next_snapshots_bytes();
+        fits && guessed_bytes > self.tolerance().disk
+    }
+
     /// Returns whether all memory in use, the past's included, has reached `level`.
     pub(crate) fn heap_reaches(&self, level: Shortage) -> bool {
         let line = self.memory_line(level);
@@ -250,14 +264,40 @@ mod tests {
 
     #[test]
     fn the_floor_suits_small_and_large_disks_and_allows_for_snapshots() {
-        use Shortage::{Full, Low};
+        use Shortage::{Critical, Exhausted, Full, Low};
         let small = 400_000_000;
         assert_eq!(disk(small, 300, 10), None);
-        assert_eq!(disk(small, 60, 0), Some(Low));
-        assert_eq!(disk(small, 60, 10), Some(Full));
+        assert_eq!(disk(small, 85, 0), Some(Low));
+        assert_eq!(disk(small, 85, 10), Some(Full));
+        assert_eq!(disk(small, 45, 10), Some(Critical));
+        assert_eq!(disk(small, 43, 10), Some(Exhausted));
         let large = 4_000_000_000_000;
         assert_eq!(disk(large, 1_024, 0), None);
         assert_eq!(disk(large, 511, 0), Some(Full));
-        assert_eq!(disk(large, 20_500, 10_000), Some(Full));
+        assert_eq!(disk(large, 30_500, 10_000), Some(Full));
+    }
+
+    #[test]
+    fn a_short_disk_gets_a_snapshot_in_place_of_an_estimate() {
+        // A state of 200 MiB without a snapshot counts with 50 MiB.
+        for (free_mib, state_at_snapshot_mib, is_wanted) in [
+            (340, 0, false),
+            (200, 0, true),
+            (80, 0, true),
+            (70, 0, false),
+            (200, 195, false),
+        ] {
+            let sample = Sample {
+                heap_bytes: 200 * MIB,
+                disk: Some(DiskSpace {
+                    free_bytes: free_mib * MIB,
+                    total_bytes: 400_000_000,
+                }),
+                ..Sample::default()
+            };
+            let reading = Reading::default().followed_by(sample);
+            let wants = reading.wants_snapshot_measured(state_at_snapshot_mib * MIB);
+            assert_eq!(wants, is_wanted, "{free_mib} MiB");
+        }
     }
 }

@@ -28,7 +28,7 @@ impl Small {
         small
     }
 
-    fn set_retention(&mut self) {
+    pub(super) fn set_retention(&mut self) {
         for node in self.cluster.nodes_mut() {
             node.set_env("HUNTLOG_RETENTION__MAX_BYTES", "134217728");
         }

@@ -60,6 +60,28 @@ async fn a_node_with_a_small_disk_steps_back_and_catches_up_with_more() {
     check_all_nodes(&small.cluster, &small.acknowledged).await;
 }
 
+/// Retention needs two snapshots before it frees anything, so the follower has to stop in time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all memory"]
+async fn a_follower_with_a_full_disk_is_freed_by_retention() {
+    let mut cluster = prepare(3, 1, "");
+    cluster.add_disk(1, 400_000_000).expect("a disk");
+    let mut small = Small::start(cluster, Vec::new()).await;
+    small.create_crowds().await;
+    assert_eq!(small.grow(Growth::Players, 125, &[]).await, None);
+    assert_eq!(small.grow(Growth::Events, 400, &[]).await, None);
+    let address = spec_of(&small.cluster, 1).admin_address();
+    let has_stopped = async || {
+        let page = get(&address, "/readyz").await;
+        page.contains("takes no further entries").then_some(())
+    };
+    until(&small.cluster, "the follower's last level", has_stopped).await;
+
+    small.set_retention();
+    small.cluster.node(1).kill().await.expect("killed");
+    small.check_recovery().await;
+}
+
 /// The follower has no memory for the new state beside its old one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all memory"]

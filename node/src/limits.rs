@@ -997,6 +997,8 @@ pub(crate) const ATTACH_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const LOOK_AHEAD_BYTES_MAX: usize = 16 * MIB;
 /// The same for all groups of a node. Each can exceed its part by one read.
 pub(crate) const LOOK_AHEAD_NODE_BYTES_MAX: usize = 128 * MIB;
+/// The memory that a coordinator needs for a failing key, with a small event that it keeps.
+pub(crate) const COORDINATOR_BYTES_PER_KEY_MAX: u64 = 1 << 10;
 /// The time for which a look-ahead stays full before events are dropped for an idle worker's sake.
 pub(crate) const LOOK_AHEAD_STUCK_MS: u64 = 500;
 /// The largest event that a failing key keeps in memory, outside the look-ahead.

@@ -43,6 +43,11 @@ const READER: usize = 0;
 const COMMITTER: usize = 1;
 const TIMER: usize = 2;
 
+/// Returns whether further events may be read and delivered. Those in flight are settled in any case.
+fn has_room(shortages: &Shortages) -> bool {
+    shortages.lack_for(Demand::Upkeep).is_none()
+}
+
 /// Proposes a progress commit, and waits for its result. Unless it `is_urgent`, it first waits for
 /// an entry that is proposed anyway.
 async fn propose_progress(
@@ -134,6 +139,7 @@ impl Coordinator {
             return Err(ApiError::WorkerDetached);
         }
         dispatcher.observe(&state, end_offset, log_ms, replica.log_time_ms());
+        dispatcher.observe_room(has_room(&self.partition.room().shortages()));
         if dispatcher.observe_erasures(erased_end) {
             self.wakes[READER].notify_one();
         }
@@ -155,8 +161,6 @@ impl Coordinator {
         let room = self.partition.room();
         let mut shortages = room.watch();
         loop {
-            // Each event that is read can add a failing key to the state. Those in flight are settled.
-            let has_room = |now: &Shortages| now.lack_for(Demand::Upkeep).is_none();
             drop(shortages.wait_for(has_room).await);
             let budget_bytes = room.shares().look_ahead / readers.load(Ordering::Relaxed).max(1);
             let budget_bytes = budget_bytes.min(look_ahead_bytes);

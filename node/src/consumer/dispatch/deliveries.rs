@@ -283,6 +283,7 @@ impl Dispatcher {
             offsets: self.loss.offsets.max(self.state.lost_offsets()),
             ..self.loss
         };
+        let has_room = self.has_room;
         let worker = self.worker_of(handle)?;
         let (Some(stream), Stage::Member, Some(epoch)) = (&mut worker.stream, worker.stage, epoch)
         else {
@@ -314,7 +315,7 @@ impl Dispatcher {
         let is_open =
             worker.backoff_until_ms <= now_ms && unconfirmed < threshold!(UNCONFIRMED_MAX) as u64;
         crossed!(UNCONFIRMED_MAX if !is_open && worker.backoff_until_ms <= now_ms);
-        let mut credit = if is_open {
+        let mut credit = if is_open && has_room {
             stream.credit.saturating_sub(worker.in_flight)
         } else {
             0

@@ -53,12 +53,15 @@ pub(super) struct Dispatcher {
     erased_end: u64,
     /// The group's loss, as last measured. It includes what the state does not have yet.
     loss: v1::GroupLoss,
+    /// Whether the node has room for further failing keys, as last observed.
+    has_room: bool,
     keys_max: usize,
     /// The most queues there can be, with the keys that workers bring to a new coordinator.
     keys_hard_max: usize,
     /// Every matching event below this offset is settled, or belongs to a queue.
     read_to: u64,
-    queues: HashMap<Key, KeyQueue>,
+    /// The queues are boxed, since a growing table has three slots for each.
+    queues: HashMap<Key, Box<KeyQueue>>,
     workers: BTreeMap<Arc<str>, WorkerState>,
     /// The number of streams so far, which is also the number of the newest.
     streams_opened: u64,
@@ -101,6 +104,7 @@ impl Dispatcher {
             end_offset: state.floor,
             erased_end: 0,
             loss: v1::GroupLoss::default(),
+            has_room: true,
             keys_max: limits.group_keys_max as usize,
             keys_hard_max: limits.group_keys_hard_max(),
             read_to: state.floor,
@@ -170,6 +174,13 @@ impl Dispatcher {
         }
     }
 
+    /// Stops or resumes deliveries, each of which can add a failing key to the state.
+    pub(super) fn observe_room(&mut self, has_room: bool) {
+        if std::mem::replace(&mut self.has_room, has_room) != has_room {
+            self.workers.values().for_each(WorkerState::wake);
+        }
+    }
+
     /// Takes in the loss that was measured on `group`, for the workers to hear of.
     pub(super) fn note_loss(&mut self, group: &ConsumerGroup, loss: v1::GroupLoss) {
         if group.version == self.state.version && std::mem::replace(&mut self.loss, loss) != loss {
@@ -201,8 +212,8 @@ impl Dispatcher {
     fn mark_dirty(&mut self, key: &Key) -> &mut KeyQueue {
         let queue = self.queues.entry(key.clone());
         let queue = queue.or_insert_with(|| match self.state.key(key) {
-            Some(listed) => KeyQueue::behind(key, listed.next_offset, self.read_to),
-            None => KeyQueue::new(key),
+            Some(listed) => Box::new(KeyQueue::behind(key, listed.next_offset, self.read_to)),
+            None => Box::new(KeyQueue::new(key)),
         });
         if !std::mem::replace(&mut queue.is_dirty, true) {
             self.dirty.push(key.clone());

@@ -9,7 +9,8 @@ use huntlog_raft::NodeId;
 
 use super::Room;
 use super::ledger::{Need, Verdict};
-use super::report::Bytes;
+use super::report::{Bytes, Report};
+use crate::limits;
 use crate::partition::{Partition, WriteError};
 
 /// The room that an admitted command can take. The command is resolved once this is dropped.
@@ -107,17 +108,29 @@ impl Partition {
         )
     }
 
-    /// Returns the ledger's verdict, without the successors that are drained.
+    /// Returns the ledger's verdict, without the successors that are drained, or that leading would fill.
     pub(super) fn judge(&self, voters: &BTreeSet<NodeId>, need: Need) -> Verdict {
         let room = self.room();
         let verdict = room.ledger.lock().judge(room.node_id, voters, need);
         let Verdict::HandOver(lack, successors) = verdict else {
             return verdict;
         };
-        let successors = &successors - &self.lead.drained_nodes();
+        let mut successors = &successors - &self.lead.drained_nodes();
+        // Equal nodes would otherwise pass the leadership around, each full as soon as it has it.
+        let leading_bytes = self.coordinator_bytes();
+        let ledger = room.ledger.lock();
+        let has_room = |report: Report| report.credit.memory >= leading_bytes;
+        successors.retain(|node| ledger.report_of(*node).is_some_and(has_room));
         match successors.is_empty() {
             true => Verdict::Refuse(lack),
             false => Verdict::HandOver(lack, successors),
         }
+    }
+
+    /// Returns the memory that only the leader needs, for the keys of the groups that it coordinates.
+    fn coordinator_bytes(&self) -> u64 {
+        let machine = self.replica.machine();
+        let keys: usize = machine.view().groups().map(|it| it.key_count()).sum();
+        keys as u64 * limits::COORDINATOR_BYTES_PER_KEY_MAX
     }
 }

@@ -7,9 +7,9 @@ use huntlog_client::{NotDone, WorkerOptions, event};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::growth::{CROWDS, Growth, crowd, crowds, refusal_of};
-use super::{PATIENCE, Small, registration};
+use super::{PATIENCE, Small, assert_alive, registration};
 use crate::support::{
-    HUNT, append_batch, libfaketime, resident_bytes, run, take_snapshot, until_within,
+    HUNT, append_batch, libfaketime, resident_bytes, run, take_snapshot, term_on, until_within,
 };
 
 impl Small {
@@ -162,7 +162,11 @@ async fn failing_keys_fill_the_memory_until_their_groups_are_deleted() {
         };
         let refusal = until_within(&small.cluster, PATIENCE, round, is_refused).await;
         // The workers get time to do their worst.
+        let term = term_on(&small.cluster, 1).await;
         tokio::time::sleep(Duration::from_secs(10)).await;
+        assert_alive(&small.cluster);
+        let elections = term_on(&small.cluster, 1).await - term;
+        assert!(elections <= 3, "the leadership moves around");
         small.steps += 1;
         small.check_full(&refusal, "memory", "group").await;
         small.restart_all().await;

@@ -272,15 +272,20 @@ impl Replica {
         room.state_at_snapshot = room.state_at_snapshot.max(reading.state_bytes());
     }
 
-    /// Returns whether a new snapshot would have much less state than the newest one.
+    /// Returns whether a new snapshot would have much less state than a start has to load and replay now.
     pub(crate) fn has_shrunk(&self) -> bool {
         let reading = self.budgets.room.reading();
-        let freed_bytes = self
-            .state_at_snapshot()
-            .saturating_sub(reading.state_bytes());
-        // Buffers come and go, so only a part of the whole memory is a sign of a deletion.
-        let memory_bytes = reading.memory_bytes().unwrap_or(u64::MAX);
-        freed_bytes > memory_bytes / 16
+        let room = *self.room();
+        let freed_bytes = room.state_at_snapshot.saturating_sub(reading.state_bytes());
+        room.has_freed || freed_bytes > reading.much_bytes()
+    }
+
+    /// Returns whether a new snapshot may be smaller than the newest one. What is little for this node
+    /// can be much for a smaller one.
+    pub(crate) fn may_have_shrunk(&self) -> bool {
+        let state_bytes = self.budgets.room.reading().state_bytes();
+        let room = *self.room();
+        room.state_at_deletion > 0 || state_bytes < room.state_at_snapshot / 8 * 7
     }
 
     /// Waits until the log is applied through `index`.
@@ -451,9 +456,15 @@ impl ApplyObserver for Replica {
                 }
             }
         }
+        let erased_end = machine.view().erasure_end_offset();
+        let has_deleted = self.room().note_applied(entry.index(), erased_end);
+        if has_deleted {
+            // The last reading is from before this entry.
+            let state_bytes = self.budgets.room.reading().state_bytes();
+            self.room().note_deletion(state_bytes);
+        }
         self.budgets.room.note_applied(entry.data.len());
         self.unapplied.remove_through(entry.index());
-        self.room().note_applied(entry.index());
         self.tail.push(entry, mark_of(machine));
         if machine.last_had_topics() {
             self.topics_end.send_replace(machine.view().end_offset());
@@ -476,7 +487,7 @@ impl ApplyObserver for Replica {
         self.bytes_in_snapshot.store(0, Ordering::Relaxed);
         self.metrics.snapshot(SnapshotKind::Installed).inc();
         self.unapplied.remove_through(u64::MAX);
-        *self.room() = ReplicaRoom::default();
+        *self.room() = ReplicaRoom::loaded(machine.view().erasure_end_offset());
         self.tail.reset(mark_of(machine));
         let state_bytes = self.budgets.room.measure().state_bytes();
         self.room().state_at_snapshot = state_bytes;
@@ -488,6 +499,7 @@ impl ApplyObserver for Replica {
             .store(self.bytes_since_snapshot(), Ordering::Relaxed);
         let state_bytes = self.budgets.room.measure().state_bytes();
         self.state_in_snapshot.store(state_bytes, Ordering::Relaxed);
+        self.room().note_snapshot_begun();
     }
 
     fn snapshot_built(&self, log_id: &LogId, size_bytes: u64, took: Duration) {

@@ -165,7 +165,9 @@ async fn the_most_costly_requests_kill_no_node() {
                     .check(&format!("{count} of {name} ({})", outcomes.join(", ")))
                     .await;
                 let allowed = ["ok", "OVERLOADED", "DEADLINE", "HUNT_TOO_LARGE"];
-                let allowed = &allowed[..if count == 1 { 1 } else { 4 }];
+                // The preview says so if the amendment itself would not fit.
+                let may_not_fit = count > 1 || (name == "Amend" && players == 10_000);
+                let allowed = &allowed[..if may_not_fit { 4 } else { 1 }];
                 assert!(
                     outcomes.iter().all(|it| allowed.contains(&&**it)),
                     "{name}: {outcomes:?}"

@@ -58,16 +58,19 @@ async fn hand_over(partition: &Partition) {
 /// cannot reach a deletion by the log, since the deleted hunt first grows there.
 pub(crate) async fn offer_snapshots(partition: Arc<Partition>) {
     let mut rounds = partition.replica().rounds(limits::SNAPSHOT_OFFER_INTERVAL);
+    let mut last_index_before = None;
     loop {
         rounds.tick().await;
-        let members = partition.raft().progress().members.unwrap_or_default();
-        for (id, progress) in members {
+        let progress = partition.raft().progress();
+        // A few entries can hold a whole hunt, so a lag counts by its age.
+        let due_index = std::mem::replace(&mut last_index_before, progress.last_log_index);
+        for (id, member) in progress.members.unwrap_or_default() {
             let memory = partition.room().shortages_of(id).and_then(|it| it.memory);
-            if memory < Some(Shortage::Exhausted) || partition.lead().keeps_up(id) {
+            let matched = member.matched.map(|last| last.index);
+            if memory < Some(Shortage::Exhausted) || matched >= due_index {
                 continue;
             }
-            let matched = progress.matched.map(|last| last.index);
-            if partition.snapshot_log_index() <= matched || partition.replica().has_shrunk() {
+            if partition.snapshot_log_index() <= matched || partition.replica().may_have_shrunk() {
                 // The node reports a failed snapshot itself, and the next round tries again.
                 let _ = partition.take_snapshot(limits::SNAPSHOT_TIMEOUT).await;
             }

@@ -8,6 +8,7 @@ use huntlog_raft::{NodeId, Obstacle};
 use tokio::time::Instant;
 
 use super::state::LeaderState;
+use crate::partition::Shortages;
 use crate::telemetry::Condition;
 
 impl LeaderState {
@@ -77,7 +78,12 @@ impl LeaderState {
 
         let own = self.node_id;
         let obstacles = self.raft.obstacles().into_iter();
-        let obstacles = Vec::from_iter(obstacles.map(|(id, it)| describe(own, id, it)));
+        let room = &self.replica.budgets.room;
+        let describe = |(id, obstacle)| match room.shortages_of(id).and_then(Shortages::exhausted) {
+            Some(resource) => format!("node {id} has too little {resource} left for the entries"),
+            None => describe(own, id, obstacle),
+        };
+        let obstacles = Vec::from_iter(obstacles.map(describe));
         if !obstacles.is_empty() {
             let message = format!("leader {own} cannot commit: {}", obstacles.join(", "));
             return Some((Condition::CommitStalled, message));
@@ -86,9 +92,14 @@ impl LeaderState {
             return Some((Condition::LeaderSilent, self.describe_silence()));
         }
         let stalled = behind.map(|leader| {
-            let message = format!(
-                "node {own} is not getting the entries that leader {leader} has committed: check the link from node {leader}, and the disk of node {own}"
-            );
+            let message = match room.shortages().exhausted() {
+                Some(resource) => format!(
+                    "node {own} has too little {resource} left for the entries that leader {leader} has committed"
+                ),
+                None => format!(
+                    "node {own} is not getting the entries that leader {leader} has committed: check the link from node {leader}, and the disk of node {own}"
+                ),
+            };
             (Condition::ReplicaStalled, message)
         });
         stalled.or_else(|| Some((Condition::LeaderSilent, self.describe_uncallable()?)))

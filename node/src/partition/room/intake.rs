@@ -92,12 +92,11 @@ impl Replica {
             if planted!(FollowerStopsWhenFull) && shortages.worst() >= Some(Shortage::Full) {
                 return Err(Resource::Memory);
             }
-            if shortages.worst() == Some(Shortage::Exhausted) && !offer.is_needed {
-                let lack = shortages.lack_for(Demand::Progress);
+            if let Some(resource) = shortages.exhausted().filter(|_| !offer.is_needed) {
                 let (demand, bytes) = self.needs_of(&new[0]);
                 match demand {
                     Demand::Essential => break (1, bytes),
-                    _ => return Err(lack.expect("a resource is exhausted")),
+                    _ => return Err(resource),
                 }
             }
             if let fitting @ (1.., _) = self.fitting(new) {
@@ -216,7 +215,8 @@ impl Replica {
         if is_held && incoming_bytes.saturating_add(own_bytes) > room_bytes {
             return Err("this node cannot free its state for the snapshot yet".to_owned());
         }
-        if incoming_bytes <= room_bytes {
+        // Several partitions can have filled the memory, and one of them has to shrink first.
+        if incoming_bytes <= room_bytes.max(own_bytes) {
             return Ok(());
         }
 

@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `shares` | the budgets of buffers and caches |
 //! | `reading` | this node's measurements, and its levels of shortage |
+//! | `replica_room` | the figures that are kept for each replica |
 //! | `report` | what a node tells the leaders |
 //! | `ledger` | a leader's record of the reports, and its verdicts |
 //! | `admission` | the leader's check of a command |
@@ -25,6 +26,7 @@ mod expansion;
 mod intake;
 mod ledger;
 mod reading;
+mod replica_room;
 mod report;
 mod shares;
 
@@ -34,7 +36,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use huntlog_raft::{NodeId, PartitionId};
 use huntlog_storage::Storage;
-use huntlog_validation::room::Shortage;
+use huntlog_validation::room::{Shortage, heap_bytes};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, watch};
 
@@ -45,6 +47,7 @@ pub(crate) use intake::Offer;
 pub(super) use intake::Unapplied;
 pub(crate) use ledger::Lack;
 pub(crate) use reading::Reading;
+pub(super) use replica_room::ReplicaRoom;
 pub(crate) use report::{Bytes, Report, Resource, Shortages};
 pub(crate) use shares::Shares;
 
@@ -76,21 +79,6 @@ pub(crate) struct Room {
     replicas: Mutex<BTreeMap<PartitionId, ReplicaRoom>>,
     ledger: Mutex<Ledger>,
     reports_wanted: Notify,
-}
-
-/// The figures of one replica that a measurement needs.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct ReplicaRoom {
-    /// The memory of the node's state when the replica's newest snapshot was taken or loaded.
-    pub(super) state_at_snapshot: u64,
-    /// The log index of an entry that it has refused for its size, and the most memory that it can add.
-    refused: Option<(u64, u64)>,
-}
-
-impl ReplicaRoom {
-    pub(super) fn note_applied(&mut self, index: u64) {
-        self.refused.take_if(|(refused, _)| *refused <= index);
-    }
 }
 
 /// The sources of a node's measurements.
@@ -211,6 +199,11 @@ impl Room {
             snapshots_bytes: host.storage.snapshots().newest_bytes(),
         });
         *last = reading;
+        // A start replays all partitions at once, so their deleted hunts add up.
+        let much_bytes = reading.much_bytes() / replicas.len().max(1) as u64;
+        for replica in self.replicas.lock().values_mut() {
+            replica.note_state(reading.state_bytes(), much_bytes);
+        }
 
         // Publish the reading while it is locked, so that an older one cannot overtake it.
         let tolerance = reading.tolerance();
@@ -259,11 +252,12 @@ impl Room {
         // A replay soon ends, so it may go further than what is kept. Small hunts keep their past
         // even on a full node.
         let index_bytes = self.player_indexes.size_bytes() as u64;
-        let until_exhausted = reading.room_until(Shortage::Exhausted).memory;
+        let until_overdrawn = heap_bytes(memory_bytes).saturating_sub(reading.used_bytes);
+        let for_replays = until_overdrawn.saturating_sub(reading.tolerance().memory);
         let least_bytes = memory_bytes / 64;
         let beside_indexes = |room: u64| room.saturating_sub(index_bytes).max(least_bytes);
         self.past
-            .set_budget(beside_indexes(until_exhausted), beside_indexes(until_full));
+            .set_budget(beside_indexes(for_replays), beside_indexes(until_full));
     }
 
     /// Returns this node's report for a hello.

@@ -87,6 +87,11 @@ impl Reading {
         self.used_bytes.saturating_sub(self.sample.tail_bytes)
     }
 
+    /// Returns the least change of the state that is no mere coming and going of buffers.
+    pub(crate) fn much_bytes(&self) -> u64 {
+        self.memory_bytes().unwrap_or(u64::MAX) / 16
+    }
+
     /// Returns the memory in use at which `level` begins.
     pub(crate) fn memory_line(&self, level: Shortage) -> Option<u64> {
         Some(level.used_memory_bytes(self.sample.memory_bytes?))

@@ -40,6 +40,17 @@ impl Shortages {
         }
     }
 
+    /// Returns the resource for whose lack the node takes no further entries.
+    pub(crate) fn exhausted(self) -> Option<Resource> {
+        if self.disk == Some(Shortage::Exhausted) {
+            Some(Resource::Disk)
+        } else if self.memory == Some(Shortage::Exhausted) {
+            Some(Resource::Memory)
+        } else {
+            None
+        }
+    }
+
     /// Returns the worse of the two levels.
     pub(crate) fn worst(self) -> Option<Shortage> {
         self.memory.max(self.disk)

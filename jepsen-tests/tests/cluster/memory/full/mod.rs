@@ -2,6 +2,7 @@
 
 mod disks;
 mod growth;
+mod partitions;
 mod requests;
 mod states;
 mod uneven;

@@ -42,6 +42,16 @@ async fn a_node_with_little_memory_steps_back_and_catches_up_after_a_deletion() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all memory"]
+async fn a_small_node_that_lacks_few_entries_catches_up_after_a_deletion() {
+    let mut small = Small::with_memory([128, 2_048, 2_048]).await;
+    small.create_crowds().await;
+    assert_eq!(small.grow(Growth::Players, 80, &[]).await, None);
+    small.delete_crowds(CROWDS).await;
+    small.check_recovery().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "scripts/test --all memory"]
 async fn a_node_with_a_small_disk_steps_back_and_catches_up_with_more() {
     let mut cluster = prepare(3, 1, "");
     cluster.add_disk(1, 1_000_000_000).expect("a disk");

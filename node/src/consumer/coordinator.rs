@@ -19,7 +19,7 @@ use super::lag::measure_stats;
 use super::source::{Source, SourceError};
 use crate::errors::ApiError;
 use crate::limits;
-use crate::partition::{Partition, Shortages, WriteError};
+use crate::partition::{Partition, WriteError};
 use crate::routing::NodeContext;
 use crate::telemetry::GroupMetrics;
 use crate::wire::{Attach, Outcome, WorkerMessage};
@@ -42,11 +42,6 @@ pub(crate) struct Coordinator {
 const READER: usize = 0;
 const COMMITTER: usize = 1;
 const TIMER: usize = 2;
-
-/// Returns whether further events may be read and delivered. Those in flight are settled in any case.
-fn has_room(shortages: &Shortages) -> bool {
-    shortages.lack_for(Demand::Upkeep).is_none()
-}
 
 /// Proposes a progress commit, and waits for its result. Unless it `is_urgent`, it first waits for
 /// an entry that is proposed anyway.
@@ -139,7 +134,8 @@ impl Coordinator {
             return Err(ApiError::WorkerDetached);
         }
         dispatcher.observe(&state, end_offset, log_ms, replica.log_time_ms());
-        dispatcher.observe_room(has_room(&self.partition.room().shortages()));
+        let lack = self.partition.room().shortages().lack_for(Demand::Upkeep);
+        dispatcher.observe_room(lack.is_none());
         if dispatcher.observe_erasures(erased_end) {
             self.wakes[READER].notify_one();
         }
@@ -159,9 +155,7 @@ impl Coordinator {
         let mut source = Source::new(self.context.clone(), self.partition.clone(), true);
         let mut reading = None;
         let room = self.partition.room();
-        let mut shortages = room.watch();
         loop {
-            drop(shortages.wait_for(has_room).await);
             let budget_bytes = room.shares().look_ahead / readers.load(Ordering::Relaxed).max(1);
             let budget_bytes = budget_bytes.min(look_ahead_bytes);
             let (fetch, policy, caught_up_at) = {

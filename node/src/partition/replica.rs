@@ -285,7 +285,7 @@ impl Replica {
     pub(crate) fn may_have_shrunk(&self) -> bool {
         let state_bytes = self.budgets.room.reading().state_bytes();
         let room = *self.room();
-        room.state_at_deletion > 0 || state_bytes < room.state_at_snapshot / 8 * 7
+        state_bytes < room.state_at_snapshot.max(room.state_at_deletion) / 8 * 7
     }
 
     /// Waits until the log is applied through `index`.

@@ -16,8 +16,9 @@ use crate::transport::named_fault;
 pub(super) fn decode(
     context: &NodeContext,
     encoded: &EncodedAppend,
+    forwarded: bool,
 ) -> Result<(v1::AppendRequest, Option<Expansion>), Status> {
-    let expansion = wait_for_turn(context, encoded).map_err(refused)?;
+    let expansion = wait_for_turn(context, encoded, forwarded).map_err(refused)?;
     let request = encoded.decode().map_err(named_fault)?;
     Ok((request, expansion))
 }
@@ -25,12 +26,15 @@ pub(super) fn decode(
 fn wait_for_turn(
     context: &NodeContext,
     encoded: &EncodedAppend,
+    forwarded: bool,
 ) -> Result<Option<Expansion>, ApiError> {
     if encoded.decoded_bytes() <= limits::DECODED_SMALL_BYTES_MAX {
         return Ok(None);
     }
     let budgets = context.budgets();
-    let _waiting = budgets.reserve_arriving(encoded.size_bytes())?;
+    // A forwarded request counts in its follower's budget. A refusal would break the link under it.
+    let waiting_bytes = if forwarded { 0 } else { encoded.size_bytes() };
+    let _waiting = budgets.reserve_arriving(waiting_bytes)?;
     // The conversion keeps the batch as it was sent beside a normalised copy.
     let turn = budgets
         .room()

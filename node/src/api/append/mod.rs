@@ -43,8 +43,12 @@ struct Routed {
 
 impl Routed {
     /// A keyed batch goes to the partition of its first hunt, and any other to the one that is named.
-    fn new(context: &NodeContext, encoded: &EncodedAppend) -> Result<Self, Status> {
-        let (request, expansion) = decoding::decode(context, encoded)?;
+    fn new(
+        context: &NodeContext,
+        encoded: &EncodedAppend,
+        forwarded: bool,
+    ) -> Result<Self, Status> {
+        let (request, expansion) = decoding::decode(context, encoded, forwarded)?;
         let v1::AppendRequest { partition, batch } = request;
         let partition = match &batch {
             Some(batch) if !batch.idempotency_key.is_empty() => {
@@ -170,7 +174,7 @@ fn batch_to_propose(
         mut batch,
     } = decoded;
     if let Some(expansion) = &expansion {
-        expansion.check_room()?;
+        partition.check_room_to_convert(expansion)?;
     }
     // Charge the quota first, so that a caller over its quota costs the leader little work.
     caller.charge_write(

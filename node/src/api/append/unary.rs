@@ -23,7 +23,7 @@ pub(in crate::api) async fn append(
     connection: Option<&ConnectionInfo>,
     request: EncodedAppend,
 ) -> Result<Response<v1::AppendResponse>, Status> {
-    let routed = Routed::new(context, &request)?;
+    let routed = Routed::new(context, &request, call.forwarded)?;
     let trace = routed.begin_trace(context, Method::APPEND, call.forwarded);
     let id = routed.partition;
     let refused = |error: ApiError| {
@@ -94,7 +94,8 @@ async fn decode_and_append(
     call: &Call,
     request: &EncodedAppend,
 ) -> Result<Response<v1::AppendResponse>, Status> {
-    let decoded = Routed::new(context, request)?.into_batch();
+    // The caller has counted the request, as a node that forwards it would have.
+    let decoded = Routed::new(context, request, true)?.into_batch();
     let decoded = decoded.expect("an admitted request has a batch");
     let appended = append_here(context, partition, call, decoded, None).await;
     appended.map(Response::new).map_err(refused)

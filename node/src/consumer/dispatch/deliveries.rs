@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use huntlog_machine::groups::{Failure, Key, OnRejected, Parked, Replayed, Stale};
+use huntlog_machine::groups::{Failure, Key, KeyState, OnRejected, Parked, Replayed, Stale};
 use huntlog_proto::encoded::{Events, WorkPage};
 use huntlog_proto::v1;
 
@@ -283,7 +283,6 @@ impl Dispatcher {
             offsets: self.loss.offsets.max(self.state.lost_offsets()),
             ..self.loss
         };
-        let has_room = self.has_room;
         let worker = self.worker_of(handle)?;
         let (Some(stream), Stage::Member, Some(epoch)) = (&mut worker.stream, worker.stage, epoch)
         else {
@@ -315,7 +314,7 @@ impl Dispatcher {
         let is_open =
             worker.backoff_until_ms <= now_ms && unconfirmed < threshold!(UNCONFIRMED_MAX) as u64;
         crossed!(UNCONFIRMED_MAX if !is_open && worker.backoff_until_ms <= now_ms);
-        let mut credit = if is_open && has_room {
+        let mut credit = if is_open {
             stream.credit.saturating_sub(worker.in_flight)
         } else {
             0
@@ -349,7 +348,10 @@ impl Dispatcher {
         queue.is_ready = false;
         let (shard, listed) = (&self.state.shards.list[queue.shard], self.state.key(&key));
         let is_stopped = self.state.paused.is_some() || listed.is_some_and(|listed| listed.held);
+        // A retry adds nothing to the state, and frees its key if it succeeds.
+        let has_room = self.has_room || listed.is_some_and(KeyState::is_troubled);
         if is_stopped
+            || !has_room
             || shard.draining
             || self.state.shards.retained.contains_key(&key)
             || queue.in_flight.is_some()

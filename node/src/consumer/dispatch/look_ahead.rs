@@ -72,7 +72,8 @@ impl Dispatcher {
         if !self.make_room(budget_bytes) {
             return None;
         }
-        let has_new = self.read_to < self.end_offset
+        let has_new = self.has_room
+            && self.read_to < self.end_offset
             && self.dirty.len() < threshold!(PROGRESS_KEYS_MAX)
             && self.queues.len() < self.queues_max();
         match self.first_reread() {

@@ -174,10 +174,11 @@ impl Dispatcher {
         }
     }
 
-    /// Stops or resumes deliveries, each of which can add a failing key to the state.
+    /// Stops or resumes reading and delivering new events, each of which can add a failing key to the state.
     pub(super) fn observe_room(&mut self, has_room: bool) {
-        if std::mem::replace(&mut self.has_room, has_room) != has_room {
-            self.workers.values().for_each(WorkerState::wake);
+        let had_room = std::mem::replace(&mut self.has_room, has_room);
+        if has_room && !had_room {
+            self.reschedule_all();
         }
     }
 

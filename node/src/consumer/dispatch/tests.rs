@@ -483,6 +483,29 @@ fn keys_failing_ahead_of_a_new_hosts_reader_do_not_stall_it() {
 }
 
 #[test]
+fn a_node_without_room_only_retries_failing_keys() {
+    use Step::{Deliver, End, ProgressCommit, Read, Wait};
+    let mut world = World::new(&[2], 1, usize::MAX);
+    world.fails = true;
+    world.steps(&[ProgressCommit, Read, Deliver, End(0), ProgressCommit]);
+    world.fails = false;
+    world.dispatcher.observe_room(false);
+    let round = [Read, Deliver, End(0), ProgressCommit, Wait];
+    world.steps(&round.repeat(20));
+    assert_eq!(world.begun[&2].len(), 2);
+    assert_eq!(state_of(&world.machine).key_count(), 0);
+
+    let mut world = World::new(&[2, 3], 1, usize::MAX);
+    world.steps(&[ProgressCommit, Read]);
+    world.dispatcher.observe_room(false);
+    world.steps(&round.repeat(3));
+    assert!(world.begun.is_empty());
+    world.dispatcher.observe_room(true);
+    world.step(Deliver);
+    assert_eq!(world.begun.len(), 2);
+}
+
+#[test]
 fn a_new_host_recovers_keys_only_up_to_the_limit() {
     use Step::{Deliver, NewHost, ProgressCommit, Read};
     let mut world = World::new(&Vec::from_iter(STUCK + 1..5_000), 1, usize::MAX);

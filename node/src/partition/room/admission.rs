@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use huntlog_machine::{CommandRef, Demand, EncodedCommand};
 use huntlog_raft::NodeId;
 
-use super::Room;
 use super::ledger::{Need, Verdict};
 use super::report::{Bytes, Report};
+use super::{Expansion, Room};
 use crate::limits;
 use crate::partition::{Partition, WriteError};
 
@@ -83,14 +83,31 @@ impl Partition {
             // The coordinator of a group cannot wait, and has only one command in flight.
             Verdict::Admit if has_credit || command.events() == 0 => Ok(()),
             Verdict::Admit if demand == Demand::Essential => Ok(()),
-            Verdict::Admit | Verdict::Wait => Err(WriteError::RoomUncertain),
+            verdict => Err(self.refuse(verdict, need)),
+        }
+    }
+
+    /// Checks that this leader stays alive if all of a request's reservation is used.
+    pub(crate) fn check_room_to_convert(&self, expansion: &Expansion) -> Result<(), WriteError> {
+        if self.room().reading().can_survive(expansion.bytes) {
+            return Ok(());
+        }
+        let need = Need::new(Demand::State, expansion.bytes);
+        let verdict = self.judge(&self.raft.state().voters(), need);
+        Err(self.refuse(verdict, need))
+    }
+
+    /// Returns the error for a request that cannot go on now, and begins a hand-over if that helps.
+    fn refuse(&self, verdict: Verdict, need: Need) -> WriteError {
+        match verdict {
+            Verdict::Admit | Verdict::Wait => WriteError::RoomUncertain,
             // A new leader may not have applied the batch that this one repeats.
-            Verdict::Refuse(_) if self.lead.is_term_new() => Err(WriteError::NoLeader),
-            Verdict::Refuse(lack) => Err(WriteError::NoRoom(lack)),
+            Verdict::Refuse(_) if self.lead.is_term_new() => WriteError::NoLeader,
+            Verdict::Refuse(lack) => WriteError::NoRoom(lack),
             Verdict::HandOver(lack, _) => {
                 self.handed_over_bytes.store(need.memory_bytes, Relaxed);
-                room.reports_wanted.notify_one();
-                Err(WriteError::HandingOver(lack))
+                self.room().reports_wanted.notify_one();
+                WriteError::HandingOver(lack)
             }
         }
     }

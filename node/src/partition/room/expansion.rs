@@ -9,13 +9,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{Lack, Resource, Room};
-use crate::partition::WriteError;
+use super::Room;
 
 /// A turn to decode and convert one such request.
 pub(crate) struct Expansion {
     room: Arc<Room>,
-    bytes: u64,
+    pub(super) bytes: u64,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -30,19 +29,6 @@ impl Room {
             bytes,
             _turn: turn.expect("it is never closed"),
         }
-    }
-}
-
-impl Expansion {
-    /// Checks that the node stays alive if all of the reservation is used.
-    pub(crate) fn check_room(&self) -> Result<(), WriteError> {
-        if self.room.reading().can_survive(self.bytes) {
-            return Ok(());
-        }
-        Err(WriteError::NoRoom(Lack {
-            node: self.room.node_id,
-            resource: Resource::Memory,
-        }))
     }
 }
 

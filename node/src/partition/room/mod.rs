@@ -199,8 +199,9 @@ impl Room {
             snapshots_bytes: host.storage.snapshots().newest_bytes(),
         });
         *last = reading;
-        // A start replays all partitions at once, so their deleted hunts add up.
-        let much_bytes = reading.much_bytes() / replicas.len().max(1) as u64;
+        // A start replays all partitions at once, so their deleted hunts add up. A still smaller
+        // part would call for a snapshot after every erasure.
+        let much_bytes = reading.much_bytes() / replicas.len().clamp(1, 4) as u64;
         for replica in self.replicas.lock().values_mut() {
             replica.note_state(reading.state_bytes(), much_bytes);
         }

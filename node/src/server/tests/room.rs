@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use huntlog_proto::v1;
+use huntlog_proto::v1::event::Kind;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use tonic::{Response, Status};
 
@@ -28,6 +29,14 @@ impl Platform for SmallHost {
             used_bytes: self.used_mib.load(Relaxed) << 20,
             idle_bytes: 0,
         }
+    }
+}
+
+fn event(kind: Kind) -> v1::Event {
+    v1::Event {
+        hunt: "h".to_owned(),
+        kind: Some(kind),
+        ..Default::default()
     }
 }
 
@@ -62,14 +71,20 @@ impl SmallNode {
         };
         let entries = (0..entries).map(|number| (format!("k{number}"), "v".to_owned()));
         let event = v1::Event {
-            hunt: "h".to_owned(),
-            kind: Some(v1::event::Kind::Custom(custom)),
             metadata: entries.collect(),
-            ..Default::default()
+            ..event(Kind::Custom(custom))
         };
+        self.send(key, vec![event; 4_096]).await
+    }
+
+    async fn send(
+        &self,
+        key: &str,
+        events: Vec<v1::Event>,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
         let batch = v1::Batch {
             idempotency_key: key.to_owned(),
-            events: vec![event; 4_096],
+            events,
             ..Default::default()
         };
         let request = v1::AppendRequest {
@@ -139,21 +154,32 @@ async fn the_memory_of_a_decoded_request_does_not_count_as_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_follows_a_large_deletion() {
+async fn a_snapshot_follows_a_deletion_that_frees_much() {
     let node = SmallNode::start().await;
     let partition = node.nodes.partition(NODE);
     let replica = partition.replica();
     node.use_mib(120);
-    partition.take_snapshot(TIMEOUT).await.expect("taken");
-    node.nodes.write(opening("s")).await.expect("room");
-
-    node.use_mib(110);
-    assert!(!replica.has_shrunk());
     node.use_mib(60);
-    eventually(async || match replica.bytes_since_snapshot() {
-        0 => Ok(()),
-        _ => Err("no snapshot"),
-    })
-    .await;
+    assert!(!replica.has_shrunk(), "buffers come and go");
+
+    let definition = Some(v1::HuntDefinition {
+        no_clues: true,
+        ..Default::default()
+    });
+    let kinds = [
+        Kind::HuntCreated(v1::HuntCreated { definition }),
+        Kind::HuntCancelled(v1::HuntCancelled::default()),
+        Kind::HuntDeleted(v1::HuntDeleted {}),
+    ];
+    node.use_mib(120);
+    node.send("deletion", kinds.map(event).into())
+        .await
+        .expect("room");
+    node.use_mib(110);
+    assert!(!replica.has_shrunk(), "it has freed little");
+    node.use_mib(60);
+    // Another partition takes the memory at once.
+    node.use_mib(120);
+    eventually(async || partition.snapshot_log_index().ok_or("no snapshot")).await;
     node.nodes.stop_all().await;
 }

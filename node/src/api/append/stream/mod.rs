@@ -208,7 +208,7 @@ where
 
     /// Fails only if the request is not decoded, so that no response can name its batch.
     fn take_request(&mut self, request: EncodedAppend) -> Result<(), Status> {
-        let routed = Routed::new(&self.context, &request)?;
+        let routed = Routed::new(&self.context, &request, self.forwarded)?;
         let trace = routed.begin_trace(&self.context, Method::APPEND_STREAM, self.forwarded);
         self.add_queues();
         let batch = &routed.batch;

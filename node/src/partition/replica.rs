@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot, watch};
 use super::budgets::Budgets;
 use super::hosting::Elsewhere;
 use super::read::{AppliedMark, FanOut, Tail};
-use super::room::{Reading, ReplicaRoom, Unapplied};
+use super::room::{ReplicaRoom, Unapplied};
 use super::write::{LogClock, Stamp, TimeJump, time_in_words};
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
@@ -259,33 +259,6 @@ impl Replica {
 
     pub(super) fn room(&self) -> MappedMutexGuard<'_, ReplicaRoom> {
         self.budgets.room.of_replica(self.log.id())
-    }
-
-    pub(super) fn state_at_snapshot(&self) -> u64 {
-        self.room().state_at_snapshot
-    }
-
-    /// Notes that nothing was applied since the newest snapshot. So the growth in `reading` is that of
-    /// other partitions.
-    pub(super) fn note_idle(&self, reading: &Reading) {
-        let mut room = self.room();
-        room.state_at_snapshot = room.state_at_snapshot.max(reading.state_bytes());
-    }
-
-    /// Returns whether a new snapshot would have much less state than a start has to load and replay now.
-    pub(crate) fn has_shrunk(&self) -> bool {
-        let reading = self.budgets.room.reading();
-        let room = *self.room();
-        let freed_bytes = room.state_at_snapshot.saturating_sub(reading.state_bytes());
-        room.has_freed || freed_bytes > reading.much_bytes()
-    }
-
-    /// Returns whether a new snapshot may be smaller than the newest one. What is little for this node
-    /// can be much for a smaller one.
-    pub(crate) fn may_have_shrunk(&self) -> bool {
-        let state_bytes = self.budgets.room.reading().state_bytes();
-        let room = *self.room();
-        state_bytes < room.state_at_snapshot.max(room.state_at_deletion) / 8 * 7
     }
 
     /// Waits until the log is applied through `index`.

@@ -164,10 +164,12 @@ async fn the_most_costly_requests_kill_no_node() {
                 limited
                     .check(&format!("{count} of {name} ({})", outcomes.join(", ")))
                     .await;
-                let allowed = ["ok", "OVERLOADED", "DEADLINE", "HUNT_TOO_LARGE"];
-                // The preview says so if the amendment itself would not fit.
-                let may_not_fit = count > 1 || (name == "Amend" && players == 10_000);
-                let allowed = &allowed[..if may_not_fit { 4 } else { 1 }];
+                let allowed: &[&str] = match (count, name, players) {
+                    (2.., ..) => &["ok", "OVERLOADED", "DEADLINE", "HUNT_TOO_LARGE"],
+                    // The preview says so if the amendment itself would not fit.
+                    (_, "Amend", 10_000) => &["ok", "HUNT_TOO_LARGE"],
+                    _ => &["ok"],
+                };
                 assert!(
                     outcomes.iter().all(|it| allowed.contains(&&**it)),
                     "{name}: {outcomes:?}"

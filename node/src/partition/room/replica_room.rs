@@ -1,5 +1,8 @@
 //! The figures of one replica that a node's measurements need, or produce.
 
+use super::Reading;
+use crate::partition::replica::Replica;
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::partition) struct ReplicaRoom {
     /// The memory of the node's state when the replica's newest snapshot was taken or loaded.
@@ -43,5 +46,34 @@ impl ReplicaRoom {
     pub(in crate::partition) fn note_snapshot_begun(&mut self) {
         self.state_at_deletion = 0;
         self.has_freed = false;
+    }
+}
+
+impl Replica {
+    pub(in crate::partition) fn state_at_snapshot(&self) -> u64 {
+        self.room().state_at_snapshot
+    }
+
+    /// Notes that nothing was applied since the newest snapshot. So the growth in `reading` is that of
+    /// other partitions.
+    pub(in crate::partition) fn note_idle(&self, reading: &Reading) {
+        let mut room = self.room();
+        room.state_at_snapshot = room.state_at_snapshot.max(reading.state_bytes());
+    }
+
+    /// Returns whether a new snapshot would have much less state than a start has to load and replay now.
+    pub(crate) fn has_shrunk(&self) -> bool {
+        let reading = self.budgets.room.reading();
+        let room = *self.room();
+        let freed_bytes = room.state_at_snapshot.saturating_sub(reading.state_bytes());
+        room.has_freed || freed_bytes > reading.much_bytes()
+    }
+
+    /// Returns whether a new snapshot may be smaller than the newest one. What is little for this node
+    /// can be much for a smaller one.
+    pub(crate) fn may_have_shrunk(&self) -> bool {
+        let state_bytes = self.budgets.room.reading().state_bytes();
+        let room = *self.room();
+        state_bytes < room.state_at_snapshot.max(room.state_at_deletion) / 8 * 7
     }
 }

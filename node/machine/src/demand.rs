@@ -131,7 +131,8 @@ impl Machine {
 
     fn has_applied(&self, batch: &BatchRef<'_>) -> bool {
         if batch.key_owner.is_some() {
-            return self.holds_key(batch.session);
+            let quoted = batch.quoted_key();
+            return self.holds_key(batch.session) || quoted.is_some_and(|it| self.holds_key_id(it));
         }
         let session = self.view().session(batch.session);
         session.is_some_and(|session| batch.sequence <= session.last_sequence)

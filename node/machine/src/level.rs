@@ -106,6 +106,15 @@ pub(crate) const LEVEL_EVICTION: u32 = 14;
 /// Raises the limits on hunts and their ids, and stores the indexes of entries as runs in snapshots.
 pub(crate) const LEVEL_STREAMS: u32 = 14;
 
+/// Adds atomic batches, and lets an idempotency key name a request: a refusal no longer uses it up.
+pub const LEVEL_CONDITIONS: u32 = 14;
+
+/// Keeps a session with a fingerprint for ever, and counts its rejected events.
+pub(crate) const LEVEL_LOADS: u32 = 14;
+
+/// Refuses a late copy of an opening that another one has superseded.
+pub(crate) const LEVEL_SUPERSEDED_NONCES: u32 = 14;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

@@ -84,8 +84,9 @@ pub use codec::DecodeError;
 pub use codec::batch::{
     CommandRef, EncodedCommand, encode_backup_time, encode_batch, encode_evict_sessions,
     encode_fork, encode_group_command, encode_open_session, encode_partitions, encode_pool_command,
-    encode_raise_level, encode_reopen_session, encode_settled_batch,
+    encode_raise_level, encode_reopen_session, encode_settled_batch, events_hash,
 };
+pub use codec::conditions::Conditions;
 pub use codec::entry::{EntryBuilder, EntryRef};
 pub use codec::event::{EventRef, KindRef};
 pub use codec::extension::{Extension, Extensions};
@@ -106,9 +107,9 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use key_usage::KeyShortage;
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LEVEL_ERASURE, LEVEL_INPUT_CHECKS, LEVEL_KEY_WINDOWS, LEVEL_KEYS,
-    LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS, LEVEL_RULINGS, LOWEST_SERVED_LEVEL,
-    LevelRange, release_of,
+    FIRST_LEVEL, LATEST_LEVEL, LEVEL_CONDITIONS, LEVEL_ERASURE, LEVEL_INPUT_CHECKS,
+    LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS,
+    LEVEL_RULINGS, LOWEST_SERVED_LEVEL, LevelRange, release_of,
 };
 pub(crate) use level::{
     LEVEL_AMENDMENTS, LEVEL_CORRECTION_EFFECTS, LEVEL_EVENT_LOG, LEVEL_GROUPS, LEVEL_RANKS,
@@ -117,12 +118,12 @@ pub use limits::Limits;
 pub use log::Timestamp;
 pub use machine::{ApplyError, Machine};
 pub use outcome::{
-    Applied, BatchOutcome, BatchResult, CommandResult, EventOutcome, Refusal, SessionRefusal,
-    partition_among,
+    Applied, BatchOutcome, BatchResult, CommandResult, EarlierBatch, EventOutcome, Refusal,
+    SessionRefusal, partition_among,
 };
 pub use pools::{PoolCommand, PoolRefusal};
 pub use record::RecordHeader;
-pub use reject::RejectReason;
+pub use reject::{RejectReason, RejectedEvent};
 pub(crate) use ruling::EncodedRuling;
 pub use ruling::{Claim, Progress, Ruling, RulingKind};
 pub use sessions::{KeyWindow, SessionInfo, key_session};

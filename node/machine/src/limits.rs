@@ -121,6 +121,12 @@ impl Limits {
         u64::from(self.hunts_max_at(level)) * ids_per_hunt
     }
 
+    /// Returns the most loads, which are sessions that never expire. The rest of the table stays free
+    /// for other sessions. It decides outcomes from feature level 14 on.
+    pub const fn loads_max(&self) -> u32 {
+        self.max_sessions.div_ceil(4)
+    }
+
     /// Returns the most idempotency keys of all identities, so that no single one can take them all.
     pub const fn keys_max(&self) -> u32 {
         self.keys_per_identity_max + self.keys_per_identity_max.div_ceil(4)
@@ -173,6 +179,10 @@ const _: () = {
     // One new result cannot evict all others.
     assert!(limits.unlocked_bytes_per_entry < limits.result_budget_bytes / 8);
 };
+
+/// The number of the latest superseded openings whose late copies are refused. That is enough for
+/// 10,000 producers that restart three times. It decides outcomes from feature level 14 on.
+pub const SUPERSEDED_NONCES_MAX: usize = 32_768;
 
 /// The number of shards of a group, which is also its most workers.
 pub const SHARDS: usize = 256;

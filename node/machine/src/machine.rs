@@ -85,6 +85,8 @@ impl ApplyError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Counters {
     pub sessions: u64,
+    /// The sessions that never expire.
+    pub loads: u64,
     pub keys: u64,
     pub hunts: u64,
     /// The number of hunts, deleted ones included.
@@ -195,6 +197,7 @@ impl Machine {
     pub fn counters(&self) -> Counters {
         Counters {
             sessions: self.view.session_count(),
+            loads: self.view.sessions.loads().into(),
             keys: self.view.key_count(),
             hunts: self.view.hunt_count(),
             hunt_ids: self.view.hunt_id_count(),
@@ -218,7 +221,11 @@ impl Machine {
     /// will be remembered for a minute yet. A batch that is proposed under it now is not applied.
     #[must_use]
     pub fn holds_key(&self, session: &str) -> bool {
-        let (view, key) = (&self.view, Key::new(session, 0));
+        self.holds_key_id(Key::id_of(session))
+    }
+
+    pub(crate) fn holds_key_id(&self, id: [u8; 16]) -> bool {
+        let view = &self.view;
         KeyWindow::ALL.into_iter().any(|window| {
             let (keys, index) = self.key_table(window);
             // The margin stays within the time that a key is kept beyond its promise.
@@ -228,7 +235,7 @@ impl Machine {
                 60_000
             };
             let soon_ms = view.sessions.idle_clock_ms() + margin_ms;
-            let used = index.find(keys, key);
+            let used = index.find(keys, id);
             used.is_some_and(|used| soon_ms - used.used_ms < window.kept_ms(&view.limits))
         })
     }

@@ -1,5 +1,7 @@
 //! The machine's decisions: results of commands, outcomes of events.
 
+use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +12,9 @@ use crate::codec::runs::{Positioned, Run, RunReader};
 use crate::effect::{Effects, EventNames};
 use crate::groups::{GroupRefusal, Stale};
 use crate::reject::Rejection;
-use crate::{ExpectedRevision, Forked, LogId, PartitionId, PoolRefusal, RejectReason};
+use crate::{
+    ExpectedRevision, Forked, LogId, PartitionId, PoolRefusal, RejectReason, RejectedEvent,
+};
 
 #[derive(Debug, Clone)]
 pub struct Applied {
@@ -44,6 +48,8 @@ pub enum CommandResult {
         /// Whether the session had no applied batch when this epoch began: the session is new,
         /// was forgotten, or has not been used yet.
         fresh: bool,
+        /// For a load, the events of all its batches that were not accepted, if they were counted.
+        rejected: Option<u32>,
     },
     /// A session could not be opened; nothing has changed.
     SessionRefused(SessionRefusal),
@@ -73,7 +79,7 @@ pub enum BatchResult {
         /// from the log. The index is always known for the session's last batch.
         ///
         /// `None` if the index is no longer known. Such a batch was either applied, or
-        /// refused because an expected revision or an acknowledgement did not hold.
+        /// refused because a condition or an acknowledgement did not hold.
         log_index: Option<u64>,
     },
     /// The batch was not applied, and this attempt never will be.
@@ -93,6 +99,11 @@ pub enum SessionRefusal {
     /// newer one.
     #[error("epoch {epoch} of the session was fenced by epoch {current}")]
     Fenced { epoch: u64, current: u64 },
+    /// The request is a late copy of an opening that has taken effect before.
+    #[error("this opening of the session was superseded by epoch {current}")]
+    Superseded { current: u64 },
+    #[error("the partition keeps {limit} sessions with a fingerprint, which is its limit")]
+    LoadsFull { limit: u32 },
     #[error("the session was opened for other content")]
     OtherFingerprint,
     #[error(transparent)]
@@ -107,8 +118,11 @@ pub enum Refusal {
     SequenceGap { expected: u64, actual: u64 },
     #[error("sequence {sequence} was used before with different content")]
     PayloadMismatch { sequence: u64 },
-    #[error("the idempotency key was used before with different content")]
-    KeyReused,
+    #[error("an earlier batch with this idempotency key and other contents was applied, {0}")]
+    KeyReused(EarlierBatch),
+    /// Below feature level 14, a refusal uses its key up.
+    #[error("the idempotency key is used up by an earlier batch, which was refused")]
+    KeyUsedUp,
     #[error("the partition holds {limit} idempotency keys, its limit for one identity or for all")]
     KeysFull { limit: u32 },
     #[error("epoch {actual} is fenced: the session has been opened again with epoch {epoch}")]
@@ -119,8 +133,8 @@ pub enum Refusal {
     /// been forgotten.
     #[error("the session is not known")]
     SessionUnknown,
-    /// An expected revision does not hold. The sequence is used up: a retry gets the same
-    /// answer.
+    /// An expected revision does not hold, and a copy of the batch is refused too. The sequence is
+    /// used up.
     #[error("hunt {hunt} is at {} {actual}, not at {} as expected", .expected.counter(), .expected.revision())]
     RevisionMismatch {
         hunt: String,
@@ -147,6 +161,26 @@ pub enum Refusal {
         position: u32,
         why: Stale,
     },
+}
+
+/// The place of the batch that was applied under a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EarlierBatch {
+    pub log_index: u64,
+    /// The log's time at that entry, milliseconds since 1970.
+    pub time_ms: u64,
+    /// The offset of its first accepted event, if it has one and its outcomes are in memory.
+    pub first_offset: Option<u64>,
+}
+
+impl fmt::Display for EarlierBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "at log index {}", self.log_index)?;
+        match self.first_offset {
+            Some(offset) => write!(f, " and offset {offset}"),
+            None => Ok(()),
+        }
+    }
 }
 
 /// The outcomes of an applied batch: compact, and cheap to clone.
@@ -189,9 +223,60 @@ pub(crate) enum StoredOutcome {
     },
     /// An acknowledgement was stale.
     AckStale { position: u32, why: Stale },
+    /// The batch is atomic, and the rules have rejected this event.
+    Rejected(RejectedEvent),
 }
 
 impl StoredOutcome {
+    /// Returns whether the batch was refused as a whole.
+    pub(crate) fn is_refusal(&self) -> bool {
+        !matches!(self, Self::Dropped | Self::Plain { .. } | Self::Outcomes(_))
+    }
+
+    /// Returns the offset of the first accepted event, if there is one.
+    pub(crate) fn first_offset(&self) -> Option<u64> {
+        match self {
+            Self::Plain { first_offset, .. } => Some(*first_offset),
+            Self::Outcomes(encoded) => {
+                let outcomes = Positioned::decode(encoded).ok()?;
+                (outcomes.accepted > 0).then_some(outcomes.first_offset)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the outcomes that the events of `body` would have had without its expected revisions.
+    ///
+    /// Those change the list of a batch's hunts. A batch of events for `a` and `b` has the hunts
+    /// `[a, b]`. If it expects revisions of `c` and `b`, it has `[c, b, a]`.
+    pub(crate) fn in_event_order(self, body: &Body<'_>) -> Self {
+        let Self::Outcomes(encoded) = &self else {
+            return self;
+        };
+        let outcomes = Positioned::decode(encoded).expect(OWN);
+        let order = body.hunts_in_event_order().into_iter();
+        let bases = Vec::from_iter(order.map(|hunt| outcomes.base_revisions[hunt]));
+        Self::Outcomes(outcomes.encode_with(&bases).into())
+    }
+
+    /// Reverses [`Self::in_event_order`], for a `body` with any expected revisions. Returns `None` if
+    /// its events have another number of hunts.
+    pub(crate) fn in_order_of(self, body: &Body<'_>) -> Option<Self> {
+        let Self::Outcomes(encoded) = &self else {
+            return Some(self);
+        };
+        let outcomes = Positioned::decode(encoded).ok()?;
+        let order = body.hunts_in_event_order();
+        if order.len() != outcomes.base_revisions.len() {
+            return None;
+        }
+        let mut bases = vec![0; body.hunts.len()];
+        for (hunt, base) in order.into_iter().zip(&outcomes.base_revisions) {
+            bases[hunt] = *base;
+        }
+        Some(Self::Outcomes(outcomes.encode_with(&bases).into()))
+    }
+
     /// Returns whether these outcomes have the right shape for the batch `body`.
     ///
     /// A retry is recognised by a 64-bit hash, so a client can craft a different batch that
@@ -200,7 +285,8 @@ impl StoredOutcome {
         let (hunts, sent) = (body.hunts.len(), body.events.remaining());
         match self {
             Self::Dropped | Self::AckStale { .. } => true,
-            Self::Plain { events, .. } => hunts == 1 && *events == sent,
+            Self::Plain { events, .. } => *events == sent,
+            Self::Rejected(event) => event.position < sent,
             Self::Outcomes(encoded) => Positioned::decode(encoded).is_ok_and(|outcomes| {
                 outcomes.base_revisions.len() == hunts && outcomes.events == u64::from(sent)
             }),
@@ -241,6 +327,17 @@ impl BatchOutcome {
         Outcomes::new(&self.kept, &self.body)
     }
 
+    /// Returns the event that has kept this atomic batch from being applied, and its hunt.
+    #[must_use]
+    pub fn rejected_event(&self) -> Option<(RejectedEvent, &str)> {
+        let StoredOutcome::Rejected(rejected) = self.kept else {
+            return None;
+        };
+        let mut events = Body::decode(&self.body).ok()?.events;
+        let event = events.nth(rejected.position as usize)?.ok()?;
+        Some((rejected, event.hunt))
+    }
+
     #[must_use]
     pub fn accepted(&self) -> u64 {
         match &self.kept {
@@ -278,6 +375,19 @@ enum Source<'a> {
         events: Events<'a>,
         runs: RunReader<'a>,
     },
+    Rejected {
+        event: RejectedEvent,
+        positions: Range<u32>,
+    },
+}
+
+impl From<Rejection> for EventOutcome<'_> {
+    fn from(Rejection { reason, until_ms }: Rejection) -> Self {
+        match reason {
+            RejectReason::LockedOut => Self::LockedOut { until_ms },
+            _ => Self::Rejected(reason),
+        }
+    }
 }
 
 const OWN: &str = "the machine made the outcome from these events";
@@ -304,6 +414,10 @@ impl<'a> Outcomes<'a> {
                     runs: outcomes.runs,
                 })
             }
+            StoredOutcome::Rejected(event) => Self(Source::Rejected {
+                event: *event,
+                positions: 0..Body::decode(body).expect(OWN).events.remaining(),
+            }),
             StoredOutcome::Dropped
             | StoredOutcome::RevisionMismatch { .. }
             | StoredOutcome::AckStale { .. }
@@ -343,13 +457,7 @@ impl<'a> Iterator for Outcomes<'a> {
             } => {
                 let event = events.next()?.expect(OWN);
                 let effects = match runs.next().expect(OWN) {
-                    Run::Rejected(Rejection {
-                        reason: RejectReason::LockedOut,
-                        until_ms,
-                    }) => return Some(EventOutcome::LockedOut { until_ms }),
-                    Run::Rejected(rejection) => {
-                        return Some(EventOutcome::Rejected(rejection.reason));
-                    }
+                    Run::Rejected(rejection) => return Some(rejection.into()),
                     Run::Plain => &[],
                     Run::Effects(bytes) => bytes,
                 };
@@ -362,6 +470,12 @@ impl<'a> Iterator for Outcomes<'a> {
                     effects: Effects::decode(effects, EventNames::of(&event.kind)).expect(OWN),
                 })
             }
+            Source::Rejected { event, positions } => {
+                Some(match positions.next()? == event.position {
+                    true => event.rejection().into(),
+                    false => EventOutcome::Rejected(RejectReason::BatchRejected),
+                })
+            }
         }
     }
 
@@ -369,6 +483,7 @@ impl<'a> Iterator for Outcomes<'a> {
         let remaining = match &self.0 {
             Source::Plain { remaining, .. } => *remaining,
             Source::Runs { events, .. } => events.remaining(),
+            Source::Rejected { positions, .. } => positions.end - positions.start,
         };
         (remaining as usize, Some(remaining as usize))
     }

@@ -1,5 +1,6 @@
 //! The reasons for which the rules of a hunt refuse an event.
 
+use crate::codec::{DecodeError, Put, Reader};
 use crate::numbered::numbered_enum;
 
 numbered_enum! {
@@ -62,6 +63,8 @@ numbered_enum! {
         HuntDeleted = 27 "HUNT_DELETED",
         /// An amendment of the hunt has begun, and has not ended yet.
         AmendmentUnfinished = 28 "AMENDMENT_UNFINISHED",
+        /// The batch is atomic, and the rules reject another of its events.
+        BatchRejected = 29 "BATCH_REJECTED",
     }
 }
 
@@ -86,5 +89,57 @@ impl From<RejectReason> for Rejection {
             reason,
             until_ms: 0,
         }
+    }
+}
+
+/// The first event that the rules reject in a batch that is applied whole or not at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RejectedEvent {
+    /// The event's position in the batch, from 0.
+    pub position: u32,
+    pub reason: RejectReason,
+    /// The end of a lockout, or 0. Holding a `Rejection` would make every stored result 8 bytes larger.
+    pub(crate) until_ms: u64,
+}
+
+impl RejectedEvent {
+    pub(crate) fn new(position: u32, Rejection { reason, until_ms }: Rejection) -> Self {
+        Self {
+            position,
+            reason,
+            until_ms,
+        }
+    }
+
+    pub(crate) fn rejection(self) -> Rejection {
+        let Self {
+            reason, until_ms, ..
+        } = self;
+        Rejection { reason, until_ms }
+    }
+
+    /// Returns the log time at which the lockout ends, if the reason is one.
+    #[must_use]
+    pub fn locked_until_ms(self) -> Option<u64> {
+        (self.reason == RejectReason::LockedOut).then_some(self.until_ms)
+    }
+
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        out.put_varint(self.position.into());
+        out.put_u8(self.reason.number());
+        out.put_varint(self.until_ms);
+    }
+
+    pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let what = "rejected event";
+        let position = reader.varint_u32(what)?;
+        let tag = reader.u8(what)?;
+        let reason = RejectReason::from_number(tag).ok_or(DecodeError::UnknownTag { what, tag })?;
+        let until_ms = reader.varint(what)?;
+        Ok(Self {
+            position,
+            reason,
+            until_ms,
+        })
     }
 }

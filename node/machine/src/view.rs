@@ -213,7 +213,8 @@ impl View {
     #[must_use]
     pub fn sessions_due_ms(&self) -> Option<u64> {
         let due_ms = self.time_ms.saturating_add(self.idle_step_ms());
-        (self.sessions.len() > 0).then_some(due_ms)
+        let can_expire = self.sessions.len() > self.sessions.loads() as usize;
+        can_expire.then_some(due_ms)
     }
 
     fn idle_step_ms(&self) -> u64 {
@@ -229,6 +230,14 @@ impl View {
     #[must_use]
     pub fn hunt_id_count(&self) -> u64 {
         self.hunt_count() + self.hunts.deleted.len() as u64
+    }
+
+    /// Returns the revision of a hunt, also of a deleted one. It is 0 if the hunt has never existed.
+    #[must_use]
+    pub fn revision_of(&self, hunt: &str) -> u64 {
+        let deleted = || Some(self.hunts.deleted.get(hunt)?.revision);
+        let revision = self.hunt(hunt).map(Hunt::revision);
+        revision.or_else(deleted).unwrap_or(0)
     }
 
     /// Returns whether there is room for one more hunt, once `added` others are created.

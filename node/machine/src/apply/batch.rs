@@ -9,7 +9,7 @@ use crate::hunt::{Hunt, Position, Rules};
 use crate::outcome::StoredOutcome;
 use crate::record::changes::Judged;
 use crate::reject::Rejection;
-use crate::sessions::{Admission, Key, KeyWindow, Place, StoredResult, UsedKey, reserve_for};
+use crate::sessions::{Admission, Key, Place, StoredResult};
 use crate::{BatchOutcome, BatchResult, EventType, ExpectedRevision, Refusal, RejectReason};
 
 impl<'e> ApplyContext<'_, 'e> {
@@ -44,23 +44,6 @@ impl<'e> ApplyContext<'_, 'e> {
         }
     }
 
-    fn admit_key(&mut self, batch: &BatchRef<'e>, key: Key) -> Admission {
-        // A repeat is recognised whichever window it names.
-        for window in KeyWindow::ALL {
-            if planted!(KeyKnownInOneWindow) && window != batch.key_window {
-                continue;
-            }
-            let table = self.keys(window);
-            if let Some(used) = table.index.find(table.keys, key) {
-                return used
-                    .result
-                    .for_retry(batch.payload_hash(), Refusal::KeyReused);
-            }
-        }
-        let reserve = reserve_for(batch, self.view);
-        self.keys(batch.key_window).admit(key, reserve)
-    }
-
     fn refuse(&mut self, refusal: Refusal) -> BatchResult {
         self.scratch.record.refused(&refusal);
         BatchResult::Refused(refusal)
@@ -72,7 +55,7 @@ impl<'e> ApplyContext<'_, 'e> {
         if !result.kept.fits(&body) {
             let sequence = batch.sequence;
             return self.refuse(match batch.key_owner {
-                Some(_) => Refusal::KeyReused,
+                Some(_) => result.key_reused(),
                 None => Refusal::PayloadMismatch { sequence },
             });
         }
@@ -90,7 +73,7 @@ impl<'e> ApplyContext<'_, 'e> {
             StoredOutcome::Plain { base_revision, .. } => {
                 planted!(outcomes_not_recorded(base_revision, || self.hunts[0].revision));
             }
-            StoredOutcome::Outcomes(_) | StoredOutcome::Dropped => {}
+            StoredOutcome::Outcomes(_) | StoredOutcome::Rejected(_) | StoredOutcome::Dropped => {}
         }
         self.scratch.record.duplicate(true);
         BatchResult::Duplicate(BatchOutcome {
@@ -118,7 +101,10 @@ impl<'e> ApplyContext<'_, 'e> {
         }
 
         // Accepts or rejects each event, provided that all hunts belong here, all expected
-        // revisions match, and all acknowledgements hold.
+        // revisions match, an atomic batch passes its trial, and all acknowledgements hold.
+        let first_offset = self.view.end_offset;
+        let sent = body.events.remaining();
+        let is_atomic = batch.is_atomic() && !planted!(AtomicBatchAppliedInPart);
         let acks = batch.acks().expect(VALIDATED);
         let kept = if let Some(position) = self.foreign_hunt(command) {
             self.scratch.record.not_here(position);
@@ -136,6 +122,10 @@ impl<'e> ApplyContext<'_, 'e> {
                 expectation,
                 actual,
             }
+        } else if is_atomic && let Err(event) = self.trial(batch, &body, &hunts) {
+            self.scratch.record.batch_rejected(event);
+            self.scratch.rejected.push(event.reason);
+            StoredOutcome::Rejected(event)
         } else if let Err((position, why)) = self.acknowledge(batch, &acks, &body, &hunts) {
             self.scratch.record.ack_stale(position, why);
             StoredOutcome::AckStale { position, why }
@@ -157,14 +147,13 @@ impl<'e> ApplyContext<'_, 'e> {
             time_ms,
             kept: stored.unwrap_or(StoredOutcome::Dropped),
         };
-        let used_ms = self.view.sessions.idle_clock_ms();
         match place {
-            Place::Session { slot } => self.sessions().applied(slot, result),
-            Place::Key(key) => self.keys(batch.key_window).add(UsedKey {
-                key,
-                used_ms,
-                result,
-            }),
+            Place::Session { slot } => {
+                let accepted = u32::try_from(self.view.end_offset - first_offset);
+                let rejected = sent - accepted.expect("at most the batch's events");
+                self.sessions().applied(slot, result, rejected);
+            }
+            Place::Key(key) => self.use_key(batch, key, result),
         }
         if is_too_large && matches!(place, Place::Session { .. }) {
             self.sessions().drop_results_beyond(0);

@@ -14,9 +14,10 @@ use crate::{CommandResult, Fork, Forked, PoolCommand, SessionRefusal};
 impl<'e> ApplyContext<'_, 'e> {
     pub(super) fn open_session(&mut self, opening: &Opening<'_>) -> CommandResult {
         let epoch = self.view.token_at(self.log_id.index);
+        let level = self.view.level;
         let opened = match self.forked_since(opening.epoch) {
             Some(forked) if opening.epoch != 0 => Err(SessionRefusal::Forked(forked)),
-            _ => self.sessions().open(opening, epoch),
+            _ => self.sessions().open(opening, epoch, level),
         };
         self.scratch.record.opening(&opened);
         match opened {
@@ -25,10 +26,12 @@ impl<'e> ApplyContext<'_, 'e> {
                 epoch,
                 last_sequence,
                 fresh,
+                rejected,
             }) => CommandResult::SessionOpened {
                 epoch,
                 last_sequence,
                 fresh,
+                rejected,
             },
         }
     }

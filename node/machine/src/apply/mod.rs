@@ -5,7 +5,9 @@ mod batch;
 mod control;
 mod erasure;
 mod groups;
+mod keys;
 mod legacy;
+mod trial;
 
 use std::sync::Arc;
 

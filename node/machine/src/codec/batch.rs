@@ -28,17 +28,18 @@
 //! differently, the batch carries the hash of that earlier encoding (command 4). So a retry is
 //! recognised even if the level was raised after the first attempt. A retry may differ in its metadata,
 //! so a batch with metadata carries the hash that it would have without. The hash does not cover a
-//! command's extensions either.
+//! command's extensions either. Under a key, a repeat may also differ in its expected revisions: see
+//! `conditions`.
 //!
 //! A blanked batch carries the hash of the original, and is valid wherever that was. `rejected` is the
-//! reason for which the original's events made its group refuse it, or 0.
+//! reason for which one of the original's events kept all of them from being applied, or 0.
 
 use bytes::Bytes;
 use huntlog_ids::PARTITIONS_MAX;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::event::{EventRef, put_event, size_hint};
-use super::extension::{Extension, Extensions, Record};
+use super::extension::{Extension, Extensions, ExtensionsRef, Record};
 use super::hunts::{HuntNames, HuntTable, check_distinct};
 use super::metadata::put_metadata;
 use super::{DecodeError, Put, Reader};
@@ -47,7 +48,9 @@ use crate::level::{
     FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_GROUPS, LEVEL_INPUT_CHECKS,
     LEVEL_PARTITIONS, LEVEL_POOLS, release_of,
 };
-use crate::{Batch, EventKind, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason};
+use crate::{
+    Batch, EventKind, ExpectedRevision, Fork, KeyWindow, PoolCommand, RejectReason, RejectedEvent,
+};
 
 const BATCH: u8 = 1;
 const OPEN_SESSION: u8 = 2;
@@ -117,9 +120,15 @@ impl EncodedCommand {
     /// Returns this command with `value` for an extension of commands.
     #[must_use]
     pub fn with_extension(self, extension: Extension, value: &[u8]) -> Self {
-        let (mut extensions, content) = self.split();
-        extensions.set(extension, value);
-        let mut out = Vec::new();
+        self.with_extensions(|extensions| extensions.set(extension, value))
+    }
+
+    /// Returns this command with the extensions that `change` leaves.
+    pub(super) fn with_extensions(self, change: impl FnOnce(&mut Extensions)) -> Self {
+        let (extensions, content) = self.split();
+        let mut extensions = extensions.to_owned();
+        change(&mut extensions);
+        let mut out = Vec::with_capacity(content.len() + 64);
         extensions.put(&mut out);
         out.put_raw(content);
         Self {
@@ -130,7 +139,7 @@ impl EncodedCommand {
         }
     }
 
-    fn split(&self) -> (Extensions, &[u8]) {
+    fn split(&self) -> (ExtensionsRef<'_>, &[u8]) {
         split_command(&self.bytes).expect("encoded by this crate")
     }
 
@@ -228,10 +237,11 @@ impl EncodedCommand {
             }
         };
         let (extensions, _) = split_command(&bytes)?;
+        let level = level.max(extensions.level());
         Ok(Self {
             bytes,
             events,
-            level: level.max(extensions.level()),
+            level,
             is_plain,
         })
     }
@@ -239,9 +249,9 @@ impl EncodedCommand {
 
 /// Returns the extensions of a command, and its content.
 #[inline]
-pub(crate) fn split_command(bytes: &[u8]) -> Result<(Extensions, &[u8]), DecodeError> {
+pub(crate) fn split_command(bytes: &[u8]) -> Result<(ExtensionsRef<'_>, &[u8]), DecodeError> {
     let mut reader = Reader::new(bytes);
-    let extensions = Extensions::read(&mut reader, Record::Command)?;
+    let extensions = ExtensionsRef::borrow(&mut reader, Record::Command)?;
     Ok((extensions, reader.rest()))
 }
 
@@ -252,7 +262,8 @@ pub(crate) fn split_command(bytes: &[u8]) -> Result<(Extensions, &[u8]), DecodeE
 #[must_use]
 pub fn encode_batch(batch: &Batch) -> EncodedCommand {
     let has_metadata = batch.events.iter().any(|event| !event.metadata.is_empty());
-    encode(batch, has_metadata.then(|| payload_hash(batch)))
+    let known_as = has_metadata.then(|| payload_hash(batch, &batch.expected));
+    encode(batch, &batch.expected, known_as)
 }
 
 /// Encodes a batch after the leader has resolved its ids and answer rules. `requested` is the
@@ -265,22 +276,37 @@ pub fn encode_batch(batch: &Batch) -> EncodedCommand {
 pub fn encode_settled_batch(batch: &Batch, requested: &Batch) -> EncodedCommand {
     match batch == requested {
         true => encode_batch(batch),
-        false => encode(batch, Some(payload_hash(requested))),
+        false => {
+            let known_as = payload_hash(requested, &requested.expected);
+            encode(batch, &batch.expected, Some(known_as))
+        }
     }
 }
 
-fn payload_hash(batch: &Batch) -> u64 {
-    match CommandRef::decode(&encode(batch, None).bytes) {
+/// Returns the hash that `batch` would have without its expected revisions.
+///
+/// # Panics
+/// As [`encode_batch`].
+#[must_use]
+pub fn events_hash(batch: &Batch) -> u64 {
+    payload_hash(batch, &[])
+}
+
+fn payload_hash(batch: &Batch, expected: &[(String, ExpectedRevision)]) -> u64 {
+    match CommandRef::decode(&encode(batch, expected, None).bytes) {
         Ok(CommandRef::Batch(plain)) => plain.payload_hash(),
         _ => unreachable!("a batch decodes as a batch"),
     }
 }
 
 /// Without `known_as` the body is what identifies the batch, so it has no metadata.
-fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
+fn encode(
+    batch: &Batch,
+    expected: &[(String, ExpectedRevision)],
+    known_as: Option<u64>,
+) -> EncodedCommand {
     let mut hunts = HuntNames::default();
-    let expected: Vec<_> = batch
-        .expected
+    let expected: Vec<_> = expected
         .iter()
         .map(|(hunt, revision)| (hunts.index(hunt), *revision))
         .collect();
@@ -341,9 +367,8 @@ fn encode(batch: &Batch, known_as: Option<u64>) -> EncodedCommand {
 
 /// Encodes `batch` with the blanked `body` in place of its own.
 pub(crate) fn encode_blanked(
-    extensions: &Extensions,
     batch: &BatchRef<'_>,
-    rejected: Option<RejectReason>,
+    rejected: Option<RejectedEvent>,
     body: &[u8],
 ) -> Bytes {
     let tag = match (batch.key_owner, batch.acks) {
@@ -352,8 +377,9 @@ pub(crate) fn encode_blanked(
         (None, _) => BATCH_WITH_ACKS,
     };
     let mut out = Vec::new();
-    extensions.put(&mut out);
-    out.put_raw(&[BLANKED, rejected.map_or(0, RejectReason::number), tag]);
+    batch.extensions_once_blanked(rejected).put(&mut out);
+    let reason = rejected.map_or(0, |it| it.reason.number());
+    out.put_raw(&[BLANKED, reason, tag]);
     out.put_str(batch.session);
     if let Some(owner) = batch.key_owner {
         out.put_raw(&owner.to_le_bytes());
@@ -521,18 +547,18 @@ pub struct BatchRef<'a> {
     /// The encoded acknowledgements; empty if there are none.
     acks: &'a [u8],
     /// If the batch is blanked, the result that a trial of its original events had.
-    pub(crate) blanked: Option<Result<(), RejectReason>>,
+    pub(super) blanked: Option<Result<(), RejectReason>>,
+    pub(super) extensions: ExtensionsRef<'a>,
     pub(crate) body: &'a [u8],
 }
 
 impl<'a> CommandRef<'a> {
-    /// Reads the head of a command; a batch's body is left undecoded. Its extensions are checked
-    /// and left out.
+    /// Reads the head of a command; a batch's body is left undecoded.
     ///
     /// # Errors
     /// When the bytes are damaged or of a later release.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
-        let (_, content) = split_command(bytes)?;
+        let (extensions, content) = split_command(bytes)?;
         let mut reader = Reader::new(content);
         let (mut tag, mut blanked) = (reader.u8("command")?, None);
         if tag == BLANKED {
@@ -566,6 +592,7 @@ impl<'a> CommandRef<'a> {
                     _ => &[],
                 },
                 blanked,
+                extensions,
                 body: reader.rest(),
             })),
             BATCH_WITH_KEY | BATCH_WITH_SHORT_KEY => Ok(Self::Batch(BatchRef {
@@ -581,6 +608,7 @@ impl<'a> CommandRef<'a> {
                 known_as: Some(u64::from_le_bytes(reader.array("hash")?)),
                 acks: &[],
                 blanked,
+                extensions,
                 body: reader.rest(),
             })),
             GROUP => Ok(Self::Group(reader.rest())),
@@ -741,6 +769,15 @@ impl<'a> Body<'a> {
             hunts,
             expected,
         })
+    }
+
+    /// Returns the indexes of the hunts that have events, in the order of their first events. That is
+    /// the order of all hunts in a batch that expects no revisions.
+    pub(crate) fn hunts_in_event_order(&self) -> Vec<usize> {
+        let mut is_listed = vec![false; self.hunts.len()];
+        let indexes = self.events.clone().flatten().map(|event| event.hunt_index);
+        let first_mentions = indexes.filter(|&it| !std::mem::replace(&mut is_listed[it], true));
+        first_mentions.collect()
     }
 
     /// Reads the whole body, so that a second reading cannot fail. Returns the lowest

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch::{Body, CommandRef, EncodedCommand, split_command};
 use super::event::EventRef;
-use super::extension::Extensions;
+use super::extension::ExtensionsRef;
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
@@ -450,7 +450,7 @@ impl<'a> EncodedCommandRef<'a> {
     }
 
     #[inline]
-    pub fn extensions(&self) -> Result<Extensions, DecodeError> {
+    pub(crate) fn extensions(&self) -> Result<ExtensionsRef<'a>, DecodeError> {
         split_command(self.bytes).map(|(extensions, _)| extensions)
     }
 

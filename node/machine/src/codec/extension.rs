@@ -8,34 +8,87 @@
 //! They stand before a byte that no release accepts as 255: see [`Record`]. So a record without
 //! extensions keeps its bytes, and its reader pays one comparison.
 //!
-//! Suppose that level 15 lets a batch have a priority. That takes a constant, listed in [`KNOWN`]:
-//!
-//! ```text
-//! pub const PRIORITY: Extension = Extension {
-//!     tag: 1,
-//!     record: Record::Command,
-//!     level: 15,
-//!     is_valid: |value| matches!(value, [1..=9]),
-//! };
-//! ```
-//! The node calls `command.with_extension(PRIORITY, &[7])`, which puts `255 1 1 7` before the batch.
-//! The command now needs level 15, so the leader refuses it until that level is active. Apply finds
-//! the value with `extensions.get(PRIORITY)`. The default priority, 0, is not a valid value: it is
-//! written by leaving the extension out, so that each batch has one encoding.
+//! For example, [`ATOMIC`] has the tag 2 and the value 1, so `255 2 1 1` stands before an atomic batch.
+//! That command needs level 14, and the leader refuses it until that level is active. Apply finds the
+//! value with `extensions.get(ATOMIC)`. A default is not a valid value: it is written by leaving the
+//! extension out, so that each record has one encoding.
 //!
 //! An unknown tag is an error, and is never skipped: a replica that ignored a field would decide
 //! differently from the others. Blanking copies extensions unchanged, so they must hold no text that
 //! an erasure has to remove.
 
-use std::collections::BTreeMap;
-
 use super::{DecodeError, Put, Reader};
-use crate::FIRST_LEVEL;
+use crate::level::{FIRST_LEVEL, LEVEL_CONDITIONS, LEVEL_LOADS, LEVEL_SUPERSEDED_NONCES};
 
 const MARK: u8 = 255;
 
+/// The hash that a keyed batch would have without its expected revisions.
+pub(crate) const EVENTS_HASH: Extension = Extension {
+    tag: 1,
+    record: Record::Command,
+    level: LEVEL_CONDITIONS,
+    is_valid: |value| value.len() == 8,
+};
+
+/// The mark of a batch that is applied only if the rules accept all of its events.
+pub(crate) const ATOMIC: Extension = Extension {
+    tag: 2,
+    record: Record::Command,
+    level: LEVEL_CONDITIONS,
+    is_valid: |value| value == [1],
+};
+
+/// The id of an attempt under a key.
+pub(crate) const ATTEMPT: Extension = Extension {
+    tag: 3,
+    record: Record::Command,
+    level: LEVEL_CONDITIONS,
+    is_valid: |value| value.len() == 8 && value != [0; 8],
+};
+
+/// The id that earlier levels give a key which was sent in quotes.
+pub(crate) const QUOTED_KEY: Extension = Extension {
+    tag: 4,
+    record: Record::Command,
+    level: LEVEL_CONDITIONS,
+    is_valid: |value| value.len() == 16,
+};
+
+/// In a blanked atomic batch that was rejected: the position of the event (4 bytes), and the end of
+/// its lockout (8 bytes).
+pub(crate) const REJECTED_EVENT: Extension = Extension {
+    tag: 5,
+    record: Record::Command,
+    level: LEVEL_CONDITIONS,
+    is_valid: |value| value.len() == 12,
+};
+
+/// The mark of a session that is a load. Its value is the number of rejected events (4 bytes), or
+/// empty if they were not counted.
+pub(crate) const LOAD: Extension = Extension {
+    tag: 6,
+    record: Record::Frame,
+    level: LEVEL_LOADS,
+    is_valid: |value| matches!(value.len(), 0 | 4),
+};
+
+/// In the head frame: the hashes of the superseded nonces, oldest first, with 8 bytes each.
+pub(crate) const SUPERSEDED_NONCES: Extension = Extension {
+    tag: 7,
+    record: Record::Frame,
+    level: LEVEL_SUPERSEDED_NONCES,
+    is_valid: |value| !value.is_empty() && value.len() % 8 == 0,
+};
+
 /// Every extension that this release reads. All kinds of record share one range of tags.
 const KNOWN: &[Extension] = &[
+    EVENTS_HASH,
+    ATOMIC,
+    ATTEMPT,
+    QUOTED_KEY,
+    REJECTED_EVENT,
+    LOAD,
+    SUPERSEDED_NONCES,
     #[cfg(test)]
     examples::OF_COMMAND,
     #[cfg(test)]
@@ -79,26 +132,20 @@ impl Extension {
 }
 
 /// The extensions of one record, in their encoding. Without any, it allocates nothing.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Extensions(Box<[u8]>);
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Encoded<B>(B);
 
-impl Extensions {
+pub type Extensions = Encoded<Box<[u8]>>;
+
+/// Extensions that are borrowed from their record.
+pub(crate) type ExtensionsRef<'a> = Encoded<&'a [u8]>;
+
+impl<B: AsRef<[u8]>> Encoded<B> {
     /// Returns the value of `extension`, if the record has it.
     #[must_use]
     pub fn get(&self, extension: Extension) -> Option<&[u8]> {
         let mut values = self.values();
         values.find_map(|(tag, value)| (tag == extension.tag).then_some(value))
-    }
-
-    /// Adds `extension`, or replaces its value.
-    ///
-    /// # Panics
-    /// When the value is not valid, since no replica could read the record.
-    pub fn set(&mut self, extension: Extension, value: &[u8]) {
-        assert!((extension.is_valid)(value), "invalid value of an extension");
-        let mut values = BTreeMap::from_iter(self.values());
-        values.insert(extension.tag, value);
-        *self = Self::encode(&values);
     }
 
     /// Returns the lowest feature level at which a record may have these extensions.
@@ -110,55 +157,80 @@ impl Extensions {
 
     #[inline]
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        out.put_raw(&self.0);
-    }
-
-    /// Takes the extensions of a `record` from the front of `reader`, if it has any.
-    #[inline]
-    pub(crate) fn read(reader: &mut Reader<'_>, record: Record) -> Result<Self, DecodeError> {
-        match reader.rest().first() {
-            Some(&MARK) => Self::read_marked(reader, record),
-            _ => Ok(Self::default()),
-        }
-    }
-
-    #[cold]
-    fn read_marked(reader: &mut Reader<'_>, record: Record) -> Result<Self, DecodeError> {
-        let what = "extension";
-        let start = *reader;
-        let mut values = BTreeMap::new();
-        while reader.rest().first() == Some(&MARK) {
-            let (tag, value) = read_one(reader)?;
-            let extension = Extension::of_tag(tag)
-                .filter(|extension| extension.record == record)
-                .ok_or(DecodeError::UnknownTag { what, tag })?;
-            if !(extension.is_valid)(value) {
-                return Err(DecodeError::OutOfRange { what });
-            }
-            values.insert(tag, value);
-        }
-        // Digests and hashes cover these bytes, so any other spelling of the same values is refused.
-        let extensions = Self::encode(&values);
-        match *extensions.0 == *reader.taken_since(start) {
-            true => Ok(extensions),
-            false => Err(DecodeError::Contradiction { what }),
-        }
-    }
-
-    fn encode(values: &BTreeMap<u8, &[u8]>) -> Self {
-        let mut out = Vec::new();
-        for (tag, value) in values {
-            out.put_u8(MARK);
-            out.put_u8(*tag);
-            out.put_bytes(value);
-        }
-        Self(out.into())
+        out.put_raw(self.0.as_ref());
     }
 
     #[inline]
     fn values(&self) -> impl Iterator<Item = (u8, &[u8])> {
-        let mut reader = Reader::new(&self.0);
+        let mut reader = Reader::new(self.0.as_ref());
         std::iter::from_fn(move || read_one(&mut reader).ok())
+    }
+}
+
+impl Extensions {
+    /// Adds `extension`, or replaces its value.
+    ///
+    /// # Panics
+    /// When the value is not valid, since no replica could read the record.
+    pub fn set(&mut self, extension: Extension, value: &[u8]) {
+        assert!((extension.is_valid)(value), "invalid value of an extension");
+        let before = self.values().filter(|(tag, _)| *tag < extension.tag);
+        let after = self.values().filter(|(tag, _)| *tag > extension.tag);
+        let mut out = Vec::with_capacity(self.0.len() + value.len() + 3);
+        for (tag, value) in before.chain([(extension.tag, value)]).chain(after) {
+            out.put_raw(&[MARK, tag]);
+            out.put_bytes(value);
+        }
+        self.0 = out.into();
+    }
+
+    /// Takes the extensions of a `record` from the front of `reader`, if it has any.
+    pub(crate) fn read(reader: &mut Reader<'_>, record: Record) -> Result<Self, DecodeError> {
+        ExtensionsRef::borrow(reader, record).map(ExtensionsRef::to_owned)
+    }
+}
+
+impl<'a> ExtensionsRef<'a> {
+    /// Like [`Extensions::read`], without a copy.
+    #[inline]
+    pub(crate) fn borrow(reader: &mut Reader<'a>, record: Record) -> Result<Self, DecodeError> {
+        let start = *reader;
+        let mut last_tag = None;
+        while reader.rest().first() == Some(&MARK) {
+            last_tag = Some(check_next(reader, record, last_tag)?);
+        }
+        Ok(Self(reader.taken_since(start)))
+    }
+
+    pub(crate) fn to_owned(self) -> Extensions {
+        Encoded(self.0.into())
+    }
+}
+
+/// Takes the extension that follows the one with `last_tag`, and returns its tag.
+fn check_next(
+    reader: &mut Reader<'_>,
+    record: Record,
+    last_tag: Option<u8>,
+) -> Result<u8, DecodeError> {
+    let what = "extension";
+    let start = *reader;
+    let (tag, value) = read_one(reader)?;
+    let extension = Extension::of_tag(tag)
+        .filter(|extension| extension.record == record)
+        .ok_or(DecodeError::UnknownTag { what, tag })?;
+    if !(extension.is_valid)(value) {
+        return Err(DecodeError::OutOfRange { what });
+    }
+
+    // Digests and hashes cover these bytes, so any other spelling of the same values is refused.
+    // A length that is padded ends with a zero byte.
+    let taken = reader.taken_since(start);
+    let length = &taken[2..taken.len() - value.len()];
+    let is_padded = matches!(length, [_, .., 0]);
+    match is_padded || Some(tag) <= last_tag {
+        true => Err(DecodeError::Contradiction { what }),
+        false => Ok(tag),
     }
 }
 

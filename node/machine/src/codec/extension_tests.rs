@@ -76,7 +76,10 @@ fn command_of(entry: &[u8]) -> (Extensions, Batch) {
     let Ok(crate::CommandRef::Batch(batch)) = command.decode() else {
         panic!("not a batch");
     };
-    (command.extensions().unwrap(), batch.to_owned().unwrap())
+    (
+        command.extensions().unwrap().to_owned(),
+        batch.to_owned().unwrap(),
+    )
 }
 
 pub(crate) fn definition(extensions: Extensions) -> Box<HuntDefinition> {

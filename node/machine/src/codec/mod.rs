@@ -8,6 +8,7 @@
 //! version number, and both stay readable. A new field is an [`extension`].
 
 pub(crate) mod batch;
+pub(crate) mod conditions;
 pub(crate) mod definition;
 pub(crate) mod entry;
 pub(crate) mod event;

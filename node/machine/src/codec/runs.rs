@@ -125,15 +125,21 @@ impl RunWriter {
     /// Encodes the runs as [`Positioned`], with the revisions that the batch's hunts had
     /// before the batch. No outcome may be added afterwards.
     pub(crate) fn positioned(&mut self, first_offset: u64, base_revisions: &[u64]) -> Vec<u8> {
-        let mut encoded = Vec::with_capacity(32);
-        encoded.put_varint(first_offset);
-        encoded.put_len(base_revisions.len());
-        for &base in base_revisions {
-            encoded.put_varint(base);
-        }
+        let mut encoded = encode_position(first_offset, base_revisions);
         self.put(&mut encoded);
         encoded
     }
+}
+
+/// Encodes the part of [`Positioned`] before the runs.
+fn encode_position(first_offset: u64, base_revisions: &[u64]) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(32);
+    encoded.put_varint(first_offset);
+    encoded.put_len(base_revisions.len());
+    for &base in base_revisions {
+        encoded.put_varint(base);
+    }
+    encoded
 }
 
 /// A reader that returns outcomes in order, one event at a time.
@@ -154,6 +160,9 @@ pub(crate) struct Positioned<'a> {
     pub(crate) runs: RunReader<'a>,
     /// The number of events in the runs.
     pub(crate) events: u64,
+    /// The number of those that are accepted.
+    pub(crate) accepted: u64,
+    encoded_runs: &'a [u8],
 }
 
 impl<'a> Positioned<'a> {
@@ -164,14 +173,24 @@ impl<'a> Positioned<'a> {
         for _ in 0..reader.count("base revisions")? {
             base_revisions.push(reader.varint("base revision")?);
         }
-        let (runs, _, events) = RunReader::take(&mut reader)?;
+        let encoded_runs = reader.rest();
+        let (runs, accepted, events) = RunReader::take(&mut reader)?;
         reader.finish("outcomes")?;
         Ok(Self {
             first_offset,
             base_revisions,
             runs,
             events,
+            accepted,
+            encoded_runs,
         })
+    }
+
+    /// Encodes these outcomes with other `base_revisions`.
+    pub(crate) fn encode_with(&self, base_revisions: &[u64]) -> Vec<u8> {
+        let mut encoded = encode_position(self.first_offset, base_revisions);
+        encoded.put_raw(self.encoded_runs);
+        encoded
     }
 }
 

@@ -163,12 +163,11 @@ pub(crate) fn blank_entry<'v>(
         let blanked = match command.decode()? {
             CommandRef::Batch(batch) if own.iter().any(Option::is_some) => {
                 let rejected = match result {
-                    RecordedResult::Rejected(reason) => Some(reason),
+                    RecordedResult::Rejected(event) => Some(event),
                     _ => None,
                 };
                 let body = blank_body(batch.body, &own, result)?;
-                let extensions = command.extensions()?;
-                body.map(|body| encode_blanked(&extensions, &batch, rejected, &body))
+                body.map(|body| encode_blanked(&batch, rejected, &body))
             }
             _ => None,
         };

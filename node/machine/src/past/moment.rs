@@ -205,6 +205,13 @@ impl<A: Archive> Past<A> {
     }
 
     fn locate_revision(&mut self, revision: u64) -> Found<Option<Point>, A> {
+        let found = self.find_revision(revision)?;
+        let point = found.map(|(index, offset)| self.point_in(index, offset + 1));
+        point.transpose()
+    }
+
+    /// Returns the log index and the offset of the event with `revision`, if the archive has it.
+    pub fn find_revision(&mut self, revision: u64) -> Found<Option<(u64, u64)>, A> {
         let (mut low, mut high) = (self.archive.first_index(), self.present.next_index);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -219,9 +226,7 @@ impl<A: Archive> Past<A> {
                 continue;
             };
             match self.find_event(index, |event| event.revision >= revision)? {
-                Some((offset, found)) if found == revision => {
-                    return self.point_in(index, offset + 1).map(Some);
-                }
+                Some((offset, found)) if found == revision => return Ok(Some((index, offset))),
                 Some(_) => high = middle,
                 None => low = index + 1,
             }

@@ -55,6 +55,7 @@ const BACKUP_TIME: u8 = 18;
 const POOL: u8 = 19;
 const KEYS_FULL: u8 = 20;
 const EVICTED: u8 = 21;
+const BATCH_REJECTED: u8 = 22;
 
 /// The head of a record, which readers need before they decode the rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

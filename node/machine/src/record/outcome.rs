@@ -12,6 +12,7 @@ use crate::codec::entry::EntryRef;
 use crate::codec::runs::{Run, RunReader, RunWriter};
 use crate::committed::advance;
 use crate::outcome::StoredOutcome;
+use crate::sessions::Key;
 use crate::{BatchOutcome, DecodeError, EncodedCommand};
 
 /// Returns the original outcome of the retried batch `command`, read from the entry at
@@ -74,8 +75,10 @@ pub fn batch_outcome(
 /// Returns whether two batches are the same. Epochs do not matter: a session's sequence
 /// identifies one batch for ever.
 fn is_same(batch: &BatchRef<'_>, asked: &BatchRef<'_>) -> bool {
-    (batch.session, batch.sequence) == (asked.session, asked.sequence)
-        && batch.payload_hash() == asked.payload_hash()
+    let has_same_name = (batch.session, batch.sequence) == (asked.session, asked.sequence)
+        || asked.quoted_key() == Some(Key::id_of(batch.session));
+    let hashes = [asked.request_hash(), asked.payload_hash()];
+    has_same_name && hashes.contains(&batch.request_hash())
 }
 
 /// Re-encodes the outcomes of `body`'s events in the form that the session originally stored.

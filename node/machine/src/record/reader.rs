@@ -3,15 +3,15 @@
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, EVICTED, FENCED, FORK, FORKED,
-    GROUP, KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
-    RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
-    VERSION_WITH_CHANGES,
+    ACK_STALE, APPLIED, BACKUP_TIME, BATCH_REJECTED, DUPLICATE, DUPLICATE_DROPPED, EVICTED, FENCED,
+    FORK, FORKED, GROUP, KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL,
+    REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED,
+    SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
 };
 use crate::codec::runs::RunReader;
 use crate::codec::{DecodeError, Reader};
 use crate::groups::Stale;
-use crate::{Digest, EventType, RejectReason};
+use crate::{Digest, EventType, RejectedEvent};
 
 /// A borrowed record. Its results are decoded when they are read.
 #[derive(Debug, Clone)]
@@ -133,8 +133,9 @@ pub(crate) struct Results<'a> {
 pub(crate) enum RecordedResult<'a> {
     /// The result of a command that added no events.
     NotApplied,
-    /// A batch whose group has refused it, because the rules reject one of its events.
-    Rejected(RejectReason),
+    /// A batch of which nothing was applied, because the rules reject one of its events. For the
+    /// output of a handler, only the reason is known.
+    Rejected(RejectedEvent),
     Applied {
         runs: RunReader<'a>,
         accepted: u64,
@@ -177,9 +178,13 @@ pub(super) fn read_result<'a>(reader: &mut Reader<'a>) -> Result<RecordedResult<
             reader.varint("result")?;
             let why = u8::try_from(reader.varint("result")?).ok();
             if let Some(Stale::Rejected(reason)) = why.and_then(Stale::from_number) {
-                return Ok(RecordedResult::Rejected(reason));
+                return Ok(RecordedResult::Rejected(RejectedEvent::new(
+                    0,
+                    reason.into(),
+                )));
             }
         }
+        BATCH_REJECTED => return RejectedEvent::read(reader).map(RecordedResult::Rejected),
         REVISION_MISMATCH | GROUP => {
             reader.varint("result")?;
             reader.varint("result")?;

@@ -6,10 +6,10 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 use super::changes::{Judged, put_change};
 use super::cut::{copy_results, leave_names_out};
 use super::{
-    ACK_STALE, APPLIED, BACKUP_TIME, DUPLICATE, DUPLICATE_DROPPED, EVICTED, FENCED, FORK, FORKED,
-    GROUP, KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL, REVISION_MISMATCH,
-    RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED, SESSION_UNKNOWN, SESSIONS_FULL,
-    VERSION_WITH_CHANGES,
+    ACK_STALE, APPLIED, BACKUP_TIME, BATCH_REJECTED, DUPLICATE, DUPLICATE_DROPPED, EVICTED, FENCED,
+    FORK, FORKED, GROUP, KEYS_FULL, LEVEL, NOT_HERE, PARTITIONS, PAYLOAD_MISMATCH, POOL,
+    REVISION_MISMATCH, RecordHeader, SEQUENCE_GAP, SESSION_CONTENDED, SESSION_OPENED,
+    SESSION_UNKNOWN, SESSIONS_FULL, VERSION_WITH_CHANGES,
 };
 use crate::codec::Put;
 use crate::codec::runs::RunWriter;
@@ -17,7 +17,7 @@ use crate::groups::{GroupRefusal, Stale};
 use crate::hunt::{JUST_PUT, Length, UnlockedNames};
 use crate::limits::{RECORD_CHANGES_BYTES_MAX, RECORD_CLOCK_BYTES_MAX, RECORD_RESULTS_BYTES_MAX};
 use crate::sessions::Opened;
-use crate::{Digest, EventType, LogId, Refusal, SessionRefusal};
+use crate::{Digest, EventType, LogId, Refusal, RejectedEvent, SessionRefusal};
 
 /// Gathers the decisions about an entry. One writer serves for all entries, so that its
 /// buffers are reused.
@@ -124,6 +124,12 @@ impl RecordWriter {
         self.fold();
     }
 
+    pub(crate) fn batch_rejected(&mut self, event: RejectedEvent) {
+        self.current.put_u8(BATCH_REJECTED);
+        event.put(&mut self.current);
+        self.fold();
+    }
+
     pub(crate) fn not_here(&mut self, position: u32) {
         self.current.put_u8(NOT_HERE);
         self.current.put_varint(position.into());
@@ -161,7 +167,9 @@ impl RecordWriter {
                 out.put_u8(SEQUENCE_GAP);
                 out.put_varint(*expected);
             }
-            Refusal::PayloadMismatch { .. } | Refusal::KeyReused => out.put_u8(PAYLOAD_MISMATCH),
+            Refusal::PayloadMismatch { .. } | Refusal::KeyReused(_) | Refusal::KeyUsedUp => {
+                out.put_u8(PAYLOAD_MISMATCH)
+            }
             Refusal::KeysFull { .. } => out.put_u8(KEYS_FULL),
             Refusal::Fenced { epoch, .. } => {
                 out.put_u8(FENCED);
@@ -187,11 +195,15 @@ impl RecordWriter {
                 out.put_varint(opened.last_sequence);
                 out.put_u8(opened.fresh.into());
             }
-            Err(SessionRefusal::TableFull { .. }) => out.put_u8(SESSIONS_FULL),
+            Err(SessionRefusal::TableFull { .. } | SessionRefusal::LoadsFull { .. }) => {
+                out.put_u8(SESSIONS_FULL)
+            }
             Err(SessionRefusal::Forked(_)) => out.put_u8(FORKED),
             Err(SessionRefusal::OtherFingerprint) => out.put_u8(PAYLOAD_MISMATCH),
             Err(SessionRefusal::Contended) => out.put_u8(SESSION_CONTENDED),
-            Err(SessionRefusal::Fenced { current, .. }) => {
+            Err(
+                SessionRefusal::Fenced { current, .. } | SessionRefusal::Superseded { current },
+            ) => {
                 out.put_u8(FENCED);
                 out.put_varint(*current);
             }

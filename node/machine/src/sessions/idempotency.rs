@@ -2,7 +2,7 @@
 //!
 //! A key is remembered for a fixed time of the sessions' idle clock, counted from its first use.
 //! A full table refuses new keys, because forgetting one early could apply its batch twice (I3).
-//! Each window has a table of its own, with the same limits.
+//! Each window has a table of its own, with the same limits. `apply/keys.rs` has the rules for repeats.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +14,10 @@ use super::{Admission, Place, StoredResult};
 use crate::codec::batch::BatchRef;
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
-use crate::{EventType, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Refusal, View};
+use crate::{
+    EventRef, EventType, KindRef, LEVEL_CONDITIONS, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Refusal,
+    View,
+};
 
 /// The time for which an idempotency key is remembered. The key's first use decides it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,16 +56,28 @@ pub(crate) fn reserve_for(batch: &BatchRef<'_>, view: &View) -> u32 {
     }
     let reserve = view.limits.key_reserve();
     let events = batch.events().into_iter().flatten().flatten();
+    let of_players = reserve - view.limits.organisers_key_reserve();
     let shares = events.map(|event| match event.kind.event_type() {
         EventType::Custom if !planted!(PositionsTakeReserve) => 0,
+        // Any producer may create a plain stream, such as a wallet for each new player.
+        EventType::HuntCreated if view.level >= LEVEL_CONDITIONS && creates_stream(&event) => {
+            of_players
+        }
         EventType::PlayerRegistered
         | EventType::PlayerWithdrawn
         | EventType::ClueAttempted
         | EventType::TreasureClaimed
-        | EventType::HintTaken => reserve - view.limits.organisers_key_reserve(),
+        | EventType::HintTaken => of_players,
         _ => reserve,
     });
     shares.max().unwrap_or(0)
+}
+
+fn creates_stream(event: &EventRef<'_>) -> bool {
+    let KindRef::HuntCreated(definition) = event.kind else {
+        return false;
+    };
+    definition.decode().is_ok_and(|it| it.has_no_clues)
 }
 
 /// Returns the session name under which the log stores the batch that `identity` has sent with
@@ -90,8 +105,12 @@ pub(crate) struct Key {
 
 impl Key {
     pub(crate) fn new(session: &str, owner: u64) -> Self {
-        let id = xxh3_128(session.as_bytes()).to_le_bytes();
+        let id = Self::id_of(session);
         Self { id, owner }
+    }
+
+    pub(crate) fn id_of(session: &str) -> [u8; 16] {
+        xxh3_128(session.as_bytes()).to_le_bytes()
     }
 }
 
@@ -129,9 +148,9 @@ fn numbered(keys: &Keys, first: u32, number: u32) -> &UsedKey {
 }
 
 impl KeyIndex {
-    pub(crate) fn find<'k>(&self, keys: &'k Keys, key: Key) -> Option<&'k UsedKey> {
+    pub(crate) fn find<'k>(&self, keys: &'k Keys, id: [u8; 16]) -> Option<&'k UsedKey> {
         let at = |number| self.get(keys, number);
-        self.numbers.find(&key.id, |it| &at(it).key.id).map(at)
+        self.numbers.find(&id, |it| &at(it).key.id).map(at)
     }
 
     pub(crate) fn get<'k>(&self, keys: &'k Keys, number: u32) -> &'k UsedKey {
@@ -245,7 +264,7 @@ mod tests {
             for then_ms in 0..20 {
                 let found = table
                     .index
-                    .find(table.keys, key(then_ms))
+                    .find(table.keys, key(then_ms).id)
                     .map(|it| it.result.log_index);
                 let is_kept = (then_ms..then_ms + 5).contains(&now_ms);
                 assert_eq!(found, is_kept.then_some(then_ms));

@@ -5,29 +5,34 @@
 //! recognised however late it comes. Once a session is forgotten, its batches are refused,
 //! never applied as if they were new (I3).
 //!
+//! A *load* is a session that was opened with a fingerprint, as for a file. It is never forgotten, so a
+//! repeated load finds its progress however late it comes. It also counts its rejected events.
+//!
 //! A session takes about 200 bytes besides its name (see the test `a_session_is_small`; the
 //! example `session_weight` measures it with allocator overhead). All results, except the last
 //! one of each session, share one memory budget.
 
 mod idempotency;
+mod opening;
 mod reachable;
 mod recency;
 mod results;
 
 pub(crate) use idempotency::{Key, KeyIndex, KeyTable, Keys, UsedKey, reserve_for};
 pub use idempotency::{KeyWindow, key_session};
+pub(crate) use opening::{Opened, Opening};
 pub(crate) use results::{Queued, RESULT_BYTES, ResultQueue, StoredResult};
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
-use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::batch::BatchRef;
 use crate::names::Names;
 use crate::outcome::StoredOutcome;
-use crate::{Limits, Refusal, SessionRefusal};
+use crate::{Limits, Refusal};
 use recency::Recency;
 
 /// The public state of a session.
@@ -62,6 +67,23 @@ pub(crate) struct Session {
     pub(crate) newest: u64,
     /// Whether the session had no applied batch when this epoch began.
     pub(crate) fresh: bool,
+    pub(crate) kind: SessionKind,
+    /// For a [`SessionKind::Load`], the number of events that were not accepted.
+    pub(crate) rejected: u32,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SessionKind {
+    Expiring,
+    Load,
+    /// A load that has applied batches before feature level 14, so that its count is unknown.
+    UncountedLoad,
+}
+
+impl Session {
+    pub(crate) fn is_load(&self) -> bool {
+        self.kind != SessionKind::Expiring
+    }
 }
 
 /// The replicated part of the table of sessions.
@@ -73,6 +95,10 @@ pub(crate) struct Sessions {
     /// The idle clock: it grows with log time, but by a limited step per entry.
     idle_clock_ms: u64,
     uses: u64,
+    /// The number of sessions that are loads.
+    loads: u32,
+    /// The hashes of the nonces that later openings have replaced, oldest first.
+    pub(crate) superseded: Vector<u64>,
 }
 
 /// The indexes of sessions. They can be rebuilt from the sessions, so views and snapshots
@@ -80,7 +106,9 @@ pub(crate) struct Sessions {
 #[derive(Debug, Default)]
 pub(crate) struct SessionIndex {
     names: Names,
+    /// The sessions that can expire.
     recency: Recency,
+    superseded: BTreeSet<u64>,
     /// `None` below feature level 12.
     earlier_results: Option<reachable::EarlierResults>,
     /// The index of each [`KeyWindow`].
@@ -96,23 +124,6 @@ pub(crate) struct SessionTable<'m> {
 }
 
 const LISTED: &str = "every listed slot has a session";
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Opening<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) nonce: &'a [u8],
-    /// The epoch to continue from; 0 takes the session over from any owner.
-    pub(crate) epoch: u64,
-    /// The hash of the session's content; 0 for none.
-    pub(crate) fingerprint: u64,
-}
-
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Opened {
-    pub(crate) epoch: u64,
-    pub(crate) last_sequence: u64,
-    pub(crate) fresh: bool,
-}
 
 /// The place for the result of an admitted batch.
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +145,10 @@ pub(crate) enum Admission {
 impl Sessions {
     pub(crate) fn len(&self) -> usize {
         self.by_name.len()
+    }
+
+    pub(crate) fn loads(&self) -> u32 {
+        self.loads
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<SessionInfo<'_>> {
@@ -202,14 +217,20 @@ impl Sessions {
         mut results: ResultQueue,
         idle_clock_ms: u64,
         uses: u64,
+        superseded: Vector<u64>,
         keys: [KeyIndex; 2],
     ) -> (Self, SessionIndex) {
         let count = u32::try_from(sessions.len()).expect("fewer than 2^32 sessions");
         let slots = 0..count;
         let mut order: Vec<u32> = slots.clone().collect();
         order.sort_unstable_by_key(|&slot| sessions[slot as usize].used);
-        let recency = Recency::of(&order);
+        let mut recency = Recency::of(&order);
+        let mut loads = 0;
         for (slot, session) in slots.clone().zip(&sessions) {
+            if session.is_load() {
+                recency.exempt(slot);
+                loads += 1;
+            }
             if let Some(newest) = results.get_mut(session.newest) {
                 newest.slot = slot;
             }
@@ -221,17 +242,17 @@ impl Sessions {
             results,
             idle_clock_ms,
             uses,
+            loads,
+            superseded,
         };
-        let names = Names::of(count, |slot| restored.name(slot));
-        (
-            restored,
-            SessionIndex {
-                names,
-                recency,
-                earlier_results: None,
-                keys,
-            },
-        )
+        let index = SessionIndex {
+            names: Names::of(count, |slot| restored.name(slot)),
+            recency,
+            superseded: restored.superseded.iter().copied().collect(),
+            earlier_results: None,
+            keys,
+        };
+        (restored, index)
     }
 }
 
@@ -281,102 +302,16 @@ impl SessionTable<'_> {
         self.note_forgotten(slot, session.newest);
     }
 
-    /// Opens a session with the epoch `token`.
-    pub(crate) fn open(
-        &mut self,
-        opening: &Opening<'_>,
-        token: u64,
-    ) -> Result<Opened, SessionRefusal> {
-        let Opening { name, epoch, .. } = *opening;
-        let mut nonce = xxh3_128(opening.nonce).to_le_bytes();
-        // A session keeps its fingerprint in the first half of its nonce, so that others pay nothing.
-        let fingerprint = (opening.fingerprint != 0).then(|| opening.fingerprint.to_le_bytes());
-        if let Some(fingerprint) = &fingerprint {
-            nonce[..fingerprint.len()].copy_from_slice(fingerprint);
-        }
-        let slot = match self.find(name) {
-            Some(slot) => {
-                let session = self.sessions.session_mut(slot);
-                if fingerprint.is_some_and(|it| !session.nonce.starts_with(&it)) {
-                    return Err(SessionRefusal::OtherFingerprint);
-                }
-                if session.nonce != nonce {
-                    // An `epoch` above the session's is accepted: the cluster may have been
-                    // restored from a backup older than that epoch. The last sequence in the
-                    // answer shows the owner which batches were lost.
-                    if epoch != 0 && epoch < session.epoch {
-                        return Err(SessionRefusal::Fenced {
-                            epoch,
-                            current: session.epoch,
-                        });
-                    }
-                    if session.epoch >= token {
-                        return Err(SessionRefusal::Contended);
-                    }
-                    session.nonce = nonce;
-                    session.epoch = token;
-                    // An existing session without applied batches is fresh too. It may have
-                    // been forgotten, and then recreated by a delayed open request. Its
-                    // producer must still learn that the old state is gone.
-                    session.fresh = session.last_sequence == 0;
-                }
-                slot
-            }
-            None => self.create(name, nonce, token)?,
-        };
-        let session = self.touch(slot);
-        Ok(Opened {
-            epoch: session.epoch,
-            last_sequence: session.last_sequence,
-            fresh: session.fresh,
-        })
-    }
-
-    fn create(&mut self, name: &str, nonce: [u8; 16], token: u64) -> Result<u32, SessionRefusal> {
-        let max_sessions = self.limits.max_sessions;
-        if self.sessions.len() >= max_sessions as usize {
-            let oldest = self
-                .oldest_idle_for(self.limits.evictable_idle_ms)
-                .ok_or(SessionRefusal::TableFull { max_sessions })?;
-            self.forget(oldest);
-        }
-        let name: Arc<str> = name.into();
-        let session = Session {
-            name: Arc::clone(&name),
-            nonce,
-            epoch: token,
-            last_sequence: 0,
-            used_ms: 0,
-            used: 0,
-            last: StoredResult {
-                payload_hash: 0,
-                log_index: 0,
-                time_ms: 0,
-                kept: StoredOutcome::Dropped,
-            },
-            newest: 0,
-            fresh: true,
-        };
-        let slot = self.index.recency.add();
-        self.sessions.by_name.insert(name, slot);
-        match self.sessions.slots.get_mut(slot as usize) {
-            Some(free) => *free = Some(session),
-            None => self.sessions.slots.push_back(Some(session)),
-        }
-        self.index
-            .names
-            .insert(slot, |slot| self.sessions.name(slot));
-        Ok(slot)
-    }
-
     /// Marks the session as used now.
     fn touch(&mut self, slot: u32) -> &Session {
-        self.index.recency.touch(slot);
         let (used_ms, used) = (self.sessions.idle_clock_ms, self.sessions.uses);
         self.sessions.uses += 1;
         let session = self.sessions.session_mut(slot);
         session.used_ms = used_ms;
         session.used = used;
+        if !session.is_load() {
+            self.index.recency.touch(slot);
+        }
         session
     }
 
@@ -412,7 +347,8 @@ impl SessionTable<'_> {
             });
         }
         match self.past_result(slot, sequence) {
-            Some(result) => result.for_retry(payload_hash, Refusal::PayloadMismatch { sequence }),
+            Some(result) if result.payload_hash == payload_hash => result.repeated(),
+            Some(_) => Admission::Refused(Refusal::PayloadMismatch { sequence }),
             None => Admission::DuplicateDropped(None),
         }
     }
@@ -434,13 +370,16 @@ impl SessionTable<'_> {
         Some(&queued.result)
     }
 
-    /// Stores the result of an admitted batch that has been applied.
-    pub(crate) fn applied(&mut self, slot: u32, result: StoredResult) {
+    /// Stores the result of an admitted batch, of which `rejected` events were not accepted.
+    pub(crate) fn applied(&mut self, slot: u32, result: StoredResult, rejected: u32) {
         let newest = self.sessions.results.next_number();
         let session = self.sessions.session_mut(slot);
         let previous = std::mem::replace(&mut session.newest, newest);
         session.last_sequence += 1;
         session.last = result.clone();
+        if session.kind == SessionKind::Load && !planted!(LoadForgetsRejections) {
+            session.rejected = session.rejected.saturating_add(rejected);
+        }
         self.sessions.results.push(Queued {
             result,
             previous,

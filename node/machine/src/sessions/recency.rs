@@ -80,6 +80,11 @@ impl Recency {
         self.free.push(slot);
     }
 
+    /// Takes a session off the list for good. It keeps its slot.
+    pub(crate) fn exempt(&mut self, slot: u32) {
+        self.unlink(slot);
+    }
+
     /// Returns the least recently used session.
     pub(crate) fn oldest(&self) -> Option<u32> {
         (self.oldest != NONE).then_some(self.oldest)

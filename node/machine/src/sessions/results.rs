@@ -6,13 +6,13 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::Admission;
-use crate::Refusal;
 use crate::outcome::StoredOutcome;
+use crate::{EarlierBatch, Refusal};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StoredResult {
     /// A hash of the batch, to distinguish a retry from another batch with the same
-    /// sequence.
+    /// sequence or key.
     pub(crate) payload_hash: u64,
     pub(crate) log_index: u64,
     pub(crate) time_ms: u64,
@@ -20,13 +20,24 @@ pub(crate) struct StoredResult {
 }
 
 impl StoredResult {
-    /// Decides on a batch that claims to repeat this one. Other content is refused as `mismatch`.
-    pub(crate) fn for_retry(&self, payload_hash: u64, mismatch: Refusal) -> Admission {
+    /// Returns the decision on a repeat of this batch.
+    pub(crate) fn repeated(&self) -> Admission {
         match self.kept {
-            _ if self.payload_hash != payload_hash => Admission::Refused(mismatch),
             StoredOutcome::Dropped => Admission::DuplicateDropped(Some(self.log_index)),
             _ => Admission::Duplicate(self.clone()),
         }
+    }
+
+    /// Returns the refusal of another batch under this one's key.
+    pub(crate) fn key_reused(&self) -> Refusal {
+        if self.kept.is_refusal() {
+            return Refusal::KeyUsedUp;
+        }
+        Refusal::KeyReused(EarlierBatch {
+            log_index: self.log_index,
+            time_ms: self.time_ms,
+            first_offset: self.kept.first_offset(),
+        })
     }
 }
 
@@ -93,6 +104,7 @@ impl StoredOutcome {
             | Self::Plain { .. }
             | Self::RevisionMismatch { .. }
             | Self::AckStale { .. }
+            | Self::Rejected(_)
             | Self::NotHere { .. } => 0,
         }
     }

@@ -42,7 +42,7 @@ use crate::level::{FIRST_LEVEL, LEVEL_GROUPS, LEVEL_KEYS, LEVEL_RESULT_LIMITS};
 use crate::numbered::numbered_enum;
 use crate::outcome::StoredOutcome;
 use crate::sessions::StoredResult;
-use crate::{Digest, LevelRange, Limits, limits};
+use crate::{Digest, LevelRange, Limits, RejectedEvent, limits};
 
 const MAGIC: &[u8; 15] = b"huntlog machine";
 /// The version at feature level 1.
@@ -287,6 +287,7 @@ const OUTCOMES: u8 = 2;
 const REVISION_MISMATCH: u8 = 3;
 const NOT_HERE: u8 = 4;
 const ACK_STALE: u8 = 5;
+const REJECTED: u8 = 6;
 
 fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
     out.put_raw(&result.payload_hash.to_le_bytes());
@@ -321,6 +322,10 @@ fn put_result(out: &mut Vec<u8>, result: &StoredResult) {
             out.put_varint((*position).into());
             out.put_u8(why.number());
         }
+        StoredOutcome::Rejected(event) => {
+            out.put_u8(REJECTED);
+            event.put(out);
+        }
         StoredOutcome::NotHere { position } => {
             out.put_u8(NOT_HERE);
             out.put_varint((*position).into());
@@ -353,6 +358,7 @@ fn read_result(reader: &mut Reader<'_>) -> Result<StoredResult, DecodeError> {
                     },
                 )?,
             },
+            REJECTED => StoredOutcome::Rejected(RejectedEvent::read(reader)?),
             NOT_HERE => StoredOutcome::NotHere {
                 position: reader.varint_u32("hunt")?,
             },

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
-use crate::codec::extension::{Extensions, Record};
+use crate::codec::extension::{Extensions, LOAD, Record, SUPERSEDED_NONCES};
 use crate::codec::{DecodeError, Reader};
 use crate::erasure::{DeletedHunt, DeletedHunts, Erasures};
 use crate::groups::ConsumerGroup;
@@ -30,7 +30,8 @@ use crate::level::{
     LEVEL_RECORDED_AMENDMENTS, LEVEL_RULINGS, LEVEL_VERSIONING, LevelRange, release_of,
 };
 use crate::sessions::{
-    Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionTable, Sessions, UsedKey,
+    Key, KeyIndex, KeyTable, Queued, ResultQueue, Session, SessionKind, SessionTable, Sessions,
+    UsedKey,
 };
 use crate::view::Digests;
 use crate::{Digest, Fork, HuntState, Limits, LogId, Machine, PartitionId, View};
@@ -131,6 +132,7 @@ struct Parts {
     key_index: [KeyIndex; 2],
     idle_clock_ms: u64,
     uses: u64,
+    superseded: Vector<u64>,
     /// The kind of the latest frame: frames come in the order of their kinds.
     stage: Frame,
 }
@@ -168,8 +170,11 @@ impl Parts {
         }
         view.time_ms = reader.varint("time")?;
         view.end_offset = reader.varint("end offset")?;
+        let superseded = frame.extensions.get(SUPERSEDED_NONCES);
+        let (superseded, _) = superseded.unwrap_or_default().as_chunks();
         let mut parts = Self {
             view,
+            superseded: superseded.iter().copied().map(u64::from_le_bytes).collect(),
             hunt: None,
             copy_of: None,
             frozen: None,
@@ -313,7 +318,7 @@ impl Parts {
                 }
             }
             Frame::Session => {
-                let session = read_session(&mut reader)?;
+                let session = read_session(&mut reader, &frame.extensions)?;
                 let ordered = self
                     .sessions
                     .last()
@@ -417,6 +422,7 @@ impl Parts {
             self.results,
             self.idle_clock_ms,
             self.uses,
+            self.superseded,
             self.key_index,
         );
         self.view.sessions = sessions;
@@ -550,8 +556,15 @@ fn add_player(hunt: &mut Hunt, reader: &mut Reader<'_>, level: u32) -> Result<()
     Ok(())
 }
 
-fn read_session(reader: &mut Reader<'_>) -> Result<Session, DecodeError> {
+fn read_session(reader: &mut Reader<'_>, extensions: &Extensions) -> Result<Session, DecodeError> {
+    let (kind, rejected) = match extensions.get(LOAD).map(<[u8; 4]>::try_from) {
+        None => (SessionKind::Expiring, 0),
+        Some(Ok(count)) => (SessionKind::Load, u32::from_le_bytes(count)),
+        Some(Err(_)) => (SessionKind::UncountedLoad, 0),
+    };
     Ok(Session {
+        kind,
+        rejected,
         name: reader.str("session")?.into(),
         nonce: reader.array("nonce")?,
         epoch: reader.varint("epoch")?,

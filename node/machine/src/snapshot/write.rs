@@ -10,6 +10,7 @@ use super::{
 };
 use crate::codec::Put;
 use crate::codec::definition::put_definition;
+use crate::codec::extension::{LOAD, SUPERSEDED_NONCES};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
 use crate::level::{
@@ -17,7 +18,7 @@ use crate::level::{
     LEVEL_VERSIONING, release_of,
 };
 use crate::limits::WINNERS_PER_FRAME_MAX;
-use crate::sessions::Session;
+use crate::sessions::{Session, SessionKind};
 use crate::{Digest, Extensions, View};
 
 impl View {
@@ -29,7 +30,8 @@ impl View {
             false => VERSION_2,
         };
         let mut frames = FrameWriter::start(out, version)?;
-        frames.frame(Frame::Head, |frame| self.put_head(frame))?;
+        let extensions = self.head_extensions();
+        frames.extended_frame(Frame::Head, &extensions, |frame| self.put_head(frame))?;
         let winners_max = match self.level < LEVEL_RESULT_LIMITS {
             true => usize::MAX,
             false => WINNERS_PER_FRAME_MAX,
@@ -74,7 +76,10 @@ impl View {
         let mut sessions = self.sessions.iter();
         planted!(snapshot_without_sessions(&mut sessions));
         for session in sessions {
-            frames.frame(Frame::Session, |frame| put_session(frame, session))?;
+            let extensions = session_extensions(session);
+            frames.extended_frame(Frame::Session, &extensions, |frame| {
+                put_session(frame, session)
+            })?;
         }
         for (number, queued) in self.sessions.results().iter() {
             frames.frame(Frame::Result, |frame| {
@@ -129,6 +134,16 @@ impl View {
     #[must_use]
     pub fn state_hash(&self) -> Digest {
         self.write_to(&mut io::sink()).expect("a sink takes all")
+    }
+
+    fn head_extensions(&self) -> Extensions {
+        let mut extensions = Extensions::default();
+        let hashes = self.sessions.superseded.iter();
+        let superseded = Vec::from_iter(hashes.flat_map(|hash| hash.to_le_bytes()));
+        if !superseded.is_empty() {
+            extensions.set(SUPERSEDED_NONCES, &superseded);
+        }
+        extensions
     }
 
     fn put_head(&self, out: &mut Vec<u8>) {
@@ -278,6 +293,16 @@ fn put_player(out: &mut Vec<u8>, player: &Player) {
     for &treasure in &player.treasures {
         out.put_len(treasure);
     }
+}
+
+fn session_extensions(session: &Session) -> Extensions {
+    let mut extensions = Extensions::default();
+    match session.kind {
+        SessionKind::Expiring => {}
+        SessionKind::Load => extensions.set(LOAD, &session.rejected.to_le_bytes()),
+        SessionKind::UncountedLoad => extensions.set(LOAD, &[]),
+    }
+    extensions
 }
 
 fn put_session(out: &mut Vec<u8>, session: &Session) {

@@ -26,7 +26,8 @@ pub(crate) fn fork(replica: &mut Replica, parent: &str, token_floor: u64) -> Cut
 pub(crate) fn through_a_snapshot(replica: &mut Replica) {
     let mut snapshot = Vec::new();
     replica.machine.view().write_to(&mut snapshot).unwrap();
-    replica.machine = Machine::restore(snapshot.as_slice(), Limits::default()).unwrap();
+    let limits = replica.machine.view().limits().clone();
+    replica.machine = Machine::restore(snapshot.as_slice(), limits).unwrap();
 }
 
 #[test]
@@ -71,7 +72,8 @@ fn an_old_epoch_is_refused_with_the_first_cut_after_it() {
         CommandResult::SessionOpened {
             epoch: 2_001..,
             last_sequence: 2,
-            fresh: false
+            fresh: false,
+            rejected: None
         }
     ));
 }

@@ -1,9 +1,9 @@
 //! Idempotency keys: within its window, a key is applied at most once (I3).
 
 use huntlog_machine::{
-    ApplyError, Batch, BatchOutcome, BatchResult, CommandResult, EncodedCommand, Event, EventKind,
-    ExpectedRevision, KeyWindow, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Machine, Refusal,
-    committed, encode_batch, encode_raise_level, key_session,
+    ApplyError, Batch, BatchOutcome, BatchResult, CommandResult, EarlierBatch, EncodedCommand,
+    Event, EventKind, ExpectedRevision, KeyWindow, LEVEL_KEY_WINDOWS, LEVEL_KEYS, Limits, Machine,
+    Refusal, committed, encode_batch, encode_raise_level, key_session,
 };
 
 use crate::forks::{fork, through_a_snapshot};
@@ -23,7 +23,7 @@ pub(crate) fn short(identity: &str, key: &str, events: Vec<Event>) -> EncodedCom
     encode_batch(&keyed_batch(key, identity, events)).with_key(identity, KeyWindow::Short)
 }
 
-fn send(replica: &mut Replica, stamp_ms: u64, command: &EncodedCommand) -> BatchResult {
+pub(crate) fn send(replica: &mut Replica, stamp_ms: u64, command: &EncodedCommand) -> BatchResult {
     let mut applied = replica.apply(stamp_ms, std::slice::from_ref(command));
     match applied.results.remove(0) {
         CommandResult::Batch(result) => result,
@@ -40,7 +40,7 @@ fn note(replica: &mut Replica, stamp_ms: u64, identity: &str, key: &str) -> Batc
 }
 
 #[track_caller]
-fn applied(result: BatchResult) -> BatchOutcome {
+pub(crate) fn applied(result: BatchResult) -> BatchOutcome {
     match result {
         BatchResult::Applied(outcome) => outcome,
         other => panic!("{other:?}"),
@@ -48,7 +48,7 @@ fn applied(result: BatchResult) -> BatchOutcome {
 }
 
 #[track_caller]
-fn refusal(result: BatchResult) -> Refusal {
+pub(crate) fn refusal(result: BatchResult) -> Refusal {
     match result {
         BatchResult::Refused(refusal) => refusal,
         other => panic!("{other:?}"),
@@ -56,7 +56,7 @@ fn refusal(result: BatchResult) -> Refusal {
 }
 
 #[track_caller]
-fn assert_repeats(result: BatchResult, first: &BatchOutcome) {
+pub(crate) fn assert_repeats(result: BatchResult, first: &BatchOutcome) {
     let BatchResult::Duplicate(again) = result else {
         panic!("{result:?}");
     };
@@ -130,9 +130,14 @@ fn a_used_key_refuses_other_events_but_only_of_its_own_identity() {
     let (mut replica, _) = running(Limits::default());
     let first = applied(note(&mut replica, 0, "game", "k"));
     let other = |identity| keyed(identity, "k", vec![custom("h", b"other")]);
+    let earlier = EarlierBatch {
+        log_index: first.log_index,
+        time_ms: first.time_ms,
+        first_offset: Some(3),
+    };
     assert_eq!(
         refusal(send(&mut replica, 0, &other("game"))),
-        Refusal::KeyReused
+        Refusal::KeyReused(earlier)
     );
     applied(send(&mut replica, 0, &other("rival")));
     assert_ne!(key_session("game", "k"), key_session("gam", "ek"));
@@ -347,7 +352,10 @@ fn the_first_use_decides_the_window_and_a_repeat_may_name_either() {
         assert_repeats(send(&mut replica, now_ms, &short_note("long")), &long);
     }
     let other = short("game", "long", vec![custom("h", b"y")]);
-    assert_eq!(refusal(send(&mut replica, 0, &other)), Refusal::KeyReused);
+    assert!(matches!(
+        refusal(send(&mut replica, 0, &other)),
+        Refusal::KeyReused(_)
+    ));
     applied(send(&mut replica, 660_000, &short_note("brief")));
     assert_repeats(send(&mut replica, 660_000, &short_note("long")), &long);
 }

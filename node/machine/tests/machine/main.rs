@@ -9,6 +9,7 @@
 mod answers;
 mod bounds;
 mod codec;
+mod conditions;
 mod demand;
 mod digests;
 mod expansive;
@@ -19,6 +20,7 @@ mod groups;
 mod history;
 mod keys;
 mod levels;
+mod loads;
 mod model;
 mod partitions;
 mod past;

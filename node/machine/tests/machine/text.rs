@@ -2,7 +2,7 @@
 
 use huntlog_machine::committed::{CommittedEvent, Origin};
 use huntlog_machine::{
-    BatchOutcome, BatchResult, CommandResult, Effect, EventKind, EventOutcome, EventRef,
+    BatchOutcome, BatchResult, CommandResult, Effect, EventKind, EventOutcome, EventRef, Refusal,
 };
 
 pub(crate) fn effect(effect: &Effect<'_>) -> String {
@@ -63,6 +63,7 @@ pub(crate) fn result(result: &CommandResult) -> Vec<String> {
             epoch,
             last_sequence,
             fresh,
+            ..
         } => vec![format!(
             "opened epoch={epoch} last_sequence={last_sequence} fresh={fresh}"
         )],
@@ -73,6 +74,10 @@ pub(crate) fn result(result: &CommandResult) -> Vec<String> {
         CommandResult::Recorded => vec!["recorded".into()],
         CommandResult::Level(level) => vec![format!("level {level}")],
         CommandResult::Partitions(count) => vec![format!("partitions {count}")],
+        // The fixtures of earlier releases have only the name.
+        CommandResult::Batch(BatchResult::Refused(Refusal::KeyReused(_))) => {
+            vec!["refused KeyReused".into()]
+        }
         CommandResult::Batch(BatchResult::Refused(refusal)) => vec![format!("refused {refusal:?}")],
         CommandResult::Batch(BatchResult::DuplicateDropped { .. }) => {
             vec!["duplicate, outcome not kept".into()]

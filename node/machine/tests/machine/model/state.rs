@@ -23,6 +23,7 @@ pub(super) struct Model {
 pub(super) struct ModelSession {
     pub epochs: Vec<u64>,
     nonce: u8,
+    superseded: Vec<u8>,
     fresh: bool,
     /// Every batch applied: body, result lines, entry, time.
     pub batches: Vec<(Batch, Vec<String>, u64, u64)>,
@@ -136,8 +137,15 @@ impl Model {
             {
                 return format!("refused Fenced {{ epoch: {from}, current: {current} }}");
             }
+            if state.superseded.contains(&nonce) {
+                let current = state.epochs.last().unwrap();
+                return format!("refused Superseded {{ current: {current} }}");
+            }
             if state.epochs.last() == Some(&entry) {
                 return "refused Contended".into();
+            }
+            if known && self.level >= 14 {
+                state.superseded.push(state.nonce);
             }
             state.epochs.push(entry);
             state.nonce = nonce;

@@ -30,6 +30,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         // A retry has to be encoded in the same order, and an empty tree costs nothing to create.
         .btree_map(".huntlog.v1.Event.metadata")
+        // Few responses have one, and all are moved through several queues.
+        .boxed(".huntlog.v1.AppendResponse.rejection")
         .codec_path("crate::sized_codec::SizedCodec")
         .compile_fds(descriptors.clone())?;
     let encoded_dir = out_dir.join("encoded");

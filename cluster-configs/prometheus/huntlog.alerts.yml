@@ -638,7 +638,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Sessions, idempotency keys, hunts, players, groups, subscribers, reads or connections are near their limit"
+          summary: "Sessions, loads, idempotency keys, hunts, players, groups, subscribers, reads or connections are near their limit"
           description: "At the limit new ones are refused, or displace idle ones. Reuse sessions and connections, and spread readers over the nodes. Keys last a day: send frequent events, such as positions, with the short window. For room for hunts, delete old ones or add a pool."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#near_limit

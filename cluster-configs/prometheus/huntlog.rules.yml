@@ -89,6 +89,9 @@ groups:
         expr: huntlog_sessions / on (job, instance) group_left huntlog_limit{what="sessions"}
         labels: {what: sessions}
       - record: huntlog:limit_used:ratio
+        expr: huntlog_loads / on (job, instance) group_left huntlog_limit{what="loads"}
+        labels: {what: loads}
+      - record: huntlog:limit_used:ratio
         expr: huntlog_idempotency_keys / on (job, instance) group_left huntlog_limit{what="idempotency_keys"}
         labels: {what: idempotency_keys}
       - record: huntlog:limit_used:ratio

@@ -22,13 +22,15 @@ pub fn name(disposition: Disposition) -> &'static str {
     name.trim_start_matches("DISPOSITION_")
 }
 
-/// Returns whether a refusal holds for the earlier attempts at a batch too, because the batch's
-/// sequence or key is used up.
+/// Returns whether a refusal holds for every copy of a request, because the state machine has made it.
 #[must_use]
 pub fn covers_earlier_attempts(reason: ErrorReason) -> bool {
     matches!(
         reason,
-        ErrorReason::RevisionMismatch | ErrorReason::KeyReused | ErrorReason::PayloadMismatch
+        ErrorReason::RevisionMismatch
+            | ErrorReason::BatchRejected
+            | ErrorReason::KeyReused
+            | ErrorReason::PayloadMismatch
     )
 }
 
@@ -44,7 +46,8 @@ pub fn quoted_attempt(message: &str) -> String {
 pub fn sentence(cause: &str, disposition: Disposition, advice: &str) -> String {
     let outcome = match disposition {
         Disposition::Unspecified => "",
-        Disposition::NotApplied => "nothing was applied",
+        // An earlier request with the same key may have been applied, so this speaks of no more.
+        Disposition::NotApplied => "this request was not applied",
         Disposition::Unknown => "it may or may not be applied",
     };
     let parts = [cause, outcome, advice].into_iter();

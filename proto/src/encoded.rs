@@ -53,6 +53,9 @@ pub struct PageHead {
     /// The freezes that withhold events below `next_offset` from the public.
     #[prost(uint64, repeated, tag = "6")]
     pub passed_freezes: Vec<u64>,
+    /// The revision of a read's only hunt, in the page that reaches the end of the log.
+    #[prost(uint64, optional, tag = "7")]
+    pub revision: Option<u64>,
 }
 
 /// Encoded [`v1::CommittedEvent`]s, each as a field of a page, with tag and length.
@@ -166,6 +169,7 @@ mod tests {
             end_offset: 3,
             staleness: Some(v1::Staleness::default()),
             passed_freezes: vec![1],
+            revision: Some(4),
         };
         let page = Page::decode(&response.encode_to_vec()[..]).expect("it is one");
         let wire = page.encode_to_vec();

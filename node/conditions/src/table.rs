@@ -559,8 +559,8 @@ conditions! {
         command: "huntctl top",
     }
     NearLimit = "near_limit", Warning {
-        meaning: "Sessions, idempotency keys, hunts, players, groups, subscribers, reads or \
-            connections are near their limit",
+        meaning: "Sessions, loads, idempotency keys, hunts, players, groups, subscribers, reads \
+            or connections are near their limit",
         impact: "At the limit new ones are refused, or displace idle ones.",
         next_step: "Reuse sessions and connections, and spread readers over the nodes. Keys \
             last a day: send frequent events, such as positions, with the short window. For room for \

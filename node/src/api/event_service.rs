@@ -21,7 +21,7 @@ use crate::partition::Partition;
 use crate::routing::{Call, Hop, LEADER, NodeContext, Route, add_header};
 use crate::telemetry::OldConsumer;
 use crate::transport::{ConnectionInfo, NoPages, RequestStream, attach_pages, handlers};
-use crate::wire::{Visibility, open_session_command, open_session_response};
+use crate::wire::{Visibility, open_session_command};
 
 pub(crate) struct EventApi {
     context: Arc<NodeContext>,
@@ -188,12 +188,14 @@ async fn open_session_here(
             epoch,
             last_sequence,
             fresh,
-        } => Ok(open_session_response(
-            PartitionId(request.partition),
+            rejected,
+        } => Ok(v1::OpenSessionResponse {
+            partition: request.partition,
             epoch,
             last_sequence,
             fresh,
-        )),
+            rejected,
+        }),
         CommandResult::SessionRefused(refusal) => Err(refusal.into()),
         _ => {
             unreachable!("an opening is answered as an opening")

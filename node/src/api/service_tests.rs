@@ -151,10 +151,7 @@ fn batch(epoch: u64, sequence: u64, events: Vec<v1::Event>) -> v1::Batch {
         epoch,
         sequence,
         events,
-        expected_revisions: Vec::new(),
-        acks: Vec::new(),
-        idempotency_key: String::new(),
-        idempotency_window: 0,
+        ..Default::default()
     }
 }
 

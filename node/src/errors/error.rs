@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_access::{Forbidden, Quota};
 use huntlog_machine::groups::GroupRefusal;
 use huntlog_machine::past::PastError;
-use huntlog_machine::{Cut, KeyWindow, Refusal, SessionRefusal};
+use huntlog_machine::{Cut, KeyWindow, Refusal, RejectedEvent, SessionRefusal};
 use huntlog_raft::{NodeId, PartitionId};
 
 use super::mapping::precise_time;
@@ -141,6 +141,18 @@ pub(crate) enum ApiError {
     },
     #[error("the amendment takes too long to compute for a hunt that is being played")]
     AmendmentTooSlow,
+    #[error("hunt `{hunt}` is at revision {revision}, so a read cannot start at {asked}")]
+    BeyondRevision {
+        hunt: String,
+        asked: u64,
+        revision: u64,
+    },
+    #[error(
+        "the batch is atomic, and hunt `{hunt}` rejects its event {} (counted from 0) as {}",
+        event.position,
+        event.reason.name()
+    )]
+    BatchRejected { event: RejectedEvent, hunt: String },
     #[error("there is no hunt `{0}`")]
     HuntUnknown(String),
     #[error("hunt `{hunt}` has no player `{player}`")]

@@ -97,11 +97,20 @@ impl ErrorMapping {
                     .with("window", window)
             }
             ApiError::Refused(refusal) => Self::refusal(refusal),
+            ApiError::BatchRejected { event, hunt } => table::BATCH_REJECTED
+                .with("event", event.position)
+                .with("hunt", hunt)
+                .with("reject_reason", event.reason.name())
+                .with_any("until", event.locked_until_ms().map(precise_time)),
             ApiError::SessionRefused(refusal) => match refusal {
                 SessionRefusal::TableFull { max_sessions } => {
                     table::SESSIONS_FULL.with("limit", max_sessions)
                 }
                 SessionRefusal::Forked(forked) => Self::old_epoch(forked),
+                SessionRefusal::LoadsFull { limit } => table::LOADS_FULL.with("limit", limit),
+                SessionRefusal::Superseded { current } => {
+                    table::OPENING_SUPERSEDED.with("actual", current)
+                }
                 SessionRefusal::OtherFingerprint => table::OTHER_CONTENT.into(),
                 SessionRefusal::Contended => table::SESSION_CONTENDED.into(),
                 SessionRefusal::Fenced { epoch, current } => table::OPENING_FENCED
@@ -198,6 +207,9 @@ impl ErrorMapping {
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }
+            ApiError::BeyondRevision { hunt, revision, .. } => table::BEYOND_REVISION
+                .with("hunt", hunt)
+                .with("revision", revision),
             ApiError::HuntUnknown(hunt) => {
                 table::NOT_FOUND.with("missing", "hunt").with("hunt", hunt)
             }
@@ -321,7 +333,11 @@ impl ErrorMapping {
                 }
             }
             Refusal::Forked(forked) => Self::old_epoch(forked),
-            Refusal::KeyReused => table::KEY_REUSED.into(),
+            Refusal::KeyReused(earlier) => table::KEY_REUSED
+                .with("log_index", earlier.log_index)
+                .with("committed_at", precise_time(earlier.time_ms))
+                .with_any("offset", earlier.first_offset),
+            Refusal::KeyUsedUp => table::KEY_USED_UP.into(),
             Refusal::KeysFull { limit } => table::KEYS_FULL.with("limit", limit),
             Refusal::SessionUnknown => table::SESSION_UNKNOWN.into(),
             Refusal::RevisionMismatch {

@@ -8,4 +8,5 @@ mod table;
 pub(crate) use error::{ApiError, Resource, Unauthenticated};
 pub(crate) use response::{
     Operation, PUSHBACK, after_unknown_attempt, is_not_applied, partly_done, refused,
+    status_of_failure,
 };

@@ -78,6 +78,15 @@ fn restated(status: &Status, message: String, info: ErrorInfo) -> Status {
     Status::with_error_details(status.code(), message, details)
 }
 
+/// Returns the status that a unary call would have for a `failure` that no retry can mend.
+pub(crate) fn status_of_failure(failure: v1::Failure) -> Status {
+    let outcome = disposition::name(failure.disposition()).to_owned();
+    let mut metadata = failure.metadata;
+    metadata.insert(DISPOSITION.to_owned(), outcome);
+    let details = ErrorDetails::with_error_info(failure.reason, ERROR_DOMAIN, metadata);
+    Status::with_error_details(failure.code.into(), failure.message, details)
+}
+
 /// The header with the retry delay that gRPC's built-in retries obey (gRFC A6).
 pub(crate) const PUSHBACK: &str = "grpc-retry-pushback-ms";
 

@@ -108,6 +108,8 @@ fn errors_of_writes() -> Vec<ApiError> {
         E::Group { group: "g".into(), refusal: GroupRefusal::GroupsFull },
         E::SessionRefused(SessionRefusal::TableFull { max_sessions: 7 }),
         E::SessionRefused(SessionRefusal::Contended),
+        E::SessionRefused(SessionRefusal::Superseded { current: 9 }),
+        E::SessionRefused(SessionRefusal::LoadsFull { limit: 7 }),
         E::SessionRefused(SessionRefusal::Fenced { epoch: 5, current: 9 }),
         E::SessionRefused(SessionRefusal::Forked(huntlog_machine::Forked { partition: PartitionId(1), cut: huntlog_machine::Cut { log_index: 7, offset: 30 } })),
         E::Restored { wanted: "old".into(), own: "new".into(), cuts: [0, 1].map(|id| (PartitionId(id), huntlog_machine::Cut { log_index: 7, offset: 30 })).into() },
@@ -118,7 +120,8 @@ fn errors_of_writes() -> Vec<ApiError> {
     errors.extend([
         Refusal::SequenceGap { expected: 4, actual: 6 }, Refusal::Fenced { epoch: 9, actual: 3 },
         Refusal::SessionUnknown, Refusal::PayloadMismatch { sequence: 5 },
-        Refusal::KeyReused, Refusal::KeysFull { limit: 7 },
+        Refusal::KeyReused(huntlog_machine::EarlierBatch { log_index: 7, time_ms: 0, first_offset: Some(3) }),
+        Refusal::KeyUsedUp, Refusal::KeysFull { limit: 7 },
         mismatch(ExpectedRevision::Exactly(1)), mismatch(ExpectedRevision::None),
         Refusal::NotHere { hunt: "h".into(), partition, partitions: 12 },
     ].map(E::Refused));
@@ -136,7 +139,7 @@ fn errors_of_reads() -> Vec<ApiError> {
         E::NoLeader, E::Deadline, E::ReplayUnfinished { progress_ppm: 420_000 }, E::Stalled { next_offset: 42 },
         E::BeyondEnd { asked: 9, end: 5 }, E::Behind { asked: 9, end: 5 },
         E::Thawed { partition: PartitionId(0), offset: 5 },
-        E::AmendmentTooSlow,
+        E::AmendmentTooSlow, E::BeyondRevision { hunt: "h".into(), asked: 9, revision: 5 },
         E::HuntUnknown("h".into()), E::PlayerUnknown { hunt: "h".into(), player: "p".into() },
         E::ReadIndex(ReadIndexError::NoLeader), E::ReadIndex(ReadIndexError::Stopping),
         E::ReadIndex(ReadIndexError::Leader("no quorum".into())),
@@ -244,10 +247,11 @@ fn no_message_denies_a_write_after_an_attempt_of_unknown_outcome() {
 fn a_message_without_a_cause_is_quoted_as_that_of_one_attempt() {
     let metadata = [(DISPOSITION.to_owned(), "NOT_APPLIED".to_owned())];
     let details = ErrorDetails::with_error_info("NO_LEADER", "huntlog", metadata);
-    let bare = Status::with_error_details(Code::Unavailable, "nothing was applied", details);
+    let bare =
+        Status::with_error_details(Code::Unavailable, "this request was not applied", details);
     assert_eq!(
         after_unknown_attempt(&bare).expect("restated").message(),
-        "the last attempt failed with \"nothing was applied\"; it may or may not be applied"
+        "the last attempt failed with \"this request was not applied\"; it may or may not be applied"
     );
 }
 
@@ -255,7 +259,7 @@ fn a_message_without_a_cause_is_quoted_as_that_of_one_attempt() {
 fn a_change_in_some_partitions_says_what_happened_in_each() {
     let results = [(0, Ok(())), (1, Err(refused(ApiError::NoLeader)))];
     let status = partly_done(results.into_iter()).expect_err("one has failed");
-    let wanted = "In partition 1: no leader is known; nothing was applied";
+    let wanted = "In partition 1: no leader is known; this request was not applied";
     assert!(status.message().contains(wanted), "{status:?}");
     let metadata = details_of_metadata(&status);
     assert_eq!(

@@ -87,16 +87,20 @@ table! {
     SHORT_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, and send several events in each request";
     NO_MEMORY: NoRoom, ResourceExhausted, NOT, ROOM, "delete a hunt or a group that is no longer needed, wait until idempotency keys and idle sessions expire, send a large batch in parts, or give the nodes more memory";
     NO_DISK: NoRoom, ResourceExhausted, NOT, ROOM, "set or lower `retention.max_bytes` and restart the nodes, or give them more disk space";
-    KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key for a new batch";
+    KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "that batch stands; use a new key only for a new request";
+    KEY_USED_UP: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key";
+    BATCH_REJECTED: BatchRejected, FailedPrecondition, NOT, NEVER, "decide again, under the same key or the next sequence";
+    LOADS_FULL: LoadsFull, FailedPrecondition, NOT, NEVER, "open the session without a fingerprint; in huntctl, leave --resume out";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "open it again";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "this producer must stop";
     OPENING_FENCED: Fenced, FailedPrecondition, NOT, NEVER, "another program owns the session now: stop, or open it as a new owner, without an epoch";
+    OPENING_SUPERSEDED: Fenced, FailedPrecondition, NOT, NEVER, "another program owns the session now: stop, or open it with a new nonce";
     OLD_EPOCH: HistoryForked, FailedPrecondition, NOT, NEVER, "open the session without an epoch, and resubmit the batches after its last sequence";
     SEQUENCE_GAP: SequenceGap, FailedPrecondition, NOT, NEVER, "resend from that sequence";
     PAYLOAD_MISMATCH: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use a new sequence for a new batch";
     OTHER_CONTENT: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use another name";
     SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "open the session again";
-    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "read the hunt and decide again, under the next sequence or a new key";
+    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "read the hunt and decide again, under the same key or the next sequence";
     BATCH_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "the sequence is used up; send the hunt's events in a session of that partition";
 
     // Groups.
@@ -116,6 +120,7 @@ table! {
     KEPT_ELSEWHERE: NotReadableHere, Unavailable, NOT, LATER, "retry here, or use another node";
     NOT_READABLE: NotReadableHere, Unavailable, NOT, LATER, "use another node";
     HOLDER_LOST: Unreachable, Unavailable, NOT, LATER, "resume from the last offset seen, on any node";
+    BEYOND_REVISION: OutOfRange, OutOfRange, NOT, NEVER, "read the hunt from its start";
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
     THAWED: OutOfRange, OutOfRange, NOT, NEVER, "continue from that offset, and skip the events that you already have";
     BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";

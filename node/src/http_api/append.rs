@@ -3,7 +3,7 @@
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use huntlog_json::{PARSED_BYTES_PER_VALUE_MAX, ParseError, parse_events};
+use huntlog_json::{PARSED_BYTES_PER_VALUE_MAX, ParseError, parse_batch};
 use huntlog_proto::v1;
 use huntlog_util::time::format_time_if;
 use prost::Message as _;
@@ -11,17 +11,21 @@ use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::exchange::Exchange;
 use super::json::line;
+use super::preconditions::Precondition;
 use super::problem::Problem;
 use super::{Responded, reserve, response};
+use crate::errors::status_of_failure;
 use crate::limits::{
     CLIENT_MESSAGE_BYTES_MAX, DECODED_SMALL_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX,
 };
 
 pub(super) const KEY_HEADER: &str = "Idempotency-Key";
 pub(super) const WINDOW_HEADER: &str = "Idempotency-Window";
+pub(super) const ATTEMPT_HEADER: &str = "Idempotency-Attempt";
 
 pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
     // An HTML form can send any other type to another origin without a preflight request.
@@ -51,20 +55,27 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
             return Err(Problem::invalid(WINDOW_HEADER, advice));
         }
     };
+    let attempt = exchange.header(ATTEMPT_HEADER)?;
+    let precondition = Precondition::of(&exchange)?;
     let (body, room) = read(body, &exchange.api.waiting_bytes).await?;
-    let events = parse_in_turn(&exchange, body).await?;
-    let batch = v1::Batch {
+    let mut batch = v1::Batch {
         idempotency_key: key,
         idempotency_window: window.into(),
-        events,
-        ..Default::default()
+        attempt: attempt.map_or(0, |text| xxh3_64(text.as_bytes())),
+        ..parse_in_turn(&exchange, body).await?
     };
+    if let Some(precondition) = precondition {
+        precondition.add_to(&mut batch)?;
+    }
     drop(room);
     let request = exchange.request(v1::AppendRequest {
         partition: 0,
         batch: Some(batch),
     });
     let appended = exchange.events().append(request).await?.into_inner();
+    if let Some(rejection) = appended.rejection {
+        return Err(status_of_failure(*rejection).into());
+    }
     let text = exchange.convert(appended.encoded_len(), move || {
         let outcomes = appended
             .outcomes
@@ -131,7 +142,7 @@ async fn read<'b>(
 }
 
 /// Parses a body. One with many values first waits for the memory that they take.
-async fn parse_in_turn(exchange: &Exchange, body: Vec<u8>) -> Result<Vec<v1::Event>, Problem> {
+async fn parse_in_turn(exchange: &Exchange, body: Vec<u8>) -> Result<v1::Batch, Problem> {
     let parsed_bytes = parsed_bytes(&body)?;
     let room = exchange.context().budgets().room();
     let expansion = match parsed_bytes > DECODED_SMALL_BYTES_MAX {
@@ -157,8 +168,8 @@ fn parsed_bytes(body: &[u8]) -> Result<usize, Problem> {
     Ok(values * PARSED_BYTES_PER_VALUE_MAX)
 }
 
-fn parse(body: &[u8]) -> Result<Vec<v1::Event>, Problem> {
-    parse_events(body).map_err(|error| match error {
+fn parse(body: &[u8]) -> Result<v1::Batch, Problem> {
+    parse_batch(body).map_err(|error| match error {
         ParseError::Field(line, error) if !error.path.is_empty() => {
             Problem::invalid(&error.path, format!("{} (line {line})", error.message))
         }
@@ -196,7 +207,10 @@ mod tests {
     fn a_body_of_too_many_values_is_refused_unless_they_are_text() {
         let many = r#"{\"\":0},"#.repeat(HTTP_BODY_VALUES_MAX);
         let quoted = format!(r#"{{"hunt":"h","custom":{{"type":"t","text":"{many}"}}}}"#);
-        assert_eq!(parse(quoted.as_bytes()).ok().map(|it| it.len()), Some(1));
+        assert_eq!(
+            parse(quoted.as_bytes()).ok().map(|it| it.events.len()),
+            Some(1)
+        );
         assert!(parsed_bytes(quoted.as_bytes()).is_ok_and(|it| it < DECODED_SMALL_BYTES_MAX));
         let values = format!("[{}0]", many.replace('\\', ""));
         let refused = parsed_bytes(values.as_bytes()).err().map(status_of);

@@ -24,6 +24,8 @@ struct Page<E> {
     events: E,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     older_elsewhere: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
 }
 
 /// Responds with a page of events, from one partition after the other.
@@ -49,8 +51,18 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         consistency: query.consistency()?,
         from_time: query.time("from_time")?,
         until_time: query.time("until_time")?,
+        from_revision: query.get("from_revision")?,
         ..v1::ReadRequest::default()
     };
+    // A node sees only its partition's part of the filter.
+    let has_one_hunt = query.list("hunt").count() == 1;
+    if asked.from_revision > 0 && !has_one_hunt {
+        return Err(Problem::invalid(
+            "from_revision",
+            "it needs exactly one `hunt`",
+        ));
+    }
+    let may_skip = from.is_none() && asked.from_revision == 0;
     let requests = filters
         .into_iter()
         .map(|(partition, filter)| v1::ReadRequest {
@@ -89,7 +101,10 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         if is_latest && let Ok(here) = exchange.context().to_read(PartitionId(partition)) {
             *offset = here.replica().tail().mark().end_offset;
         }
-        let (mut parts, has_skipped) = reads.open(&request, offset, from.is_none()).await?;
+        let wanted = *offset;
+        let (mut parts, has_skipped) = reads.open(&request, offset, may_skip).await?;
+        // A caller who has not got the hunt's first events must not decide on the rest.
+        let gives_revision = has_one_hunt && *offset == wanted;
         if is_latest {
             *offset = parts.message().await?.ok_or(ApiError::Dropped)?.end_offset;
             continue;
@@ -107,6 +122,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             *offset = part.next_offset.max(*offset);
             bytes += part.encoded_len();
             page.events.append(&mut part.events);
+            page.revision = part.revision.filter(|_| gives_revision);
             // A freeze holds the public's offset, so a further page would only repeat the scan.
             let is_late = Instant::now() > deadline
                 && part.next_offset < part.end_offset
@@ -123,6 +139,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         line(&Page {
             events: events_response(&page.events, &cursor.to_string(), !is_full),
             older_elsewhere,
+            revision: page.revision,
         })
     };
     exchange.json(page, to_json).await

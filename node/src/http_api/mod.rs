@@ -9,6 +9,7 @@ mod exchange;
 mod hunts;
 mod json;
 mod openapi;
+mod preconditions;
 mod problem;
 mod query;
 mod route;
@@ -160,6 +161,7 @@ impl HttpApi {
         // The gRPC call checks this again, but an unauthenticated request's body must not be read.
         self.access
             .admit(&connection.auth, route.rpc(), request.headers_mut())?;
+        preconditions::refuse_unsupported(&route.method, request.headers())?;
         let _open = connection.usage.open();
         let (head, ()) = request.into_parts();
         let exchange = Exchange {

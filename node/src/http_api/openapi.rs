@@ -4,7 +4,8 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::append::{KEY_HEADER, WINDOW_HEADER};
+use super::append::{ATTEMPT_HEADER, KEY_HEADER, WINDOW_HEADER};
+use super::preconditions::{IF_MATCH, IF_NONE_MATCH};
 use super::query::{Parameter, Type};
 use super::route::Route;
 use super::stream::LAST_ID_HEADER;
@@ -50,8 +51,14 @@ fn operation(route: &Route) -> Value {
         "responses": {"200": component("responses", route.name), "default": component("responses", "problem")},
     });
     if route.method == Method::POST {
-        parameters.push(component("parameters", KEY_HEADER));
-        parameters.push(component("parameters", WINDOW_HEADER));
+        let headers = [
+            KEY_HEADER,
+            WINDOW_HEADER,
+            ATTEMPT_HEADER,
+            IF_MATCH,
+            IF_NONE_MATCH,
+        ];
+        parameters.extend(headers.map(|name| component("parameters", name)));
         operation["requestBody"] = component("requestBodies", route.name);
     } else if route.name == "streamEvents" {
         parameters.push(component("parameters", LAST_ID_HEADER));

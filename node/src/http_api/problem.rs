@@ -86,6 +86,7 @@ impl Problem {
         let delay = details.retry_info().and_then(|it| it.retry_delay);
         let status = self.status.unwrap_or(match error.code() {
             _ if reason == ErrorReason::KeyReused.name() => StatusCode::UNPROCESSABLE_ENTITY,
+            _ if reason == ErrorReason::RevisionMismatch.name() => StatusCode::PRECONDITION_FAILED,
             Code::InvalidArgument => StatusCode::BAD_REQUEST,
             Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,

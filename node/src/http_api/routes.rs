@@ -83,6 +83,11 @@ const FROM_TIME: Parameter = Parameter(
     Text,
     "Only events logged at this RFC 3339 time or later.",
 );
+const FROM_REVISION: Parameter = Parameter(
+    "from_revision",
+    Number,
+    "Only events from this revision on. Needs exactly one `hunt`.",
+);
 const UNTIL_TIME: Parameter = Parameter(
     "until_time",
     Text,
@@ -113,6 +118,7 @@ pub(super) static ROUTES: [Route; 9] = [
         parameters: &[
             FROM,
             FROM_TIME,
+            FROM_REVISION,
             UNTIL_TIME,
             LAST,
             HUNT,

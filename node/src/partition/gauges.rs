@@ -112,6 +112,7 @@ fn record(state: &RaftStatus, progress: &Progress, replica: &Replica, metrics: &
     gauges.short_idempotency_keys.set(keys(KeyWindow::Short));
     gauges.hunts.set(counters.hunts);
     gauges.hunt_ids.set(counters.hunt_ids);
+    gauges.loads.set(counters.loads);
     gauges.hunt_players.set(counters.hunt_players);
     gauges.groups.set(counters.groups);
     let counted = gauges.digests_uncomparable.get();

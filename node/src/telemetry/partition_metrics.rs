@@ -88,6 +88,8 @@ metric_set! {
             "Idempotency keys the partition remembers for a day, of all identities";
         short_idempotency_keys: Level = "short_idempotency_keys",
             "Idempotency keys the partition remembers for ten minutes, of all identities";
+        loads: Level = "loads",
+            "Sessions with a fingerprint, which never expire";
         hunts: Level = "hunts",
             "Hunts the partition knows";
         hunt_ids: Level = "hunt_ids",

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use huntlog_machine::{
-    Batch, EncodedCommand, ExpectedRevision, KeyWindow, encode_batch, normalise,
+    Batch, EncodedCommand, ExpectedRevision, encode_batch, events_hash, normalise,
 };
 use huntlog_proto::v1;
 use prost::Message as _;
@@ -23,6 +23,8 @@ pub struct NamedCommand {
     pub sequence: u64,
     /// The batch, encoded for the log.
     pub command: EncodedCommand,
+    /// The hash of the events alone, if the batch has a key and expected revisions.
+    pub(super) events_hash: Option<u64>,
 }
 
 /// Checks a request's batch and encodes it.
@@ -38,37 +40,24 @@ pub fn batch_command(batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
     named(batch, command)
 }
 
-/// Labels the command with the batch's session, epoch and sequence. Fails if the command is too
-/// large.
-pub(super) fn named(batch: Batch, command: EncodedCommand) -> Result<NamedCommand, InvalidRequest> {
+/// Labels the command with the session, epoch and sequence of the batch that was `requested`. Fails
+/// if the command is too large.
+pub(super) fn named(
+    requested: Batch,
+    command: EncodedCommand,
+) -> Result<NamedCommand, InvalidRequest> {
+    let has_key = requested.sequence == 0;
+    let is_guarded = !requested.expected.is_empty();
     Ok(NamedCommand {
-        session: batch.session,
-        epoch: batch.epoch,
-        sequence: batch.sequence,
+        events_hash: (has_key && is_guarded).then(|| events_hash(&requested)),
+        session: requested.session,
+        epoch: requested.epoch,
+        sequence: requested.sequence,
         command: within_limit(command)?,
     })
 }
 
-impl NamedCommand {
-    /// Makes this the command of a batch with an idempotency key of `identity`.
-    pub(crate) fn with_key(
-        self,
-        identity: &str,
-        window: KeyWindow,
-    ) -> Result<Self, InvalidRequest> {
-        let command = within_limit(self.command.with_key(identity, window))?;
-        Ok(Self { command, ..self })
-    }
-}
-
-pub(crate) fn key_window(batch: &v1::Batch) -> KeyWindow {
-    match batch.idempotency_window() {
-        v1::IdempotencyWindow::Unspecified => KeyWindow::Day,
-        v1::IdempotencyWindow::Short => KeyWindow::Short,
-    }
-}
-
-fn within_limit(command: EncodedCommand) -> Result<EncodedCommand, InvalidRequest> {
+pub(super) fn within_limit(command: EncodedCommand) -> Result<EncodedCommand, InvalidRequest> {
     let mut faults = Faults::default();
     if command.bytes().len() > limits::COMMAND_BYTES_MAX {
         faults.add(
@@ -143,6 +132,18 @@ pub(crate) fn batch_from_proto(batch: v1::Batch) -> Result<Batch, InvalidRequest
     check_session(&batch.session, &mut faults);
     if batch.sequence == 0 && batch.idempotency_key.is_empty() {
         faults.add("batch.sequence", "sequences are counted from 1");
+    }
+    if batch.atomic() && !batch.acks.is_empty() {
+        faults.add(
+            "batch.atomic",
+            "with `acks`, the group's `on_rejected` decides; leave it out",
+        );
+    }
+    if batch.attempt != 0 && batch.idempotency_key.is_empty() {
+        faults.add(
+            "batch.attempt",
+            "only a batch with an idempotency key has attempts",
+        );
     }
     let expected = expected_from_proto(batch.expected_revisions, &mut faults);
     let count = batch.events.len();

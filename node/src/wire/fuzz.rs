@@ -236,7 +236,8 @@ metadata: Default::default(),
                 sequence,
                 events: events.collect(),
                 expected_revisions: expected_revisions.collect(),
-                acks: Vec::new(), idempotency_key: String::new(), idempotency_window: 0,}),
+                ..v1::Batch::default()
+            }),
         }
     }
 }

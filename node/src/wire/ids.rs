@@ -93,7 +93,7 @@ pub(crate) fn settled_batch_command(
         check_definitions(&settled)?;
     }
     let command = encode_settled_batch(&settled, &requested);
-    named(settled, command.with_acks(&acks))
+    named(requested, command.with_acks(&acks))
 }
 
 /// Names case folding in each definition that leaves its rule open, and has an answer in which the

@@ -24,6 +24,7 @@ mod rights;
 mod session;
 #[cfg(test)]
 mod sizes;
+mod terms;
 #[cfg(test)]
 mod testing;
 mod views;
@@ -34,7 +35,7 @@ use huntlog_validation::{definition, event, faults, ruling, time};
 pub(crate) use answer_hashing::{definition_in, has_plain_answers};
 pub(crate) use batch::NamedCommand;
 pub use batch::batch_command;
-pub(crate) use batch::{bytes_to_normalise, key_window};
+pub(crate) use batch::bytes_to_normalise;
 pub(crate) use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
@@ -59,7 +60,8 @@ pub(crate) use placement::{
     DEFAULT_POOL, check_new_pool, placement_from_proto, pool_to_proto, pools_to_proto,
 };
 pub(crate) use rights::{Visibility, check_scopes, describe_organiser_events};
-pub(crate) use session::{check_keyed, open_session_command, open_session_response, session_id};
+pub(crate) use session::{check_keyed, open_session_command, session_id};
+pub(crate) use terms::Terms;
 pub(crate) use time::duration_to_proto;
 pub(crate) use time::time_to_accept;
 pub use time::timestamp_of_ms;

@@ -36,6 +36,7 @@ pub fn append_response(
         outcomes,
         log_index: outcome.map_or(0, |outcome| outcome.log_index),
         committed_at: outcome.map(|outcome| timestamp_of_ms(outcome.time_ms)),
+        rejection: None,
     }
 }
 

@@ -13,6 +13,7 @@ use huntlog_raft::PartitionId;
 use prost::Message as _;
 
 use super::committed::encode_committed;
+use super::terms::unquoted;
 use crate::limits;
 
 /// Checks that `identity` may append all of `batch`. The error names the first offending field.
@@ -54,7 +55,7 @@ pub(crate) fn check_scopes(
             Subject::Hunt(&event.hunt),
             format_args!("batch.events[{at}].hunt"),
         )?;
-        if event.kind.as_ref().is_some_and(is_of_organisers) {
+        if event.kind.as_ref().is_some_and(needs_lifecycle) {
             check(
                 Subject::OrganiserEvent,
                 format_args!("batch.events[{at}].kind"),
@@ -84,7 +85,10 @@ pub(crate) fn describe_organiser_events(identity: &str, batch: &v1::Batch) -> Op
     };
     let mut line = cut(match batch.idempotency_key.as_str() {
         "" => format!("session={:?} sequence={}", batch.session, batch.sequence),
-        key => format!("session={:?} sequence=0", key_session(identity, key)),
+        key => format!(
+            "session={:?} sequence=0",
+            key_session(identity, &unquoted(key))
+        ),
     });
     while line.len() < limits::AUDIT_VALUE_BYTES_MAX - 2 * limits::AUDIT_EVENT_BYTES_MAX
         && let Some((v1::Event { hunt, player, .. }, kind)) = events.next()
@@ -166,6 +170,14 @@ fn private_reason_of(kind: &mut Kind) -> Option<&mut String> {
         | Kind::TreasureClaimed(_)
         | Kind::HintTaken(_)
         | Kind::Custom(_) => None,
+    }
+}
+
+/// Any producer may create a plain stream, such as a wallet. It gains no power over a game by that.
+fn needs_lifecycle(kind: &Kind) -> bool {
+    match kind {
+        Kind::HuntCreated(created) => !created.definition.as_ref().is_some_and(|it| it.no_clues),
+        _ => is_of_organisers(kind),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use huntlog_machine::{EncodedCommand, Layout, encode_reopen_session};
 use huntlog_proto::v1;
-use huntlog_raft::PartitionId;
 
 use super::faults::{Faults, InvalidRequest};
 use crate::limits;
@@ -94,20 +93,6 @@ pub(crate) fn open_session_command(
     faults.finish(())?;
     let v1::OpenSessionRequest { session, nonce, .. } = request;
     Ok(encode_reopen_session(session, nonce, request.epoch).with_fingerprint(request.fingerprint))
-}
-
-pub(crate) fn open_session_response(
-    partition: PartitionId,
-    epoch: u64,
-    last_sequence: u64,
-    fresh: bool,
-) -> v1::OpenSessionResponse {
-    v1::OpenSessionResponse {
-        partition: partition.0,
-        epoch,
-        last_sequence,
-        fresh,
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,8 @@ use huntlog_util::input::{
 use serde_json::value::RawValue;
 
 use crate::error::ParseError;
-use crate::source::{json_error, parse_event, syntax_error};
+use crate::event::Event;
+use crate::source::{json_error, parse_document, syntax_error};
 
 /// The size of the parts in which a source is read, unless one event is larger.
 const PART_BYTES: usize = 256 << 10;
@@ -136,14 +137,15 @@ impl Parser {
                             .map_err(|error| json_error(text, start, &error))?
                             .get(),
                     };
-                    let event =
-                        parse_event(text, start, json).map_err(|error| match (error, next) {
+                    let event = parse_document::<Event, _>(text, start, json).map_err(|error| {
+                        match (error, next) {
                             // Programs write a whole array on one line.
                             (ParseError::Field(line, error), Next::Item(index)) => {
                                 ParseError::Field(line, error.within(&format!("[{index}]")))
                             }
                             (error, _) => error,
-                        })?;
+                        }
+                    })?;
                     line += line_ends(text, std::mem::replace(&mut counted, start)..start);
                     events.push((event, line));
                     match next {

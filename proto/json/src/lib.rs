@@ -7,6 +7,7 @@
 
 #![warn(missing_docs)]
 
+mod batch;
 mod definition;
 mod error;
 mod event;
@@ -22,6 +23,7 @@ mod shape;
 mod source;
 mod tree;
 
+pub use batch::parse_batch;
 pub use definition::Definition;
 pub use error::{FieldError, ParseError};
 pub use event::{Event, event_schemas, kind_name};

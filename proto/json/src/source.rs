@@ -14,21 +14,19 @@ use toml::de::{DeTable, DeValue};
 
 use crate::definition::Definition;
 use crate::error::{FieldError, ParseError};
-use crate::event::Event;
 use crate::tree::Tree;
 
-/// Parses the JSON of one event, which begins at `start` in `text`.
-pub(crate) fn parse_event(
-    text: &str,
-    start: usize,
-    json: &str,
-) -> Result<proto::Event, ParseError> {
+/// Parses the JSON of one document, which begins at `start` in `text`, and converts it to a message.
+pub(crate) fn parse_document<D, M>(text: &str, start: usize, json: &str) -> Result<M, ParseError>
+where
+    D: DeserializeOwned,
+    M: TryFrom<D, Error = FieldError>,
+{
     let tree = serde_json::from_str(json).map_err(|it| json_error(text, start, &it))?;
-    let document = from_tree::<Event>(&tree);
-    // The tree and the converted event are both large, so they do not exist at once.
+    let document = from_tree::<D>(&tree);
+    // The tree and the converted message are both large, so they do not exist at once.
     drop(tree);
-    let event = document.and_then(proto::Event::try_from);
-    event.map_err(|error| {
+    document.and_then(M::try_from).map_err(|error| {
         let offset = start + Syntax::Json.find(json, &error.path);
         ParseError::Field(LineColumn::of(text, offset).line, error)
     })
@@ -80,7 +78,7 @@ impl DefinitionSource {
     }
 }
 
-fn offset_in(text: &str, part: &RawValue) -> usize {
+pub(crate) fn offset_in(text: &str, part: &RawValue) -> usize {
     part.get().as_ptr().addr() - text.as_ptr().addr()
 }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use huntlog_ids::pool_named_by;
-use huntlog_machine::{BatchResult, CommandResult, Refusal, key_session};
+use huntlog_machine::{BatchOutcome, BatchResult, CommandResult, LEVEL_CONDITIONS, Refusal};
 use huntlog_proto::encoded::EncodedAppend;
 use huntlog_proto::v1;
 use huntlog_raft::{PartitionId, blocking};
@@ -28,8 +28,8 @@ use crate::routing::NodeContext;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
 use crate::wire::{
-    InvalidRequest, NamedCommand, append_response, batch_command, bytes_to_normalise, check_keyed,
-    is_settled, key_window, settled_batch_command,
+    InvalidRequest, NamedCommand, Terms, append_response, batch_command, bytes_to_normalise,
+    check_keyed, is_settled, settled_batch_command,
 };
 
 /// A request's batch, with the partition that it goes to.
@@ -137,6 +137,10 @@ fn admit_append(
     if !batch.idempotency_key.is_empty() || batch.idempotency_window != 0 {
         check_keyed(batch, &context.partitions().layout())?;
     }
+    if batch.atomic() {
+        // A leader of the release before would ignore the field, and apply the batch in part.
+        partition.check_level(LEVEL_CONDITIONS)?;
+    }
     if !has_share {
         let resource = Resource::PartitionAppends;
         return Err(ApiError::TooMuch { resource });
@@ -182,12 +186,12 @@ fn batch_to_propose(
         batch.events.len().min(limits::BATCH_EVENTS_MAX),
         bytes,
     )?;
-    let (identity, is_keyed) = (&caller.identity.name, !batch.idempotency_key.is_empty());
+    let has_conditions = Terms::depend_on_level(&batch) && has_conditions(partition)?;
+    let terms = Terms::of(&batch, &caller.identity.name, has_conditions);
     // A keyed batch has no session, so that field carries a name derived from the caller and the key.
-    if is_keyed {
-        batch.session = key_session(identity, &batch.idempotency_key);
+    if let Some(session) = terms.key_session() {
+        session.clone_into(&mut batch.session);
     }
-    let window = key_window(&batch);
     let is_settled = is_settled(&batch);
     let text_bytes = if is_settled {
         bytes_to_normalise(&batch)
@@ -201,7 +205,7 @@ fn batch_to_propose(
             // Clone the view and unlock the machine: apply must not wait while a large
             // batch is checked.
             let machine = partition.replica().machine();
-            let is_key_used = is_keyed && machine.holds_key(&batch.session);
+            let is_key_used = terms.is_key_used(&machine);
             let view = machine.view().clone();
             drop(machine);
             settled_batch_command(batch, &view, is_key_used)
@@ -214,10 +218,16 @@ fn batch_to_propose(
     } else {
         convert()
     }?;
-    Ok(match is_keyed {
-        true => command.with_key(identity, window)?,
-        false => command,
-    })
+    Ok(terms.add_to(command)?)
+}
+
+/// Returns whether the feature level of conditions is active. Fails while a new leader cannot tell: it
+/// would give a retry other terms than its predecessor gave the first try.
+fn has_conditions(partition: &Partition) -> Result<bool, WriteError> {
+    match partition.check_level(LEVEL_CONDITIONS) {
+        Err(WriteError::FeatureLevel { .. }) => Ok(false),
+        checked => checked.map(|()| true),
+    }
 }
 
 /// Waits for a command's result until the deadline. After the deadline the command's
@@ -275,13 +285,15 @@ fn batch_response(
             });
         }
     };
-    Ok(append_response(
-        partition,
-        session,
-        sequence,
-        duplicate,
-        outcome.as_ref(),
-    ))
+    let mut response = append_response(partition, session, sequence, duplicate, outcome.as_ref());
+    // This is no failure of the call, since a client that does not know its reason would lose count
+    // of its sequence.
+    if let Some((event, hunt)) = outcome.as_ref().and_then(BatchOutcome::rejected_event) {
+        let hunt = hunt.to_owned();
+        let rejection = ApiError::BatchRejected { event, hunt };
+        response.rejection = Some(rejection.into_failure().into());
+    }
+    Ok(response)
 }
 
 /// Returns the refusal of a batch whose `hunt` is not in `asked`. The state machine cannot name the

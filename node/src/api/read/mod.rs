@@ -5,6 +5,7 @@ mod page_sender;
 mod public_cursor;
 mod range;
 pub(super) mod relay;
+mod revisions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,7 @@ use open_stream::OpenStream;
 use page_sender::PageSender;
 use range::Search;
 use relay::{holder, relay_read, relay_subscription};
+use revisions::{HuntAtEnd, check_from_revision};
 
 /// Converts the result of a read to a response or a status.
 pub(super) fn respond<A>(result: Result<A, ApiError>) -> Result<Response<A>, Status> {
@@ -130,6 +132,7 @@ pub(super) async fn start_read(
     request: v1::ReadRequest,
     call: &Call,
 ) -> Result<PageStream, ApiError> {
+    check_from_revision(context, &request, call)?;
     let partition = match context.to_read(PartitionId(request.partition)) {
         Ok(partition) => partition,
         Err(error) => {
@@ -138,10 +141,8 @@ pub(super) async fn start_read(
             return relay_read(slot, hop, call, request).await;
         }
     };
-    let (filter, bounds) = (
-        filter_from_proto(request.filter.clone())?,
-        Bounds::of_read(&request)?,
-    );
+    let filter = filter_from_proto(request.filter.clone())?;
+    let mut bounds = Bounds::of_read(&request)?;
     call.caller.check_filter(request.filter.as_ref())?;
     check_hunts_here(context, &filter, &partition)?;
     let is_lookup = !filter.players.is_empty()
@@ -149,7 +150,7 @@ pub(super) async fn start_read(
         && !Visibility::of(&call.caller.identity).is_public();
     let slot = OpenStream::read(context, is_lookup, call).await?;
     let level = consistency_from_proto(request.consistency);
-    let end = read_mark(&partition, level, call).await?;
+    let mut end = read_mark(&partition, level, call).await?;
     if level == ReadLevel::Linearizable && request.from_offset > end.end_offset {
         return Err(ApiError::BeyondEnd {
             asked: request.from_offset,
@@ -159,6 +160,14 @@ pub(super) async fn start_read(
     let staleness = staleness(&partition, level);
     let replica = partition.replica().clone();
     let wanted = look_up_ids(filter, &partition)?;
+    let hunt = HuntAtEnd::of(context, &partition, &request, &mut end, call).await?;
+    if let Some(hunt) = &hunt {
+        let first = hunt
+            .offset_of(request.from_revision, &partition, call)
+            .await?;
+        bounds.from_offset = bounds.from_offset.max(first);
+        bounds.until_offset = bounds.until_offset.min(hunt.end_offset());
+    }
     let search = Search {
         context,
         partition: &partition,
@@ -166,6 +175,8 @@ pub(super) async fn start_read(
         wanted: &wanted,
     };
     let bounds = search.narrow(bounds, end).await?;
+    let hunt = hunt.filter(|hunt| hunt.end_offset() == bounds.until_offset);
+    let revision = hunt.map(|hunt| hunt.revision());
     let filter = Visibility::of(&call.caller.identity).filter_to_read(&wanted);
     let reader = match EventReader::for_client(replica, bounds.from_offset, filter).await {
         Ok(reader) => reader,
@@ -185,6 +196,7 @@ pub(super) async fn start_read(
         partition: request.partition,
         end_offset: end.end_offset,
         staleness,
+        revision,
         ..PageHead::default()
     };
     let mut sender = PageSender::new(

@@ -91,7 +91,8 @@ pub(super) struct PageSender {
     identity: Arc<Identity>,
     reader: EventReader,
     page_queue: PageQueue,
-    /// The fields that are the same in every page: all but the events and the position.
+    /// The fields that are the same in every page: all but the events and the position. Only the page
+    /// that reaches the end gets the revision.
     head: PageHead,
     budget: MessageBudget,
     batch: PageInProgress,
@@ -325,8 +326,11 @@ impl PageSender {
         let bytes = self.batch.events.size_bytes();
         let permit = self.permit.take().map(|permit| shrink(permit, bytes));
         let public = self.batch.public.as_ref();
+        let is_at_end = self.next_offset() == self.head.end_offset;
+        let revision = self.head.revision;
         let page = Page {
             head: PageHead {
+                revision: revision.filter(|_| is_at_end || planted!(RevisionAheadOfRead)),
                 next_offset: public.map_or(self.next_offset(), PublicCursor::offset),
                 passed_freezes: public.map(PublicCursor::passed_freezes).unwrap_or_default(),
                 ..self.head.clone()

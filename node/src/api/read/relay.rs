@@ -294,6 +294,7 @@ impl Relay {
                 self.wanted -= visibility.add_decoded(event, &mut page.events);
                 if self.wanted == 0 {
                     page.head.next_offset = offset + 1;
+                    page.head.revision = None;
                     break;
                 }
             }

@@ -36,7 +36,7 @@ pub(crate) use peer_history::HistoryElsewhere;
 pub(super) use peer_history::PeerHistory;
 pub(super) use player_index::PlayerIndexes;
 pub(crate) use pool::ReadPool;
-pub(crate) use positions::{TimeLookup, has_whole_history, offset_of_time};
+pub(crate) use positions::{TimeLookup, has_whole_history, offset_of_revision, offset_of_time};
 pub(crate) use read_index::ReadIndexError;
 pub(super) use read_index::{Asker, ReadIndex};
 pub(crate) use reader::{EventReader, Flow, Step};

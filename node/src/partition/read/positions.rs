@@ -1,13 +1,15 @@
-//! Finding the entry of an offset or of a time, by binary search over the records.
+//! Finding the entry of an offset, a time or a revision, by binary search over the records.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use huntlog_machine::RecordHeader;
 use huntlog_machine::committed::Filter;
+use huntlog_machine::past::PastError;
+use huntlog_machine::{Hunt, RecordHeader, View};
 
 use super::disk::{ReadEventsError, earliest_index, earliest_on_disk, record_header};
 use super::tail::AppliedMark;
+use crate::partition::Partition;
 use crate::partition::replica::Replica;
 
 /// Returns the log index of the entry that holds `offset`, or of the next one if there is none yet.
@@ -67,6 +69,21 @@ pub(crate) async fn offset_of_time(
         })
     })
     .await
+}
+
+/// Returns the offset of the event of `hunt` that has `revision`, if this node's history has it.
+pub(crate) async fn offset_of_revision(
+    partition: &Partition,
+    view: &View,
+    hunt: &Hunt,
+    revision: u64,
+) -> Result<Option<u64>, PastError<ReadEventsError>> {
+    let mut past = partition.archive(hunt.id(), false).into_past(view, hunt);
+    let search = on_disk(partition.replica(), move |_| {
+        Ok(past.find_revision(revision))
+    });
+    let found = search.await.map_err(PastError::Archive)??;
+    Ok(found.map(|(_, offset)| offset))
 }
 
 /// Whether `filter` names hunts, all of which were created within this node's history.

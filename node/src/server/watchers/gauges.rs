@@ -45,6 +45,7 @@ fn expose_hunt_limits(context: &NodeContext) {
     let limits = replica.machine().view().limits().clone();
     let metrics = context.metrics();
     metrics.set_limit("hunts", limits.hunts_max_at(level).into());
+    metrics.set_limit("loads", limits.loads_max().into());
     metrics.set_limit("hunt_ids", limits.hunt_ids_max_at(level));
 }
 

@@ -89,6 +89,11 @@ pub(super) fn respond(
 
 fn kind_of(result: &CommandResult) -> ProposalResult {
     match result {
+        CommandResult::Batch(BatchResult::Applied(outcome))
+            if outcome.rejected_event().is_some() =>
+        {
+            ProposalResult::Refused
+        }
         CommandResult::Batch(BatchResult::Applied(_))
         | CommandResult::SessionOpened { .. }
         | CommandResult::Level(_)

@@ -275,7 +275,8 @@ pub enum InvalidBatch {
 /// The error of a batch that was not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// No event of the batch was applied or ever will be. The batch can be submitted again.
+    /// This call has applied no event, and never will. The batch can be submitted again. If it has an
+    /// idempotency key, an earlier call may have applied it, so keep the key.
     #[error("not applied: {cause}")]
     NotApplied {
         /// The cause of the failure.
@@ -436,7 +437,10 @@ mod tests {
         });
         let call = |is_in_doubt| CallError::Refused(refusal.clone()).with_doubt(is_in_doubt);
         let words = |outcome| format!("FORBIDDEN: no right; {outcome}; use another identity");
-        assert_eq!(call(false).to_string(), words("nothing was applied"));
+        assert_eq!(
+            call(false).to_string(),
+            words("this request was not applied")
+        );
         assert_eq!(
             call(true).to_string(),
             words("it may or may not be applied")

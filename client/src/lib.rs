@@ -69,7 +69,7 @@ mod timeline;
 mod track;
 mod worker;
 
-pub use append::{Appended, EventAppended, Producer, Ticket};
+pub use append::{Appended, Conditions, EventAppended, Producer, Ticket};
 pub use client::{Client, ErasureError, Written};
 pub use credentials::{Tls, Token};
 pub use dialer::{ByteStream, Dialer, Dialing};

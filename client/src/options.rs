@@ -124,8 +124,8 @@ pub struct SessionOptions {
     /// session. Otherwise that process could open the session in another partition later, and so
     /// fence its own successor.
     pub open_all_partitions: bool,
-    /// A hash of all that the session is going to send, such as a file. A session that was opened with
-    /// another one or with none is refused as PAYLOAD_MISMATCH. 0 checks nothing.
+    /// A hash of all that the session is going to send, such as a file; 0 for none. Such a session
+    /// never expires. Opening it for other content is refused as PAYLOAD_MISMATCH.
     pub fingerprint: u64,
 }
 

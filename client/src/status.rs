@@ -79,6 +79,7 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         | Known::NotFound
         | Known::UnknownPartition
         | Known::HuntTooLarge
+        | Known::LoadsFull
         | Known::FeatureLevel => Handling::Invalid,
         // The change of members or of the feature level may still be in progress, and a retry
         // would then be refused. So the call is not repeated.

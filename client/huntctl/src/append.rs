@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use huntlog_client::proto::RejectReason as Reason;
 use huntlog_client::proto::event_outcome::Outcome;
-use huntlog_client::{AppendError, Appended, CallError, Client, Producer, proto};
+use huntlog_client::{AppendError, Appended, CallError, Client, Conditions, Producer, proto};
 use huntlog_util::time::format_time;
 use serde_json::{Value, json};
 
@@ -20,14 +20,14 @@ pub(crate) async fn append_one(
     format: Format,
     session: &str,
     events: Vec<proto::Event>,
-    expected: Vec<proto::ExpectedRevision>,
+    conditions: impl Into<Conditions>,
 ) -> Result<(), Failure> {
     let hunt = events[0].hunt.clone();
     let producer = open(client, session, &hunt).await?;
     let count = client.layout().await?.total();
     let total = events.len();
     let is_about_hunt = total == 1 && events[0].player.is_empty();
-    let ticket = producer.append_batch_expecting(events, expected).await?;
+    let ticket = producer.append_batch_expecting(events, conditions).await?;
     let appended = ticket.await?;
     let rejected = print_outcomes(format, &appended, count)?;
     match check_none_rejected(rejected, total) {
@@ -74,10 +74,11 @@ pub(crate) async fn append_keyed(
     format: Format,
     key: &str,
     events: Vec<proto::Event>,
+    conditions: Conditions,
 ) -> Result<(), Failure> {
     let count = client.layout().await?.total();
     let total = events.len();
-    let appended = client.append_keyed(key, events).await;
+    let appended = client.append_keyed_expecting(key, events, conditions).await;
     let appended = appended.map_err(|error| match error {
         AppendError::Unknown { cause } => Failure::Unavailable(format!(
             "unknown whether applied: {cause}; to find out, repeat the command with the same key"
@@ -260,6 +261,7 @@ pub(crate) fn explain(reason: Reason) -> &'static str {
         Reason::PlayerDisqualified => "the player is disqualified",
         Reason::PlayerErased => "the player is erased",
         Reason::AmendmentUnfinished => "an amendment of the hunt has not ended yet; try again soon",
+        Reason::BatchRejected => "the batch is atomic, and the rules reject another of its events",
         Reason::ClueUnknown => "the hunt has no such clue",
         Reason::ClueLocked => "the clue is not unlocked for this player",
         Reason::ClueSolved => "the player has solved the clue already",

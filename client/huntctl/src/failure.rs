@@ -265,7 +265,7 @@ mod tests {
             assert!(
                 failure
                     .to_string()
-                    .ends_with("it lags; nothing was applied; wait")
+                    .ends_with("it lags; this request was not applied; wait")
             );
             assert_eq!(failure.exit_code(), status.into());
             assert!(!matches!(failure.cause(), Failure::NotApplied { .. }));

@@ -23,6 +23,8 @@ from huntlog import events
 
 PAGE = (REPOSITORY / "docs/developing/python.md").read_text()
 POSITIONS, HANDLER = re.findall(r"```py\n(.*?)```", PAGE, re.DOTALL)
+EVENT_LOG = (REPOSITORY / "docs/developing/event-log.md").read_text()
+BANK, FIRST_TRANSFER, PROJECTION = re.findall(r"```py\n(.*?)```", EVENT_LOG, re.DOTALL)
 
 
 def test_version_is_the_workspace_s():
@@ -43,10 +45,8 @@ def test_the_handler_awards_a_badge(python, nodes, client, hunt, payloads):
 
 
 def test_the_projection_counts_each_event_once_through_kills(python, nodes, client, tmp_path):
-    page = (REPOSITORY / "docs/developing/event-log.md").read_text()
-    deposit, projection = re.findall(r"```py\n(.*?)```", page, re.DOTALL)
-    client.producer().append(events.hunt_created("account-ada", {"no_clues": True}))
-    assert python(deposit).wait(30) == 0
+    for _ in range(2):
+        assert python(BANK + FIRST_TRANSFER).communicate(timeout=30)[0] == "True\n"
 
     def balance():
         with suppress(sqlite3.Error), closing(sqlite3.connect(tmp_path / "balances.db")) as db:
@@ -54,17 +54,17 @@ def test_the_projection_counts_each_event_once_through_kills(python, nodes, clie
         return 0
 
     for kill in range(1, 5):
-        client.producer().append(*[events.custom("account-ada", "deposit", '{"cents": 1}')] * 200)
-        before, projecting = balance(), python(projection, cwd=tmp_path)
+        client.producer().append(*[events.custom("account-ada", "booking", '{"cents": 1}')] * 200)
+        before, projecting = balance(), python(PROJECTION, cwd=tmp_path)
         until(lambda before=before: balance() > before)
         projecting.kill()
         projecting.wait()
         if kill == 2:
             nodes.kill(nodes.leaders()[0])
-    python(projection, cwd=tmp_path)
-    client.producer().append(events.custom("account-ada", "deposit", '{"cents": 10000}'))
+    python(PROJECTION, cwd=tmp_path)
+    client.producer().append(events.custom("account-ada", "booking", '{"cents": 10000}'))
     until(lambda: balance() > 10_000)
-    assert balance() == 11_300
+    assert balance() == 11_800
 
 
 @pytest.fixture

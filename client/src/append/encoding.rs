@@ -58,22 +58,6 @@ impl Encoder for AppendCodec {
     }
 }
 
-/// Encodes the part of a `huntlog.v1.Batch` that does not depend on its sequence.
-pub(crate) fn encode_body(
-    events: Vec<v1::Event>,
-    expected_revisions: Vec<v1::ExpectedRevision>,
-    acks: Vec<v1::Receipt>,
-) -> Bytes {
-    v1::Batch {
-        events,
-        expected_revisions,
-        acks,
-        ..Default::default()
-    }
-    .encode_to_vec()
-    .into()
-}
-
 /// Returns the request for one attempt.
 pub(crate) fn encode_request(
     partition: u32,
@@ -100,7 +84,7 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::event;
+    use crate::{Conditions, event};
 
     #[test]
     fn the_encoding_equals_an_ordinary_append_request() {
@@ -111,9 +95,11 @@ mod tests {
         let expected = vec![event::expect_no_event("hunt")];
         let mut body = BytesMut::new();
         for event in &events {
-            body.put(encode_body(vec![event.clone()], vec![], vec![]));
+            let single = Conditions::default().into_batch(vec![event.clone()]);
+            body.put(&single.encode_to_vec()[..]);
         }
-        body.put(encode_body(vec![], expected.clone(), vec![]));
+        let conditions = Conditions::from(expected.clone()).into_batch(Vec::new());
+        body.put(&conditions.encode_to_vec()[..]);
         let mut encoded = Vec::new();
         encode_request(3, "session", 9, 12, &body.freeze()).encode(&mut encoded);
         let decoded = v1::AppendRequest::decode(&encoded[..]).expect("valid");

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 
 use super::appended::Appended;
+use super::conditions::{Conditions, unless_rejected};
 use super::producer::{check_batch_bytes, check_events};
 use crate::Client;
 use crate::cluster::Repeat;
@@ -34,7 +35,7 @@ fn append_error(error: CallError) -> AppendError {
 }
 
 impl Client {
-    /// Appends events atomically under an idempotency key, without a session. For at least 24 hours,
+    /// Appends one batch under an idempotency key, without a session. For at least 24 hours,
     /// a repeat from any process of the same identity gets the first outcome, marked as a
     /// [`duplicate`](Appended::duplicate). Concurrent calls have no order. The batch goes to the
     /// partition of its hunts, even if the client is from [`Self::at`]. For frequent events, see
@@ -52,28 +53,32 @@ impl Client {
         self.append_keyed_expecting(key, events, Vec::new()).await
     }
 
-    /// Appends as [`Self::append_keyed`] does, on condition that the hunts in `expected` have the
-    /// expected revisions.
+    /// Appends as [`Self::append_keyed`] does, on `conditions` such as expected revisions.
+    ///
+    /// Each call is one attempt at the request that `key` names. After a refusal, decide again, and
+    /// call this with the same key. Once a batch is applied, a call with the same events is a
+    /// duplicate, whatever revisions it expects.
     ///
     /// # Errors
-    /// As [`Self::append_keyed`]; REVISION_MISMATCH, which uses the key up.
+    /// As [`Self::append_keyed`]; REVISION_MISMATCH; BATCH_REJECTED.
     pub async fn append_keyed_expecting(
         &self,
         key: &str,
         events: Vec<v1::Event>,
-        expected: Vec<v1::ExpectedRevision>,
+        conditions: impl Into<Conditions>,
     ) -> Result<Appended, AppendError> {
         check_key(key)?;
         check_events(&events)?;
         let count = events.len();
-        let mut batch = v1::Batch {
-            events,
-            expected_revisions: expected,
-            ..Default::default()
-        };
+        let conditions = conditions.into();
+        let is_conditional = conditions != Conditions::default();
+        let mut batch = conditions.into_batch(events);
         check_batch_bytes(batch.encoded_len())?;
         batch.idempotency_key = key.to_owned();
         batch.set_idempotency_window(self.key_window);
+        if is_conditional {
+            batch.attempt = self.cluster.next_seed();
+        }
 
         let deadline = Instant::now() + self.timeout();
         // The partition only chooses the node. Any node routes the batch by its hunts.
@@ -84,6 +89,7 @@ impl Client {
         let attempts = AtomicU32::new(0);
         let sent = self.send_keyed(batch, partition, deadline, &attempts).await;
         let (response, sent_at) = sent.map_err(append_error)?;
+        let response = unless_rejected(response)?;
         let are_kept = !response.outcomes_dropped && response.outcomes.len() == count;
         Ok(Appended {
             partition: response.partition,

@@ -15,6 +15,7 @@
 
 mod appended;
 mod buffer;
+mod conditions;
 mod congestion;
 mod connection;
 mod encoding;
@@ -30,6 +31,7 @@ mod stream_pool;
 
 pub use appended::{Appended, EventAppended, Ticket};
 pub(crate) use buffer::Buffer;
+pub use conditions::Conditions;
 pub(crate) use connection::{Commands, connect};
 pub(crate) use keyed_streams::KeyedStreams;
 pub use producer::Producer;

@@ -15,6 +15,7 @@ use tonic::Code;
 
 use super::appended::{Appended, Caller, Callers, EventAppended};
 use super::buffer::BufferPermit;
+use super::conditions::unless_rejected;
 use super::encoding::{EncodedAppendRequest, encode_request};
 use super::sequencer::{Advice, Moment, Numbering, Resolution, Sequencer, SequencerConfig};
 use crate::cluster::{Cluster, Repeat};
@@ -404,7 +405,7 @@ impl OpenSession {
 
     fn deliver_one(&self, done: Resolution<Payload, v1::AppendResponse>) -> bool {
         let mut is_whole = true;
-        let result = done.result.map(|response| {
+        let result = done.result.and_then(unless_rejected).map(|response| {
             is_whole = response.outcomes_dropped || response.outcomes.len() == done.payload.events;
             let are_kept = is_whole && !response.outcomes_dropped;
             Appended {

@@ -19,6 +19,7 @@ pub struct Reader {
     cursor: Cursor,
     buffer: VecDeque<CommittedEvent>,
     end_offset: Option<u64>,
+    revision: Option<u64>,
     staleness: Option<v1::Staleness>,
     skipped: Option<Skipped>,
     is_public: bool,
@@ -43,6 +44,7 @@ impl Reader {
             request,
             buffer: VecDeque::new(),
             end_offset: None,
+            revision: None,
             staleness: None,
             skipped: None,
             is_public: false,
@@ -145,6 +147,7 @@ impl Reader {
         self.request.from_offset = self.cursor.next_offset();
         self.request.passed_freezes = page.passed_freezes;
         self.end_offset = Some(page.end_offset);
+        self.revision = page.revision;
         self.staleness = page.staleness;
         if self.request.last > 0 && !page.events.is_empty() {
             // Another node has to continue with these events, not with those that are the newest by then.
@@ -170,6 +173,13 @@ impl Reader {
     #[must_use]
     pub fn end_offset(&self) -> Option<u64> {
         self.end_offset
+    }
+
+    /// Returns the revision of the filter's only hunt, once every event up to the end of the log has been
+    /// returned. A batch that expects it has missed no event of that hunt.
+    #[must_use]
+    pub fn revision(&self) -> Option<u64> {
+        self.revision.filter(|_| self.buffer.is_empty())
     }
 
     /// Returns how stale the latest page may be; `None` unless the read is a stale one.

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use huntlog_client::VectorCursor;
+use huntlog_client::event::expect_revision;
 use huntlog_client::proto::NodeAddress;
+use huntlog_client::{VectorCursor, proto};
 use huntlog_util::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, NodeArgument, stale};
@@ -27,15 +28,20 @@ pub(crate) enum EventCommand {
         #[arg(long)]
         session: Option<String>,
         /// Make the command safe to repeat: under this name, it continues where it has ended, even
-        /// after a crash. Other events are refused under the name. It is forgotten after 7 days.
-        #[arg(long, value_name = "NAME", conflicts_with_all = ["session", "atomic", "key"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        /// after a crash. Other events are refused under the name, which is kept for ever.
+        #[arg(long, value_name = "NAME", conflicts_with_all = ["session", "atomic", "expect", "key"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
         resume: Option<String>,
         /// Leave out this many events at the start.
         #[arg(long, value_name = "EVENTS", default_value_t = 0)]
         skip: usize,
-        /// Append all events as one batch. Their hunts must be in one partition.
-        #[arg(long)]
-        atomic: bool,
+        /// Apply all events or none: if the rules reject one, no other is applied. They are one batch,
+        /// so their hunts must be in one partition. With `=false`, that batch's events are judged separately.
+        #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+        atomic: Option<bool>,
+        /// Append only if the hunt has this revision, which is 0 if it does not exist. Repeat it for
+        /// other hunts. All events are one batch, and several are atomic by default.
+        #[arg(long, value_name = "HUNT=REVISION", value_parser = parse_expected)]
+        expect: Vec<proto::ExpectedRevision>,
         /// An idempotency key, in place of a session. All events are one batch, and for at least
         /// 24 hours a repeat of the command appends nothing and prints the first outcomes.
         #[arg(long, conflicts_with = "session", value_parser = clap::builder::NonEmptyStringValueParser::new())]
@@ -57,6 +63,9 @@ pub(crate) enum EventCommand {
         /// The maximum number of events to read; 0 means all.
         #[arg(long, default_value_t = 100, conflicts_with = "last")]
         limit: u64,
+        /// Only events from this revision on. It needs exactly one --hunt.
+        #[arg(long, value_name = "REVISION")]
+        from_revision: Option<u64>,
         #[command(flatten)]
         range: RangeArguments,
         #[command(flatten)]
@@ -122,6 +131,14 @@ pub(crate) enum ExportFormat {
     Jsonl,
     /// A table for spreadsheets.
     Csv,
+}
+
+fn parse_expected(text: &str) -> Result<proto::ExpectedRevision, String> {
+    // An id can have an equals sign too.
+    let parts = text.rsplit_once('=');
+    let expected =
+        parts.and_then(|(hunt, revision)| Some(expect_revision(hunt, revision.parse().ok()?)));
+    expected.ok_or_else(|| "give a hunt and its revision, such as account-ada=5".to_owned())
 }
 
 /// The place at which reading begins.

@@ -1,6 +1,6 @@
 //! Appending, reading and following events.
 
-use huntlog_client::{Client, Start, StartAll, proto};
+use huntlog_client::{Client, Conditions, Start, StartAll, proto};
 use huntlog_util::time::format_time;
 use serde_json::json;
 
@@ -30,18 +30,24 @@ pub(crate) async fn run(
             resume,
             skip,
             atomic,
+            expect,
             key,
             short_window,
         } => {
             let spool = Spool::read(event, file, skip).await?;
+            let conditions = Conditions {
+                expected: expect,
+                atomic,
+            };
             if let Some(key) = key {
                 let client = if short_window {
                     &client.with_short_keys()
                 } else {
                     client
                 };
-                return unless_interrupted(append_keyed(client, format, &key, spool.into_batch()?))
-                    .await;
+                let events = spool.into_batch()?;
+                let append = append_keyed(client, format, &key, events, conditions);
+                return unless_interrupted(append).await;
             }
             let session = Session {
                 is_resumable: resume.is_some(),
@@ -51,16 +57,11 @@ pub(crate) async fn run(
                     .or(session)
                     .unwrap_or_else(|| destination.throwaway_session()),
             };
-            if atomic || spool.count == 1 && !session.is_resumable {
+            let is_one_batch = conditions != Conditions::default();
+            if is_one_batch || spool.count == 1 && !session.is_resumable {
                 let events = spool.into_batch()?;
-                return unless_interrupted(append_one(
-                    client,
-                    format,
-                    &session.name,
-                    events,
-                    Vec::new(),
-                ))
-                .await;
+                let append = append_one(client, format, &session.name, events, conditions);
+                return unless_interrupted(append).await;
             }
             event_file::append(client, format, &session, spool).await
         }
@@ -68,10 +69,15 @@ pub(crate) async fn run(
             from,
             with_cluster_id: _,
             limit,
+            from_revision,
             range,
             filter,
         } => {
-            let selection = Selection::resolve(client, filter, from, range).await?;
+            let mut selection = Selection::resolve(client, filter, from, range).await?;
+            if from_revision.is_some() && selection.filter.hunts.len() != 1 {
+                return usage("--from-revision needs exactly one --hunt");
+            }
+            selection.from_revision = from_revision.unwrap_or(0);
             let Some(count) = range.start.last else {
                 return read(client, format, limit, &selection).await;
             };
@@ -221,9 +227,15 @@ async fn read(
     let mut offsets = selection.first_offsets();
     for &partition in &selection.partitions {
         let each = |event: proto::CommittedEvent, _| print(format, &event, selection.count);
-        let (events, next, is_at_end) =
+        let (events, reader) =
             read_partition(&client.at(partition), selection, limit, each).await?;
+        let next = reader.next_offset();
+        let is_at_end = reader.end_offset().is_some_and(|end| end <= next);
         offsets[partition as usize] = next;
+        // Only a reader that names its first revision is sure to have missed no event.
+        if let Some(revision) = reader.revision().filter(|_| selection.from_revision > 0) {
+            output::print_message(&format!("the hunt is at revision {revision}"));
+        }
         if (1..=events).contains(&limit) {
             let from = selection.position(offsets);
             if !is_at_end || selection.partitions.last() != Some(&partition) {

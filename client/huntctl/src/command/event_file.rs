@@ -2,7 +2,7 @@
 //!
 //! A round is sent once the one before is applied. So when one fails, all lines before it are applied,
 //! and none after it. Under --resume the batches are numbered from 1, so each partition's last sequence
-//! tells a repeated command where to continue.
+//! tells a repeated command where to continue. The cluster also counts their rejected events (I58).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,32 +37,44 @@ pub(super) async fn append(
     spool: Spool,
 ) -> Result<(), Failure> {
     let total = spool.count;
+    let layout = client.layout().await.map_err(not_opened)?;
     let mut sender = Sender {
         client,
         session,
         interruption: interrupt::listen(client.timeout())?,
         fingerprint: if session.is_resumable {
-            spool.fingerprint
+            spool.fingerprint(&layout)
         } else {
             0
         },
         producers: BTreeMap::new(),
         old: 0,
         unapplied: None,
-        is_exact: true,
+        in_doubt: None,
     };
     let mut printer = Printer {
         format,
-        partition_count: client.layout().await.map_err(not_opened)?.total(),
+        partition_count: layout.total(),
         rejected: 0,
         explained: BTreeSet::new(),
         failure: None,
     };
     let sent = sender.send_all(Rounds::new(spool), &mut printer).await;
+    let rejected_before = sender.rejected_before();
     if sender.old > 0 {
+        let unknown = match rejected_before {
+            Some(0) => "all were accepted".to_owned(),
+            Some(count) => {
+                format!("{count} of them were rejected, and this name does not send them again")
+            }
+            None => {
+                "that was before feature level 14, so it is unknown how many of them were rejected"
+                    .to_owned()
+            }
+        };
+        let events = output::counted(sender.old, "event");
         output::print_message(&format!(
-            "skipped {} that an earlier run has applied; their outcomes are not shown or counted again",
-            output::counted(sender.old, "event")
+            "skipped {events} that an earlier run has sent; {unknown}"
         ));
     }
     match (sent, printer.failure) {
@@ -70,7 +82,10 @@ pub(super) async fn append(
         (Ok(()), Some(failure)) if !failure.is_silent() => {
             Err(failure.after("all lines are applied"))
         }
-        (Ok(()), _) => check_none_rejected(printer.rejected, total - sender.old),
+        (Ok(()), _) => match rejected_before {
+            Some(before) => check_none_rejected(before + printer.rejected, total),
+            None => check_none_rejected(printer.rejected, total - sender.old),
+        },
     }
 }
 
@@ -92,11 +107,18 @@ struct Sender<'a> {
     old: usize,
     /// The event from which on this run has applied none; `None` if there is no such event.
     unapplied: Option<Place>,
-    /// Whether all events before that one are applied.
-    is_exact: bool,
+    /// The first event before that one which may not be applied.
+    in_doubt: Option<Place>,
 }
 
 impl Sender<'_> {
+    /// Returns the number of events that the rules have rejected in earlier runs, if it is known.
+    fn rejected_before(&self) -> Option<usize> {
+        let producers = self.producers.values().map(|(producer, _)| producer);
+        let resumed = producers.filter(|it| self.session.is_resumable && it.last_sequence() > 0);
+        resumed.map(|it| Some(it.rejected_before()? as usize)).sum()
+    }
+
     async fn send_all(&mut self, mut rounds: Rounds, printer: &mut Printer) -> Result<(), Failure> {
         self.unapplied = rounds.peek()?;
         if self.session.is_resumable {
@@ -146,7 +168,7 @@ impl Sender<'_> {
         let producer = opened.map_err(|error| match not_opened(error) {
             Failure::NodeRefused(reason @ Reason::Known(ErrorReason::PayloadMismatch), _) => {
                 let why = "the name of --resume was used for other events (PAYLOAD_MISMATCH): \
-                    give the same file; under another name, all lines are applied anew";
+                    give the same file, and add no pool for its hunts in between; under another name, all lines are applied anew";
                 Failure::NodeRefused(reason, why.to_owned())
             }
             failure => failure,
@@ -182,16 +204,14 @@ impl Sender<'_> {
             let (sequence, events) = (*last, std::mem::take(&mut batch.events));
             if sequence <= producer.last_sequence() {
                 self.old += events.len();
+                continue;
             }
-            // The last applied batch is sent again: the cluster refuses it if the batches were cut otherwise.
-            if sequence >= producer.last_sequence() {
-                let ticket = producer.append_at(sequence, events, Vec::new()).await;
-                submitted.push(Submitted {
-                    partition,
-                    sequence,
-                    ticket,
-                });
-            }
+            let ticket = producer.append_at(sequence, events, Vec::new()).await;
+            submitted.push(Submitted {
+                partition,
+                sequence,
+                ticket,
+            });
         }
         Ok((round, submitted))
     }
@@ -211,17 +231,19 @@ impl Sender<'_> {
         } in submitted
         {
             match async { ticket?.await }.await {
-                Ok(_) if sequence == self.producers[&partition].0.last_sequence() => {}
                 Ok(batch) => _ = appended.insert(partition, batch),
                 Err(error) => {
                     not_applied += usize::from(error.disposition() != Disposition::Unknown);
+                    let place = round.batches[&partition].places[0];
+                    let places = self.in_doubt.into_iter().chain([place]);
+                    self.in_doubt = places.min_by_key(|it| it.index);
                     failures.push(self.name_lines(round, partition, sequence, error));
                 }
             }
         }
-        match not_applied == round.batches.len() {
-            true => self.unapplied = Some(first),
-            false => self.is_exact = failures.is_empty(),
+        if not_applied == round.batches.len() {
+            self.unapplied = Some(first);
+            self.in_doubt = None;
         }
         // An unknown outcome decides the exit status.
         failures.sort_by_key(|failure| matches!(failure, Failure::Unavailable(_)));
@@ -275,22 +297,25 @@ impl Sender<'_> {
     }
 
     fn describe_rest(&self) -> String {
-        let (others, gap) = match self.is_exact {
-            true => ("", ""),
-            false => (
-                " other",
-                ", which leaves out the lines that are named above",
-            ),
+        let Some(first) = self.in_doubt.or(self.unapplied) else {
+            return "all lines are applied".to_owned();
         };
-        match self.unapplied {
-            None => format!("all{others} lines are applied"),
-            Some(place @ Place { index: 0, .. }) => {
-                format!("{place} and all after it are not applied")
-            }
-            Some(place) => format!(
-                "all{others} lines before {place} are applied, and none from there on; to continue there, give --skip {}{gap}",
-                place.index
+        if self.in_doubt.is_none() && first.index == 0 {
+            return format!("{first} and all after it are not applied");
+        }
+        let skip = first.index;
+        match (self.in_doubt, self.unapplied) {
+            (None, _) => format!(
+                "all lines before {first} are applied, and none from there on; to continue there, give --skip {skip}"
             ),
+            // Any later place would lose the lines of the batch that has failed.
+            (Some(_), after) => {
+                let end = after.map_or_else(|| "the end".to_owned(), |it| it.to_string());
+                format!(
+                    "all lines before {first} are applied; to lose none of the others, give --skip {skip}, \
+                    which repeats those up to {end} that are applied already; --resume avoids that"
+                )
+            }
         }
     }
 }

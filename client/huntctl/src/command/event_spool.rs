@@ -1,12 +1,14 @@
 //! The input of `event append`, checked whole before any of it is sent. It waits in a temporary file,
 //! since it can be larger than the memory, and a pipe can be read only once.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, BufReader, BufWriter, Read, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use huntlog_client::limits::BATCH_EVENTS;
-use huntlog_client::proto;
+use huntlog_client::{Layout, proto};
+use huntlog_ids::pool_named_by;
 use huntlog_json::EventReader;
 use huntlog_util::input;
 use huntlog_validation::event::check_event;
@@ -44,8 +46,10 @@ impl fmt::Display for Place {
 pub(super) struct Spool {
     file: BufReader<SpooledTempFile>,
     pub(super) count: usize,
-    /// A hash of the events, which does not depend on their spelling. It is never 0.
-    pub(super) fingerprint: u64,
+    /// The hasher of the events, which does not depend on their spelling.
+    hasher: Xxh3,
+    /// The pools that the events' hunts name.
+    pools: BTreeSet<String>,
     /// The number of events that have been taken.
     taken: usize,
 }
@@ -79,6 +83,7 @@ impl Spool {
         let (mut reader, mut hasher) = (EventReader::new(source), Xxh3::new());
         let mut file = BufWriter::new(SpooledTempFile::new(MEMORY_BYTES_MAX));
         let (mut place, mut encoded) = (Place::default(), Vec::new());
+        let mut pools = BTreeSet::new();
         while let Some(part) = reader.next_part().map_err(Failure::input(path))? {
             for (event, line) in part? {
                 place.index_in_line = if line == place.line {
@@ -90,6 +95,7 @@ impl Spool {
                 if place.index >= skip {
                     encoded.clear();
                     event.encode(&mut encoded).expect("a vector grows");
+                    pools.extend(pool_named_by(&event.hunt).map(str::to_owned));
                     check(event, place)?;
                     let head = [place.index, line, place.index_in_line, encoded.len()]
                         .map(usize::to_le_bytes);
@@ -114,9 +120,20 @@ impl Spool {
         Ok(Self {
             file: BufReader::new(file.map_err(Failure::io(SPOOLING))?),
             count,
-            fingerprint: hasher.digest().max(1),
+            hasher,
+            pools,
             taken: 0,
         })
+    }
+
+    /// Returns a hash, never 0, of all that decides the batches of these events. A new pool moves the
+    /// hunts that name it, so the pools that are missing count too.
+    pub(super) fn fingerprint(&self, layout: &Layout) -> u64 {
+        let mut hasher = self.hasher.clone();
+        for missing in self.pools.iter().filter(|name| layout.pool(name).is_none()) {
+            hasher.update(missing.as_bytes());
+        }
+        hasher.digest().max(1)
     }
 
     /// Takes the next event.

@@ -19,6 +19,8 @@ pub(super) struct Selection {
     pub(super) filter: proto::Filter,
     pub(super) from: Option<Position>,
     pub(super) range: RangeArguments,
+    /// The first revision of the filter's only hunt; 0 for none.
+    pub(super) from_revision: u64,
     /// The partitions that can have such events, ascending.
     pub(super) partitions: Vec<u32>,
     pub(super) count: u32,
@@ -82,6 +84,7 @@ impl Selection {
             located,
             from,
             range,
+            from_revision: 0,
             partitions,
             count,
             can_grow,
@@ -119,20 +122,21 @@ impl Selection {
 }
 
 /// Calls `each` with the events of the client's partition, and with the offset of the log's end.
-/// Returns their number, the next offset, and whether that is the end. By default it starts at the
+/// Returns their number, and the reader at its end. By default it starts at the
 /// earliest offset that can be read, with a notice if that is not 0.
 pub(super) async fn read_partition(
     client: &Client,
     selection: &Selection,
     max_events: u64,
     mut each: impl FnMut(proto::CommittedEvent, u64) -> Result<(), Failure>,
-) -> Result<(u64, u64, bool), Failure> {
+) -> Result<(u64, Reader), Failure> {
     let request = proto::ReadRequest {
         from_offset: selection.first_offset(client.partition()).unwrap_or(0),
         filter: Some(selection.filter_of(client.partition())),
         max_events,
         from_time: selection.range.start.from_time,
         until_time: selection.range.until_time,
+        from_revision: selection.from_revision,
         last: selection.range.start.last.unwrap_or(0),
         ..Default::default()
     };
@@ -140,7 +144,7 @@ pub(super) async fn read_partition(
     let from_earliest =
         request.from_offset == 0 && !matches!(selection.from, Some(Position::Offset(_)));
     let mut reader = client.read(request);
-    if from_earliest {
+    if from_earliest && selection.from_revision == 0 {
         reader = reader.or_earliest();
     }
     let mut next = reader.next().await;
@@ -151,12 +155,7 @@ pub(super) async fn read_partition(
         events += 1;
         next = reader.next().await;
     }
-    let next = reader.next_offset();
-    Ok((
-        events,
-        next,
-        reader.end_offset().is_some_and(|end| end <= next),
-    ))
+    Ok((events, reader))
 }
 
 /// Returns the events of --last, oldest first, and the position after them.
@@ -171,8 +170,8 @@ pub(super) async fn read_last(
             events.push(event);
             Ok(())
         };
-        (_, offsets[partition as usize], _) =
-            read_partition(&client.at(partition), selection, 0, keep).await?;
+        let (_, reader) = read_partition(&client.at(partition), selection, 0, keep).await?;
+        offsets[partition as usize] = reader.next_offset();
         events.sort_by_key(|event| event.committed_at.map(ns_of));
         events.drain(..events.len().saturating_sub(count as usize));
     }

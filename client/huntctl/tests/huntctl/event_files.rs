@@ -90,11 +90,8 @@ async fn a_batch_without_a_response_is_named_with_its_session() {
     assert_eq!((code(&output), applied(&peers)), (4, BATCH_EVENTS));
     assert_says(&output, "line 1 to line 4096: unknown whether applied");
     assert_says(&output, "shows s at sequence 1");
-    assert_says(
-        &output,
-        "all other lines before line 4097 are applied, and none from there on",
-    );
-    assert_says(&output, "--skip 4096, which leaves out the lines");
+    assert_says(&output, "to lose none of the others, give --skip 0,");
+    assert_says(&output, "repeats those up to line 4097 that are applied");
 }
 
 #[tokio::test]

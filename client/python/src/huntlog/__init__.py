@@ -7,7 +7,7 @@ The generated messages and stubs of the whole gRPC API are in `huntlog.v1`.
 from . import events
 from .blocking import Client, Producer, Reader, Worker
 from .client import AsyncClient
-from .errors import Cut, Error, KeyReused, KeysFull, NotApplied, OutcomeUnknown
+from .errors import BatchRejected, Cut, Error, KeyReused, KeysFull, NotApplied, OutcomeUnknown, RevisionMismatch
 from .events import Outcome
 from .handler import Delivery, Park, Retry, Unavailable
 from .producer import AsyncProducer
@@ -25,6 +25,7 @@ __all__ = [
     "AsyncProducer",
     "AsyncReader",
     "AsyncWorker",
+    "BatchRejected",
     "Client",
     "CommittedEvent",
     "Cut",
@@ -42,6 +43,7 @@ __all__ = [
     "Producer",
     "Reader",
     "Retry",
+    "RevisionMismatch",
     "Stale",
     "Track",
     "Unavailable",

@@ -22,7 +22,7 @@ from . import _limits as limits
 from ._cluster import Backoff, Cluster, pool_named_by
 from ._loop import SharedFuture
 from ._node import Node
-from .errors import Error, NotApplied, OutcomeUnknown, timed_out
+from .errors import Error, NotApplied, OutcomeUnknown, from_rejection, not_applied, timed_out
 from .events import Outcome
 from .v1 import event_service_pb2 as pb
 
@@ -30,7 +30,7 @@ log = logging.getLogger("huntlog")
 
 # These refusals are the batch's recorded result: they use up its sequence, and they hold for
 # all of its attempts.
-_DECIDED = ("REVISION_MISMATCH", "NOT_HERE", "ACK_STALE")
+_DECIDED = ("REVISION_MISMATCH", "BATCH_REJECTED", "NOT_HERE", "ACK_STALE")
 # These stop the producer. With one batch in flight, a gap means that the cluster has lost batches
 # that it had acknowledged, and to go on would hide that.
 _FATAL = ("FENCED", "SEQUENCE_GAP", "HISTORY_FORKED")
@@ -40,6 +40,10 @@ def _new_future() -> Future[list[Outcome]]:
     future: Future[list[Outcome]] = SharedFuture()
     future.set_running_or_notify_cancel()  # A caller that gives up cannot cancel the write.
     return future
+
+
+def is_conditional(batch: pb.Batch) -> bool:
+    return bool(batch.expected_revisions) or batch.HasField("atomic")
 
 
 @dataclass
@@ -105,8 +109,8 @@ class Append:
         if self.timer:
             self.timer.cancel()
         if isinstance(result, Error):
-            kind = OutcomeUnknown if self.may_be_applied else NotApplied
-            self.future.set_exception(kind._from(result))
+            convert = OutcomeUnknown._from if self.may_be_applied else not_applied
+            self.future.set_exception(convert(result))
         else:
             self.future.set_result(result)
 
@@ -238,8 +242,8 @@ class Session:
                 or len(batch.events) + len(append.batch.events) > limits.BATCH_EVENTS
                 or len(batch.acks) + len(append.batch.acks) > limits.BATCH_ACKS
                 # A condition applies to a whole batch, and is checked before its first event.
-                or batch.expected_revisions
-                or append.batch.expected_revisions
+                or is_conditional(batch)
+                or is_conditional(append.batch)
             ):
                 break
             batch.MergeFrom(append.batch)
@@ -267,6 +271,8 @@ class Session:
                 self._last_error = error
                 await backoff.wait(error)
             else:
+                if response.HasField("rejection"):
+                    return self._refused(appends, from_rejection(response.rejection), is_unknown)
                 return self._applied(appends, response)
 
     def _applied(self, appends: list[Append], response: pb.AppendResponse) -> None:

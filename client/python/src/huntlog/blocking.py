@@ -85,10 +85,10 @@ class Producer(_Closing):
         _loop.run_with_callbacks(self._async.flush)
 
     def submit(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
     ) -> Future[list[Outcome]]:
         """Like `append`, but returns a future as soon as the buffer has taken the events."""
-        return _loop.run(self._async._submit, events, expect, timeout)
+        return _loop.run(self._async._submit, events, expect, atomic, timeout)
 
 
 class Reader(_Closing):
@@ -105,6 +105,11 @@ class Reader(_Closing):
         return self._async.cursor
 
     cursor_with_cluster_id = cursor
+
+    @property
+    def revision(self) -> int:
+        """The revision of the only hunt of a read, once all of its events have been returned."""
+        return self._async.revision
 
     @property
     def end_offsets(self) -> dict[int, int]:

@@ -79,15 +79,20 @@ class AsyncClient:
         key: str,
         window: Literal["short"] | None = None,
         expect: Iterable[ExpectedRevision] = (),
+        atomic: bool | None = None,
         timeout: float | None = None,
     ) -> list[Outcome]:
-        """Appends events of one partition atomically, once for each idempotency key.
+        """Appends events of one partition as one batch, once for each idempotency key.
 
         For 24 hours a repeat, from any process, returns the first outcomes. So after
         `OutcomeUnknown`, call it again. `NotApplied` says nothing about earlier calls with the key.
         With `window="short"`, the key is kept for ten minutes: use that for frequent events.
+
+        If the rules reject an event of an `atomic` batch, none is applied, and `BatchRejected` is
+        raised. Several events with `expect` are atomic by default. After that or `RevisionMismatch`,
+        decide again, and use the same key.
         """
-        batch = build_batch(events, expect)
+        batch = build_batch(events, expect, atomic)
         batch.idempotency_key = key
         if window == "short":
             batch.idempotency_window = IDEMPOTENCY_WINDOW_SHORT
@@ -107,6 +112,7 @@ class AsyncClient:
         start: str | None = None,
         from_time: datetime | None = None,
         until_time: datetime | None = None,
+        from_revision: int | None = None,
         last: int | None = None,
         max_events: int | None = None,
         stale: bool | Stale = False,
@@ -114,21 +120,25 @@ class AsyncClient:
         """Returns the matching events from "beginning", "earliest" or a cursor to the log's end.
 
         `last` keeps only the newest so many of all partitions, and excludes `start` and
-        `max_events`.
+        `max_events`. A read of one hunt can start at `from_revision`, and gives the `revision` at
+        its end.
         """
         if last is not None and start is not None:
             raise ValueError("`last` excludes `start`; to follow a cursor, leave it out")
         if last is not None and max_events is not None:
             raise ValueError("`last` excludes `max_events`")
         filter = build_filter(hunts, players, kinds, effects, custom_types)
+        if from_revision is not None and len(filter.hunts) != 1:
+            raise ValueError("`from_revision` needs exactly one hunt")
         read = ReadRequest(
+            from_revision=_positive("from_revision", from_revision),
             max_events=_positive("max_events", max_events),
             consistency=_consistency(stale),
             last=_positive("last", last),
             **convert(ReadRequest.DESCRIPTOR, {"from_time": from_time, "until_time": until_time}),
         )
         if start is None:
-            start = "earliest" if last else "beginning"
+            start = "earliest" if last and not from_revision else "beginning"
         return await AsyncReader._open(self._cluster, filter, start, read)
 
     @_loop.threadsafe

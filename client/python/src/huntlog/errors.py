@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from google.rpc import error_details_pb2, status_pb2
 
+from .v1.error_pb2 import Failure
+
 if TYPE_CHECKING:
     import grpc
 
@@ -25,7 +27,7 @@ _TRANSIENT_CODES = {
 # Room can take hours to appear, so the caller gets these refusals although they have a retry delay.
 _FULL = ("KEYS_FULL", "NO_ROOM")
 
-_OUTCOMES = {"NOT_APPLIED": "nothing was applied", "UNKNOWN": "it may or may not be applied"}
+_OUTCOMES = {"NOT_APPLIED": "this request was not applied", "UNKNOWN": "it may or may not be applied"}
 
 
 class Cut(NamedTuple):
@@ -100,11 +102,32 @@ class Error(Exception):
 
 
 class NotApplied(Error):
-    """The write was not applied and never will be, so appending its events again is safe."""
+    """This call was not applied and never will be, so appending its events again is safe.
+
+    If it has an idempotency key, an earlier call may have been applied, so keep the key.
+    """
+
+
+class RevisionMismatch(NotApplied):
+    """A hunt is not at the expected revision. Read it, and decide again under the same key."""
+
+
+class BatchRejected(NotApplied):
+    """The batch is atomic, and the rules have rejected one of its events."""
+
+    @property
+    def position(self) -> int:
+        """The position of that event in the batch, from 0."""
+        return int(self.metadata["event"])
+
+    @property
+    def rejection(self) -> str:
+        """The reason, such as "hunt_unknown"."""
+        return self.metadata["reject_reason"].lower()
 
 
 class KeyReused(NotApplied):
-    """The idempotency key was used for other events, and that earlier append stays valid."""
+    """An earlier append with this key and other events was applied. `metadata` says where."""
 
 
 class KeysFull(NotApplied):
@@ -123,6 +146,25 @@ class OutcomeUnknown(Error):
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), self.args, vars(self) | {"pending": None}  # A future cannot be pickled.
+
+
+_REFUSALS: dict[str, type[NotApplied]] = {
+    "BATCH_REJECTED": BatchRejected,
+    "KEY_REUSED": KeyReused,
+    "KEYS_FULL": KeysFull,
+    "REVISION_MISMATCH": RevisionMismatch,
+}
+
+
+def not_applied(cause: Error) -> NotApplied:
+    """Returns the error of an append that has failed for `cause`, in its most specific class."""
+    return _REFUSALS.get(cause.reason, NotApplied)._from(cause)
+
+
+def from_rejection(rejection: Failure) -> NotApplied:
+    """Converts the `rejection` of a response to an atomic batch."""
+    metadata = {**rejection.metadata, "disposition": "NOT_APPLIED"}
+    return not_applied(Error(rejection.message, rejection.reason, metadata))
 
 
 def from_status(address: str, status: "grpc.aio.AioRpcError") -> Error:

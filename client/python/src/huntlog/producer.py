@@ -28,10 +28,10 @@ _producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
 _failed: set["AsyncProducer"] = set()
 
 
-def build_batch(events: Sequence[Event], expect: Iterable[ExpectedRevision]) -> Batch:
+def build_batch(events: Sequence[Event], expect: Iterable[ExpectedRevision], atomic: bool | None) -> Batch:
     if not all(isinstance(event, Event) for event in events):
         raise TypeError("each argument must be an Event; pass a list as *events")
-    return Batch(events=events, expected_revisions=expect)
+    return Batch(events=events, expected_revisions=expect, atomic=atomic)
 
 
 async def prepare(
@@ -73,13 +73,16 @@ class AsyncProducer:
 
     @_loop.threadsafe
     async def append(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
     ) -> list[Outcome]:
-        """Appends events of one partition atomically, and returns the outcome of each.
+        """Appends events of one partition as one batch, and returns the outcome of each.
+
+        If the rules reject an event of an `atomic` batch, none is applied, and `BatchRejected` is
+        raised. Several events with `expect` are atomic by default.
 
         Raises `NotApplied` or `OutcomeUnknown`. A cancelled call may still be applied.
         """
-        append = await self._enqueue(events, expect, timeout)
+        append = await self._enqueue(build_batch(events, expect, atomic), timeout)
         future = append.future
         try:
             return await asyncio.wrap_future(future)
@@ -88,10 +91,10 @@ class AsyncProducer:
             raise
 
     async def submit(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), timeout: float | None = None
+        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
     ) -> asyncio.Future[list[Outcome]]:
         """Like `append`, but returns a future as soon as the buffer has taken the events."""
-        return await self._submit_from(asyncio.get_running_loop(), events, expect, timeout)
+        return await self._submit_from(asyncio.get_running_loop(), events, expect, atomic, timeout)
 
     @_loop.threadsafe
     async def flush(self) -> None:
@@ -124,9 +127,9 @@ class AsyncProducer:
 
     @_loop.threadsafe
     async def _submit(
-        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
+        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], atomic: bool | None, timeout: float | None
     ) -> Future[list[Outcome]]:
-        append = await self._enqueue(events, expect, timeout)
+        append = await self._enqueue(build_batch(events, expect, atomic), timeout)
         self._watch(append, append.future)
         return append.future
 
@@ -138,12 +141,12 @@ class AsyncProducer:
         return asyncio.wrap_future(await self._submit(*arguments), loop=loop)
 
     async def _enqueue(
-        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], timeout: float | None
+        self, batch: Batch, timeout: float | None
     ) -> Append:
         if self._pid not in (None, os.getpid()):
             message = "forked processes would fence each other in one session; name it after fork"
             raise NotApplied(message, "FORKED")
-        batch, timeout = build_batch(events, expect), self._cluster.timeout_or(timeout)
+        timeout = self._cluster.timeout_or(timeout)
         deadline = time.monotonic() + timeout
 
         # The lock is fair and covers the lookup of a new hunt, so that calls keep their order.

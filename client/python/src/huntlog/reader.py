@@ -160,6 +160,7 @@ class AsyncReader:
         # For each partition of a read: the end of its log, and the possible age of a stale read.
         self.end_offsets: dict[int, int] = {}
         self.staleness: dict[int, pb.Staleness] = {}
+        self._revision: int | None = None
         self._needs_pools = not filter.hunts or any(map(pool_named_by, filter.hunts))
         # The number of partitions that the cluster had when the sources were chosen.
         self._total = 0
@@ -280,6 +281,17 @@ class AsyncReader:
 
     cursor_with_cluster_id = cursor
 
+    @property
+    def revision(self) -> int:
+        """The revision of the only hunt of a read, once all of its events have been returned.
+
+        An append that expects it has missed no event. It is 0 if the hunt does not exist.
+        """
+        is_unread = any(event is not None for _, _, event in self._buffer)
+        if self._revision is None or is_unread or len(self._filter.hunts) != 1:
+            raise ValueError("only a read of one hunt has a revision, at the end of the log")
+        return self._revision
+
     def close(self) -> None:
         """Ends the iteration, also one that another thread or task is waiting in."""
         self._close()
@@ -331,6 +343,7 @@ class AsyncReader:
                         self._buffer.append((partition, page.next_offset, None))
                     if isinstance(page, pb.ReadResponse):
                         self.end_offsets[partition] = page.end_offset
+                        self._revision = page.revision if page.HasField("revision") else None
                         if page.HasField("staleness"):
                             self.staleness[partition] = page.staleness
         return self._close.alive and bool(self._buffer)

@@ -15,8 +15,8 @@ use tonic::Code;
 
 use super::appended::{Appended, Callers, EventAppended, Ticket};
 use super::buffer::{Buffer, BufferPermit};
+use super::conditions::Conditions;
 use super::connection::{Claim, Command, Commands};
-use super::encoding::encode_body;
 use super::sequencer::Numbering;
 use super::session::{EncodedEvent, Owner, Payload, ProducerId, Work};
 use crate::cluster::Cluster;
@@ -181,6 +181,14 @@ impl Producer {
         self.opened.fresh
     }
 
+    /// Returns the number of events up to [`Self::last_sequence`] that were not accepted. The cluster
+    /// counts them for a session with a [fingerprint](SessionOptions::fingerprint), unless that has
+    /// batches from before feature level 14.
+    #[must_use]
+    pub fn rejected_before(&self) -> Option<u32> {
+        self.opened.rejected
+    }
+
     /// Returns the epoch of the session's opening; 0 for a routing producer with several original partitions.
     #[must_use]
     pub fn epoch(&self) -> u64 {
@@ -202,7 +210,7 @@ impl Producer {
                 if let Some(turn) = self.turn_to_probe(once(&event.hunt)).await {
                     let (caller, ticket) = Ticket::new();
                     let callers = Callers::Events(vec![caller]);
-                    Box::pin(self.probe(turn, vec![event], vec![], vec![], callers)).await?;
+                    Box::pin(self.probe(turn, plain_batch(vec![event]), callers)).await?;
                     return Ok(ticket);
                 }
                 self.shared.cluster.locate(&event.hunt).await
@@ -212,7 +220,7 @@ impl Producer {
             .room(partition, bytes + limits::EVENT_OVERHEAD_BYTES)
             .await;
         let (caller, ticket) = Ticket::new();
-        let body = encode_body(vec![event], Vec::new(), Vec::new());
+        let body = plain_batch(vec![event]).encode_to_vec().into();
         self.send(
             partition,
             Work::Event(EncodedEvent {
@@ -224,8 +232,8 @@ impl Producer {
         Ok(ticket)
     }
 
-    /// Submits events atomically: they are logged together, in this order, or not at all.
-    /// Waits only as [`Self::append`] does.
+    /// Submits events as one batch: they are logged together, in this order, or not at all. The rules
+    /// judge each of them separately. Waits only as [`Self::append`] does.
     ///
     /// # Errors
     /// NOT_APPLIED when the batch is empty or too large, when a routing producer finds its hunts in
@@ -234,23 +242,21 @@ impl Producer {
         &self,
         events: Vec<v1::Event>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::Next, events, Vec::new(), Vec::new())
-            .await
+        self.submit(Numbering::Next, plain_batch(events)).await
     }
 
-    /// Submits events as [`Self::append_batch`] does, on condition that the hunts in
-    /// `expected` have the expected revisions. Otherwise the whole batch is refused,
-    /// NOT_APPLIED, with the reason REVISION_MISMATCH and the actual revision.
+    /// Submits events as [`Self::append_batch`] does, on `conditions` such as expected revisions. If
+    /// one does not hold, the ticket has NOT_APPLIED, with REVISION_MISMATCH or BATCH_REJECTED.
     ///
     /// # Errors
     /// As [`Self::append_batch`].
     pub async fn append_batch_expecting(
         &self,
         events: Vec<v1::Event>,
-        expected: Vec<v1::ExpectedRevision>,
+        conditions: impl Into<Conditions>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::Next, events, expected, Vec::new())
-            .await
+        let batch = conditions.into().into_batch(events);
+        self.submit(Numbering::Next, batch).await
     }
 
     /// Submits events as [`Self::append_batch_expecting`] does, together with the acknowledgements
@@ -266,7 +272,11 @@ impl Producer {
         expected: Vec<v1::ExpectedRevision>,
         acks: Vec<v1::Receipt>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::Next, events, expected, acks).await
+        let batch = v1::Batch {
+            acks,
+            ..Conditions::from(expected).into_batch(events)
+        };
+        self.submit(Numbering::Next, batch).await
     }
 
     /// Submits a batch under a fixed sequence, for programs that keep their batches on disk
@@ -287,22 +297,21 @@ impl Producer {
         &self,
         sequence: u64,
         events: Vec<v1::Event>,
-        expected: Vec<v1::ExpectedRevision>,
+        conditions: impl Into<Conditions>,
     ) -> Result<Ticket<Appended>, AppendError> {
-        self.submit(Numbering::At(sequence), events, expected, Vec::new())
-            .await
+        let batch = conditions.into().into_batch(events);
+        self.submit(Numbering::At(sequence), batch).await
     }
 
+    /// Submits a `batch` that has no session, epoch and sequence yet.
     async fn submit(
         &self,
         numbering: Numbering,
-        events: Vec<v1::Event>,
-        expected: Vec<v1::ExpectedRevision>,
-        acks: Vec<v1::Receipt>,
+        batch: v1::Batch,
     ) -> Result<Ticket<Appended>, AppendError> {
-        let count = events.len();
-        check_events(&events)?;
-        let hunts = || hunts_of(&events, &expected);
+        let count = batch.events.len();
+        check_events(&batch.events)?;
+        let hunts = || hunts_of(&batch);
         let partition = match (self.fixed_partition(hunts()), numbering) {
             (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
             (Some(partition), _) => partition,
@@ -311,13 +320,13 @@ impl Producer {
                 if let Some(turn) = turn {
                     let (caller, ticket) = Ticket::new();
                     let callers = Callers::Batch(caller);
-                    Box::pin(self.probe(turn, events, expected, acks, callers)).await?;
+                    Box::pin(self.probe(turn, batch, callers)).await?;
                     return Ok(ticket);
                 }
                 self.route(hunts().collect()).await?
             }
         };
-        let body = checked_body(events, expected, acks)?;
+        let body = checked_body(batch)?;
         if planted!(UnknownSentElsewhere) && self.home.is_none() {
             return self.planted_send_elsewhere(partition, body, count).await;
         }
@@ -426,21 +435,19 @@ impl Drop for Shared {
     }
 }
 
-/// Returns the hunts of a batch, those of its events first.
-fn hunts_of<'a>(
-    events: &'a [v1::Event],
-    expected: &'a [v1::ExpectedRevision],
-) -> impl Iterator<Item = &'a String> + Clone {
-    let expected = expected.iter().map(|expected| &expected.hunt);
-    events.iter().map(|event| &event.hunt).chain(expected)
+fn plain_batch(events: Vec<v1::Event>) -> v1::Batch {
+    Conditions::default().into_batch(events)
 }
 
-fn checked_body(
-    events: Vec<v1::Event>,
-    expected: Vec<v1::ExpectedRevision>,
-    acks: Vec<v1::Receipt>,
-) -> Result<Bytes, AppendError> {
-    let body = encode_body(events, expected, acks);
+/// Returns the hunts of a batch, those of its events first.
+fn hunts_of(batch: &v1::Batch) -> impl Iterator<Item = &String> + Clone {
+    let expected = batch.expected_revisions.iter().map(|it| &it.hunt);
+    batch.events.iter().map(|event| &event.hunt).chain(expected)
+}
+
+/// Encodes the part of a batch that does not depend on its sequence.
+fn checked_body(batch: v1::Batch) -> Result<Bytes, AppendError> {
+    let body = Bytes::from(batch.encode_to_vec());
     check_batch_bytes(body.len()).map(|()| body)
 }
 

@@ -38,14 +38,12 @@ impl Producer {
     pub(super) async fn probe(
         &self,
         turn: Turn,
-        events: Vec<v1::Event>,
-        expected: Vec<v1::ExpectedRevision>,
-        acks: Vec<v1::Receipt>,
+        batch: v1::Batch,
         callers: Callers,
     ) -> Result<(), AppendError> {
-        let hunts = Vec::from_iter(hunts_of(&events, &expected).cloned());
-        let (cluster, count) = (Arc::clone(&self.shared.cluster), events.len());
-        let body = checked_body(events, expected, acks)?;
+        let hunts = Vec::from_iter(hunts_of(&batch).cloned());
+        let (cluster, count) = (Arc::clone(&self.shared.cluster), batch.events.len());
+        let body = checked_body(batch)?;
         let mut total = cluster.total();
         let partition = match self.route(hunts.iter().collect()).await {
             Ok(partition) => partition,

@@ -365,8 +365,7 @@ impl proto::event_service_server::EventService for Service {
             events,
             next_offset,
             end_offset,
-            staleness: None,
-            passed_freezes: Vec::new(),
+            ..Default::default()
         };
         let filter = request.filter.unwrap_or_default();
         let service = self.clone();

@@ -311,6 +311,7 @@ impl State {
             epoch: session.epoch,
             last_sequence: session.last_sequence,
             fresh: fresh || session.last_sequence == 0,
+            rejected: None,
         })
     }
 

@@ -3,7 +3,6 @@
 //! The history records a key as a producer with a single batch, so the checkers of sessions apply.
 //! That requires that no key expires during the run.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -43,8 +42,6 @@ struct State {
     random: SmallRng,
     /// The first batch of each key, oldest first.
     batches: Vec<Batch>,
-    /// The hunt's revision in the first REVISION_MISMATCH of each key.
-    mismatches: BTreeMap<String, Option<String>>,
 }
 
 #[derive(Clone)]
@@ -63,7 +60,6 @@ impl KeyedAppender {
             state: Mutex::new(State {
                 random: SmallRng::seed_from_u64(seed),
                 batches: Vec::new(),
-                mismatches: BTreeMap::new(),
             }),
             prefix: String::new(),
         }
@@ -119,7 +115,7 @@ impl KeyedAppender {
             Err(error) if is_final(error) => pending.not_applied(error),
             Err(error) => pending.unknown(error),
         }
-        let violation = self.state.lock().judge(&batch, &response);
+        let violation = batch.judge(&response);
         Call {
             response,
             violation,
@@ -162,33 +158,29 @@ impl State {
             ..used.clone()
         }]
     }
+}
 
+impl Batch {
     /// Judges the reasons of refusals, which a history does not record.
-    fn judge(&mut self, batch: &Batch, response: &Response) -> Option<String> {
-        let key = &batch.idempotency_key;
+    fn judge(&self, response: &Response) -> Option<String> {
+        let key = &self.idempotency_key;
         let refusal = match response {
-            Ok(appended) => {
-                let is_used_up = batch.expects_empty_hunt || self.mismatches.contains_key(key);
-                // A refusal whose outcome was dropped is repeated as a response without outcomes.
-                return (is_used_up && appended.outcomes.is_some())
-                    .then(|| format!("I3: key {key} is of a refused batch, and has outcomes"));
+            Ok(_) => {
+                let what = format!(
+                    "I3: a batch with key {key} is applied, although its condition cannot hold"
+                );
+                return self.expects_empty_hunt.then_some(what);
             }
             Err(error) => refusal_of(error)?,
         };
         if refusal.reason == ErrorReason::Invalid {
             return Some(format!("I10: a valid keyed batch is refused: {refusal}"));
         }
-        if refusal.reason != ErrorReason::RevisionMismatch {
-            return None;
-        }
-        let actual = refusal.metadata.get("actual").cloned();
-        let first = self.mismatches.entry(key.clone()).or_insert(actual.clone());
-        let is_same = batch.expects_empty_hunt && *first == actual;
-        (!is_same).then(|| format!("I3: key {key} has another outcome than at first: {refusal}"))
+        let is_unfounded =
+            refusal.reason == ErrorReason::RevisionMismatch && !self.expects_empty_hunt;
+        is_unfounded.then(|| format!("I3: key {key} has the refusal of another batch: {refusal}"))
     }
-}
 
-impl Batch {
     fn repeated(&self) -> Self {
         Self {
             is_repeat: true,
@@ -228,7 +220,7 @@ mod tests {
 
     use super::*;
 
-    fn refused(reason: ErrorReason, actual: &str) -> Response {
+    fn refused(reason: ErrorReason) -> Response {
         let cause = Cause::Refused(Arc::new(Refusal {
             code: Code::FailedPrecondition,
             reason: reason.into(),
@@ -237,7 +229,7 @@ mod tests {
             shows_disposition: false,
             disposition: Disposition::NotApplied,
             retry_after: None,
-            metadata: [("actual".to_owned(), actual.to_owned())].into(),
+            metadata: Default::default(),
             violations: Vec::new(),
         }));
         Err(AppendError::NotApplied { cause })
@@ -257,29 +249,27 @@ mod tests {
     }
 
     #[test]
-    fn a_key_with_a_revision_mismatch_must_keep_that_outcome() {
-        let mut state = KeyedAppender::new(1).state.into_inner();
-        let batch = |expects_empty_hunt| Batch {
-            idempotency_key: "k".to_owned(),
-            hunt: "h".to_owned(),
-            values: vec![17],
-            expects_empty_hunt,
-            is_repeat: false,
-        };
-        let mismatch = |actual| refused(ErrorReason::RevisionMismatch, actual);
+    fn only_a_batch_whose_condition_cannot_hold_has_a_revision_mismatch() {
         for (expects_empty_hunt, response, is_violation) in [
             (false, applied(), false),
             (true, applied(), true),
-            (true, mismatch("3"), false),
-            (true, mismatch("3"), false),
-            (true, mismatch("4"), true),
-            (false, refused(ErrorReason::KeyReused, ""), false),
-            (false, refused(ErrorReason::Invalid, ""), true),
-            (false, mismatch("3"), true),
-            (false, applied(), true),
+            (true, refused(ErrorReason::RevisionMismatch), false),
+            (false, refused(ErrorReason::RevisionMismatch), true),
+            (false, refused(ErrorReason::KeyReused), false),
+            (false, refused(ErrorReason::Invalid), true),
         ] {
-            let violation = state.judge(&batch(expects_empty_hunt), &response);
-            assert_eq!(violation.is_some(), is_violation, "{response:?}");
+            let batch = Batch {
+                idempotency_key: "k".to_owned(),
+                hunt: "h".to_owned(),
+                values: vec![17],
+                expects_empty_hunt,
+                is_repeat: false,
+            };
+            assert_eq!(
+                batch.judge(&response).is_some(),
+                is_violation,
+                "{response:?}"
+            );
         }
     }
 }

@@ -2,6 +2,7 @@
 //! clients saw, and the checkers that judge the histories.
 
 mod answers;
+mod bank;
 mod changes;
 pub mod check;
 pub mod cli;

@@ -51,8 +51,9 @@ const OLD_EVENTS: [&str; 6] = [
     r#"{"hunt":"old","announced":{"text":"a"},"metadata":{"teller":"7"}}"#,
     r#"{"hunt":"stream","hunt_created":{"definition":{"no_clues":true}}}"#,
 ];
-/// Batches that need the newest feature level. Spaces separate their events.
-const NEW_EVENTS: [&str; 0] = [];
+/// Atomic batches, which need the newest feature level. Spaces separate their events.
+const NEW_EVENTS: [&str; 1] =
+    [r#"{"hunt":"stream","custom":{"type":"t"}} {"hunt":"stream","custom":{"type":"u"}}"#];
 /// Commands of huntctl that need the newest feature level. They would change the cluster under the
 /// load, so only their refusal is checked.
 const NEW_COMMANDS: [&str; 0] = [];
@@ -461,7 +462,7 @@ impl Upgrade {
         }
         for line in NEW_COMMANDS {
             let told = self.ask(&Vec::from_iter(line.split(' '))).await;
-            check_refused(told, &[&needs, "nothing was applied"])?;
+            check_refused(told, &[&needs, "this request was not applied"])?;
         }
         Ok(())
     }

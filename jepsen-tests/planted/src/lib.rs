@@ -292,6 +292,22 @@ bugs! {
     FollowerStopsWhenFull "follower-stops-when-full" => "I54",
     /// A full leader keeps leading although a majority has more room.
     FullLeaderStays "full-leader-stays" => "I54",
+    /// A repeat that expects other revisions counts as another batch.
+    KeyCoversRevisions "key-covers-revisions" => "I55",
+    /// A refused attempt uses its key up.
+    RefusalUsesKeyUp "refusal-uses-key-up" => "I55",
+    /// A late copy of a refused attempt is judged anew.
+    RefusedAttemptForgotten "refused-attempt-forgotten" => "I55",
+    /// The rules judge each event of an atomic batch separately.
+    AtomicBatchAppliedInPart "atomic-batch-applied-in-part" => "I56",
+    /// A read that ends early gives its hunt's latest revision.
+    RevisionAheadOfRead "revision-ahead-of-read" => "I57",
+    /// A late copy of an opening takes the session back.
+    LateOpeningFences "late-opening-fences" => "I4",
+    /// A load is forgotten like any other session.
+    LoadExpires "load-expires" => "I58",
+    /// A load does not count its rejected events.
+    LoadForgetsRejections "load-forgets-rejections" => "I58",
 }
 
 /// Returns whether `JEPSEN_SINGLE_ENTRIES` is set. Each batch then gets a log entry of its own, as on

@@ -48,15 +48,17 @@ const SHORT: [Nemesis; 6] = [
     Nemesis::One(Fault::LimitedBandwidth),
     Nemesis::One(Fault::PowerCut),
 ];
-/// The one cell of the short matrix that has another workload, with its partitions.
-const SHORT_PLACED: (Workload, u32, Nemesis) =
-    (Workload::Placement, 3, Nemesis::One(Fault::KillLeader));
+/// The cells of the short matrix that have other workloads, with their partitions.
+const SHORT_OTHERS: [(Workload, u32, Nemesis); 2] = [
+    (Workload::Placement, 3, Nemesis::One(Fault::KillLeader)),
+    (Workload::Bank, 1, Nemesis::One(Fault::KillLeader)),
+];
 const TIME_S: u64 = 60;
 const SHORT_TIME_S: u64 = 18;
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// Runs only the log workload under six faults, and the placement workload under one.
+    /// Runs only the log workload under six faults, and the workloads placement and bank under one.
     #[arg(long)]
     short: bool,
     /// The length of each run in seconds.
@@ -148,7 +150,9 @@ pub(super) fn run(arguments: &Arguments, interrupts: &Interrupts) -> Result<Endi
     let is_whole = arguments.workload.is_empty()
         && arguments.nemesis.is_empty()
         && arguments.partitions.is_empty();
-    chosen.extend((arguments.short && is_whole).then_some(SHORT_PLACED));
+    if arguments.short && is_whole {
+        chosen.extend(SHORT_OTHERS);
+    }
 
     // Run them, and print and save each as soon as it ends.
     let mut cells = Vec::new();

@@ -29,6 +29,8 @@ pub enum Finding {
     StaleRead(String),
     /// A durable group has broken one of I16 to I20, which the text names.
     Group(String),
+    /// The bank's accounts have broken one of I55 to I57, which the text names.
+    Bank(String),
     Harness(String),
 }
 
@@ -41,7 +43,7 @@ impl fmt::Display for Finding {
             Self::Ended(what) => write!(f, "ended by itself: {what}"),
             Self::Accepted(what) => write!(f, "I12 damage reported: {what}"),
             Self::Answer(what) => write!(f, "an answer: {what}"),
-            Self::StaleRead(what) | Self::Group(what) => f.write_str(what),
+            Self::StaleRead(what) | Self::Group(what) | Self::Bank(what) => f.write_str(what),
             Self::Harness(what) => write!(f, "the harness: {what}"),
         }
     }

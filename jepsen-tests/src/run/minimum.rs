@@ -44,9 +44,11 @@ fn kinds(workload: Workload) -> Vec<(&'static str, Kind)> {
         ("poll", Kind::Timed),
     ];
     match workload {
-        Workload::Log | Workload::Membership | Workload::Placement | Workload::Group => {
-            log.to_vec()
-        }
+        Workload::Log
+        | Workload::Membership
+        | Workload::Placement
+        | Workload::Group
+        | Workload::Bank => log.to_vec(),
         Workload::Spread => log
             .into_iter()
             .filter(|(name, _)| *name != "resend")

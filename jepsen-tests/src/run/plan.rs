@@ -37,6 +37,8 @@ pub enum Workload {
     /// Like `log`, beside a durable group whose workers fail, die and append with their
     /// acknowledgements.
     Group,
+    /// Like `log`, beside tellers who move money between streams with conditional writes.
+    Bank,
 }
 
 impl Workload {

@@ -36,6 +36,10 @@ pub(super) struct Coverage {
     pub(super) no_room: u64,
     /// Keys that were applied again after their window.
     pub(super) keys_expired: u64,
+    /// Requests that the bank's tellers have answered.
+    pub(super) bank_requests: u64,
+    /// Late copies of attempts or openings, and repeated loads, that could be judged.
+    pub(super) late_requests: u64,
     /// Checks of acknowledged entries against the disks.
     pub(super) disks_judged: u64,
     /// Checks of a node against its limits.
@@ -241,6 +245,8 @@ impl Coverage {
             ("keys_full", self.keys_full),
             ("no_room", self.no_room),
             ("keys_expired", self.keys_expired),
+            ("bank_requests", self.bank_requests),
+            ("late_requests", self.late_requests),
             ("disks_judged", self.disks_judged),
             ("bounds_judged", self.bounds_judged),
             ("states_compared", self.states_compared),

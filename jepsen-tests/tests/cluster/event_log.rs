@@ -388,10 +388,42 @@ async fn a_resumed_file_loses_and_doubles_no_line_whatever_is_killed() {
         .refused("other events");
     run(&cluster, "event append --file crlf --resume import")
         .await
-        .done_saying("that an earlier run has applied");
+        .done_saying("that an earlier run has sent");
     run(&cluster, "event append --file a --resume import")
         .await
         .done_saying("skipped 30000 events");
     let (fifths, others): (Vec<_>, _) = (0..LINES).partition(|number| number.is_multiple_of(5));
     assert!(numbers(&long_timeout_client(&cluster)).await == [others, fifths]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repeated_load_ends_like_the_first_and_sends_nothing() {
+    let (mut cluster, hunts) = streams(1).await;
+    let lines = [&hunts[0], "later", &hunts[1], "later"]
+        .map(|hunt| format!("{}\n", http::note(hunt, "secret")));
+    fs::write(cluster.dir().join("file"), lines.concat()).expect("written");
+    let load = async |cluster: &Cluster| {
+        let ended = run(cluster, "event append --file file --resume import").await;
+        ended.refused("2 of 4 events rejected");
+    };
+    load(&cluster).await;
+    run(&cluster, "hunt create later --file stream.toml")
+        .await
+        .done();
+    cluster.node(1).kill().await.expect("killed");
+    bring_up(&mut cluster, 1).await;
+    load(&cluster).await;
+
+    let (events, _) = page(&cluster, "type=custom").await;
+    assert_eq!(events.len(), 2);
+    let metrics = support::get(&support::spec_of(&cluster, 1).admin_address(), "/metrics").await;
+    let duplicates = metrics
+        .lines()
+        .filter(|it| it.contains(r#"result="duplicate""#));
+    assert_eq!(
+        duplicates.filter(|it| it.ends_with(" 0")).count(),
+        2,
+        "{metrics}"
+    );
+    assert_contains!(metrics, r#"huntlog_loads{partition="0"} 1"#);
 }

@@ -159,10 +159,7 @@ fn solving(epoch: u64, players: usize) -> AppendRequest {
         epoch,
         sequence: 2,
         events: (0..players).map(solved).collect(),
-        expected_revisions: Vec::new(),
-        acks: Vec::new(),
-        idempotency_key: String::new(),
-        idempotency_window: 0,
+        ..Default::default()
     };
     AppendRequest {
         partition: 0,

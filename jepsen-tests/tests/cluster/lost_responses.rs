@@ -372,7 +372,7 @@ async fn a_repeat_by_grpc_itself_is_never_told_not_applied() {
         }
         let status = events.clone().append(request).await.err()?;
         let info = status.get_details_error_info().expect("details");
-        let is_denied = status.message().contains("nothing was applied");
+        let is_denied = status.message().contains("this request was not applied");
         Some((info.metadata["disposition"].clone(), is_denied))
     };
     let not_applied = Some(("NOT_APPLIED".to_owned(), true));

@@ -9,6 +9,7 @@ mod catch_up;
 mod clock_steps;
 mod clocks;
 mod cluster_fixture;
+mod conditions;
 mod console;
 mod damage;
 mod digests;

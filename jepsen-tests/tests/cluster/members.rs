@@ -159,7 +159,7 @@ async fn a_change_that_loses_the_quorum_is_refused_unless_forced() {
         .refused("QUORUM_AT_RISK");
     assert_contains!(
         error,
-        "nothing was applied",
+        "this request was not applied",
         "only 1 would be reachable and 2 are needed"
     );
     assert_eq!(voters(&endpoints).await, [1, 2, 3]);
@@ -342,7 +342,7 @@ async fn already_done_is_returned_only_for_an_identical_request() {
             let listed = listed.trim_start_matches("--member=");
             assert!(error.contains(listed), "{listed}: {error}");
         }
-        assert_contains!(error, "nothing was applied");
+        assert_contains!(error, "this request was not applied");
     }
     // Another address for the second member is refused too.
     let unused = cluster.prepare_node(4, "").expect("files").clone();
@@ -566,7 +566,7 @@ async fn drained_nodes_lead_only_if_no_other_node_can() {
     let error = ask(&there, "node drain").await.refused("LAST_IN_SERVICE");
     assert_contains!(
         error,
-        "nothing was applied",
+        "this request was not applied",
         &format!("node {} is drained", drained[0])
     );
     let list = ask(&there, "member list").await.done();
@@ -618,7 +618,7 @@ async fn leadership_is_not_transferred_to_an_unresponsive_node() {
     cluster.node(silent).pause().expect("paused");
     let transfer = format!("leader transfer --to {silent}");
     let error = ask(&endpoints, &transfer).await.refused("NODE_SILENT");
-    assert_contains!(error, "nothing was applied");
+    assert_contains!(error, "this request was not applied");
     load.progress(&cluster, 20).await;
     assert_eq!(leads(&cluster).await, before);
 

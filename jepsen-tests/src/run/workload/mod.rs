@@ -1,6 +1,7 @@
 //! The workloads of the clients.
 
 mod answers;
+mod bank;
 mod claim;
 mod clients;
 mod drain;
@@ -30,6 +31,7 @@ pub(crate) struct Load {
     claim: Option<claim::Claims>,
     sessions: Option<sessions::Sessions>,
     group: Option<group::GroupLoad>,
+    banks: Option<bank::Banks>,
     clients: Clients,
 }
 
@@ -45,6 +47,10 @@ impl Load {
             Workload::Group => {
                 load.log = Some(log::Log::new(stage, rate));
                 load.group = Some(group::GroupLoad::start(stage));
+            }
+            Workload::Bank => {
+                load.log = Some(log::Log::new(stage, rate / 2));
+                load.banks = Some(bank::Banks::start(stage, rate / 2, &mut load.clients));
             }
             Workload::Claim => load.claim = Some(claim::Claims::new(stage, rate)),
             Workload::Sessions => load.sessions = Some(sessions::Sessions::new(stage, rate)),
@@ -88,6 +94,9 @@ impl Load {
         }
         if let Some(sessions) = &self.sessions {
             findings.extend(drain::drain(&sessions.keys, stage, deadline).await);
+        }
+        if let Some(banks) = &self.banks {
+            findings.extend(banks.judge(stage, deadline).await);
         }
         findings
     }

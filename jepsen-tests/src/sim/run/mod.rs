@@ -237,6 +237,7 @@ pub fn run(plan: Plan) -> (Outcome, History) {
         if has_keys {
             stages.add_keyed(of_keys);
         }
+        stages.add_conditional_writers(Random::new(plan.seed, 23));
         stages.add_eraser(Random::new(plan.seed, 11));
         let game = stages.add_game(Random::new(plan.seed, 21));
         if !has_request_faults {
@@ -618,6 +619,29 @@ impl Stages {
         let group = usize::try_from(random.below(self.world.groups.len() as u64)).expect("a few");
         let keyed = Keyed::new(&self.world.setup.limits, random);
         self.world.add_client(group, Arc::new(keyed));
+    }
+
+    /// Adds the bank and the latecomer to an original partition. They need the newest feature level from
+    /// the start. The bank also needs all of its history, and of its keys.
+    fn add_conditional_writers(&mut self, mut random: Random) {
+        let setup = &self.world.setup;
+        if setup.upgrade.is_some() {
+            return;
+        }
+        let group = usize::try_from(random.below(setup.layout.original.into())).expect("a few");
+        let usual = Limits::default();
+        let uses_keys = setup.limits.keys_per_identity_max == usual.keys_per_identity_max
+            && setup.limits.key_kept_ms == usual.key_kept_ms;
+        let has_bank = uses_keys && setup.retention_bytes.is_none();
+        // A load would keep one of the few sessions for ever.
+        if !setup.has_few_sessions() {
+            let latecomer = clients::Latecomer::new(uses_keys, Random::new(random.next(), 0));
+            self.world.add_client(group, Arc::new(latecomer));
+        }
+        if has_bank {
+            let tellers = clients::Tellers::new(&self.world.groups[group].shared, random);
+            self.world.add_client(group, Arc::new(tellers));
+        }
     }
 
     /// Adds the client that erases, to an original partition of a world with compactions, unless its

@@ -42,7 +42,7 @@ async fn a_repeat_gets_the_first_outcome_from_every_node_and_after_a_failover() 
     let problem = refused.problem(503, "NO_LEADER");
     assert_eq!(problem["disposition"], "UNKNOWN");
     assert!(
-        !text(&problem["detail"]).contains("nothing was"),
+        !text(&problem["detail"]).contains("not applied"),
         "{problem}"
     );
     // The same holds for a refusal that no retry changes.

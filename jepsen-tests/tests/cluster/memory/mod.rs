@@ -164,7 +164,7 @@ async fn the_most_costly_requests_kill_no_node() {
                 limited
                     .check(&format!("{count} of {name} ({})", outcomes.join(", ")))
                     .await;
-                let allowed: &[&str] = match (count, name, players) {
+                let allowed: &[&str] = match (count, name.as_str(), players) {
                     (2.., ..) => &["ok", "OVERLOADED", "DEADLINE", "HUNT_TOO_LARGE"],
                     // The preview says so if the amendment itself would not fit.
                     (_, "Amend", 10_000) => &["ok", "HUNT_TOO_LARGE"],

@@ -76,7 +76,7 @@ async fn answers_count_in_order_with_definitions_in_flight() {
         .done();
     assert_eq!(right_answers(&played, "replaced").await, ["R-42"]);
 
-    for (hunt, flags) in [("in-flight", ""), ("one-batch", "--atomic")] {
+    for (hunt, flags) in [("in-flight", ""), ("one-batch", "--atomic=false")] {
         append_file(&played, hunt, flags, &[created("exact"), changed()])
             .await
             .done();
@@ -87,6 +87,12 @@ async fn answers_count_in_order_with_definitions_in_flight() {
     append_file(&played, "unsure", "", &[created("normal")])
         .await
         .done();
-    let refused = append_file(&played, "unsure", "--atomic", &[replaced(), changed()]).await;
+    let refused = append_file(
+        &played,
+        "unsure",
+        "--atomic=false",
+        &[replaced(), changed()],
+    )
+    .await;
     refused.refused("send this event in a later batch");
 }

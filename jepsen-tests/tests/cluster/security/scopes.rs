@@ -329,3 +329,35 @@ async fn a_worker_needs_its_session_the_right_to_read_and_all_hunts_of_its_group
     };
     worker.run(handler).await.expect("admitted");
 }
+
+#[tokio::test]
+async fn a_producer_creates_only_streams_and_only_within_its_scope() {
+    let callers = two_hunts(1).await;
+    let game = callers.client(1, "game");
+    let created = |hunt| {
+        let definition = v1::HuntDefinition {
+            no_clues: true,
+            ..Default::default()
+        };
+        event::hunt_created(hunt, definition)
+    };
+    let wallet = vec![created("a-ada"), event::custom("a-ada", "", "deposit", "5")];
+    let is_new = vec![event::expect_no_event("a-ada")];
+    game.append_keyed_expecting("wallet", wallet, is_new)
+        .await
+        .expect("both are accepted");
+    for (event, permission) in [
+        (created("b-ada"), "hunts"),
+        (running_hunt("a-2").remove(0), "lifecycle"),
+        (event::hunt_finished("a-ada"), "lifecycle"),
+    ] {
+        let error = game
+            .append_keyed("other", vec![event])
+            .await
+            .expect_err(permission);
+        let Cause::Refused(refusal) = error.cause() else {
+            panic!("{error}");
+        };
+        assert_eq!(refusal.metadata["permission"], permission);
+    }
+}

@@ -90,10 +90,7 @@ pub(crate) fn request(
             epoch,
             sequence,
             events: vec![event::custom(HUNT, "", "chat", vec![7; payload_bytes])],
-            expected_revisions: Vec::new(),
-            acks: Vec::new(),
-            idempotency_key: String::new(),
-            idempotency_window: 0,
+            ..Batch::default()
         }),
     }
 }

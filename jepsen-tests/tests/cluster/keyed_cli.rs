@@ -35,7 +35,14 @@ async fn a_repeated_keyed_append_is_applied_once_and_reported() {
     assert_eq!(end_offset(&cluster).await, 3);
 
     let node = cluster.node(1).spec().clone();
-    for protocol in ["grpc", "http", "grpc --short-window", "http --short-window"] {
+    let protocols = [
+        "grpc",
+        "http",
+        "grpc --short-window",
+        "http --short-window",
+        "grpc --guarded",
+    ];
+    for protocol in protocols {
         let gauge = if protocol.contains("short") {
             "huntlog_short_idempotency_keys"
         } else {

@@ -231,6 +231,10 @@ pub(crate) struct LoadArguments {
     /// Keep the keys for ten minutes instead of a day.
     #[arg(long, requires = "keys", conflicts_with_all = ["rate", "verify", "connections"])]
     pub short_window: bool,
+    /// Let each caller append to one hunt, and expect its revision. With fewer --hunts than callers
+    /// they race, and a loser tries again. Needs --keys grpc.
+    #[arg(long, requires = "keys", conflicts_with_all = ["rate", "verify", "connections"])]
+    pub guarded: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]

@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::args::{LoadArguments, Protocol};
+use super::guarded::GuardedCaller;
 use super::http::HttpCaller;
 use super::payload::Payloads;
 use super::recorder::Recorder;
@@ -49,6 +50,7 @@ pub(super) struct Load {
 enum Caller {
     Sessions(Arc<[Producer]>),
     Keyed(Client),
+    Guarded(GuardedCaller),
     Http(HttpCaller),
 }
 
@@ -62,6 +64,7 @@ impl Caller {
         match self {
             Self::Sessions(producers) => producers[session].append_batch(events).await?.await,
             Self::Keyed(client) => client.append_keyed(&key(), events).await,
+            Self::Guarded(caller) => caller.append(&key(), events).await,
             Self::Http(caller) => caller.append(&key(), events).await,
         }
     }
@@ -135,19 +138,25 @@ impl Load {
     fn start_callers(&self, run: &Arc<LoadRun>) -> JoinSet<()> {
         let mut callers = JoinSet::new();
         let spread = self.spread;
+        let hunts = Vec::from_iter(run.payloads.iter().flat_map(Payloads::hunts));
+        let is_short = self.arguments.short_window;
+        let client = match is_short {
+            true => self.client.with_short_keys(),
+            false => self.client.clone(),
+        };
         for first in (0..self.arguments.sessions as usize * spread).step_by(spread) {
             for _ in 0..self.arguments.in_flight() {
                 // Callers begin in different partitions.
                 let turns = (first as u64..)
                     .flat_map(move |request| (first..first + spread).map(move |it| (request, it)))
                     .skip(callers.len() % spread);
-                let is_short = self.arguments.short_window;
                 let caller = match self.arguments.keys {
                     None => Caller::Sessions(Arc::clone(&self.producers)),
-                    Some(Protocol::Grpc) if is_short => {
-                        Caller::Keyed(self.client.with_short_keys())
+                    Some(Protocol::Grpc) if self.arguments.guarded => {
+                        let hunt = hunts[callers.len() % hunts.len()].clone();
+                        Caller::Guarded(GuardedCaller::new(client.clone(), hunt))
                     }
-                    Some(Protocol::Grpc) => Caller::Keyed(self.client.clone()),
+                    Some(Protocol::Grpc) => Caller::Keyed(client.clone()),
                     Some(Protocol::Http) => {
                         let leader = self.leaders[first % self.leaders.len()].clone();
                         Caller::Http(HttpCaller::new(leader, self.client.timeout(), is_short))

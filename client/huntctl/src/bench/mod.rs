@@ -15,6 +15,7 @@ mod disk;
 mod failover;
 mod figures;
 mod group;
+mod guarded;
 mod history;
 mod http;
 mod load;

@@ -87,6 +87,10 @@ impl Payloads {
         self
     }
 
+    pub(super) fn hunts(&self) -> &[String] {
+        &self.hunts
+    }
+
     /// Returns endless payloads, from a random place on.
     fn payloads(&self) -> impl Iterator<Item = Bytes> {
         let bytes = self.event_bytes;

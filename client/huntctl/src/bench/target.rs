@@ -109,6 +109,9 @@ impl Target {
         if load.keys == Some(Protocol::Http) && has_credentials {
             return usage("--keys http supports neither TLS nor tokens; use --keys grpc");
         }
+        if load.keys == Some(Protocol::Http) && load.guarded {
+            return usage("--guarded needs --keys grpc");
+        }
         let Some(name) = &load.pool else {
             if load.only_partition.is_some() {
                 self.partitions =

@@ -86,7 +86,9 @@ pub(crate) async fn append_keyed(
         other => other.into(),
     })?;
     if appended.duplicate && format == Format::Table {
-        output::print_message("duplicate: the events were appended under this key before");
+        output::print_message(
+            "duplicate: the events were sent under this key before, with these outcomes",
+        );
     }
     let rejected = print_outcomes(format, &appended, count)?;
     check_none_rejected(rejected, total)

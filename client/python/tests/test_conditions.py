@@ -23,7 +23,9 @@ with huntlog.Client(sys.argv[1], timeout=30) as client:
 def test_a_key_outlasts_refusals_and_a_repeat_is_a_duplicate(client, hunt, payloads):
     def buy(hint, revision):
         batch = [events.custom(hunt, "debit", "5"), events.hint_taken(hunt, hint, "bollard", "h")]
-        return client.append(*batch, key=hunt, expect=[ExpectedRevision(hunt=hunt, exactly=revision)])
+        return client.append(
+            *batch, key=hunt, expect=[ExpectedRevision(hunt=hunt, exactly=revision)]
+        )
 
     with pytest.raises(huntlog.RevisionMismatch):
         buy("ada", 2)
@@ -39,7 +41,9 @@ def test_a_key_outlasts_refusals_and_a_repeat_is_a_duplicate(client, hunt, paylo
         client.append(note, **ahead)
     client.producer().append(events.player_registered(hunt, "bob"))
     assert not client.append(note, **ahead)[0].duplicate
-    assert client.append(note, key=hunt, expect=[ExpectedRevision(hunt=hunt, exactly=5)])[0].duplicate
+    assert client.append(note, key=hunt, expect=[ExpectedRevision(hunt=hunt, exactly=5)])[
+        0
+    ].duplicate
     assert payloads(hunt) == ["once"]
 
 

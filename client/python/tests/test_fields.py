@@ -68,7 +68,8 @@ def test_every_field_of_the_wrapped_requests_is_reachable(client, new_hunt, monk
     for n, start in enumerate(["beginning", "end", 1, datetime.now(UTC)]):
         client.create_group(f"{hunt}-{n}", **filters, start=start, partitions=[1])
     expect = [ExpectedRevision(hunt=hunt, exactly=4)]
-    client.append(events.custom(hunt, "note"), key=hunt, window="short", expect=expect)
+    client.append(events.custom(hunt, "note"), key=hunt, window="short", expect=expect, atomic=True)
+    client.read(hunt, from_revision=1).close()
 
     unset = {
         f"{it.name}.{name}" for it in used for name in it.fields_by_name if name not in used[it]

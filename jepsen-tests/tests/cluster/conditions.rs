@@ -158,6 +158,7 @@ async fn a_read_of_one_hunt_starts_at_any_revision_and_gives_the_last_only_at_it
     for (query, revision) in [
         ("hunt=a&type=hunt_created", json!(9)),
         ("hunt=a&last=2", json!(9)),
+        ("hunt=b&last=1", json!(5)),
         ("hunt=none&from_revision=1", json!(0)),
         ("hunt=a&page_size=8", Value::Null),
         ("hunt=a&until_time=2020-01-01T00:00Z", Value::Null),

@@ -120,8 +120,9 @@ pub enum Refusal {
     PayloadMismatch { sequence: u64 },
     #[error("an earlier batch with this idempotency key and other contents was applied, {0}")]
     KeyReused(EarlierBatch),
-    /// Below feature level 14, a refusal uses its key up.
-    #[error("the idempotency key is used up by an earlier batch, which was refused")]
+    /// The rules have rejected each event of a batch that is not atomic. Below feature level 14, a
+    /// refusal uses its key up too.
+    #[error("the idempotency key is used up by an earlier batch, of which no event was accepted")]
     KeyUsedUp,
     #[error("the partition holds {limit} idempotency keys, its limit for one identity or for all")]
     KeysFull { limit: u32 },
@@ -281,11 +282,13 @@ impl StoredOutcome {
     ///
     /// A retry is recognised by a 64-bit hash, so a client can craft a different batch that
     /// passes as a retry. Reading the outcomes against that batch's events could panic.
-    pub(crate) fn fits(&self, body: &Body<'_>) -> bool {
+    ///
+    /// A batch that `is_known_by_events` can expect the revisions of other hunts than the first one did.
+    pub(crate) fn fits(&self, body: &Body<'_>, is_known_by_events: bool) -> bool {
         let (hunts, sent) = (body.hunts.len(), body.events.remaining());
         match self {
             Self::Dropped | Self::AckStale { .. } => true,
-            Self::Plain { events, .. } => *events == sent,
+            Self::Plain { events, .. } => *events == sent && (hunts == 1 || is_known_by_events),
             Self::Rejected(event) => event.position < sent,
             Self::Outcomes(encoded) => Positioned::decode(encoded).is_ok_and(|outcomes| {
                 outcomes.base_revisions.len() == hunts && outcomes.events == u64::from(sent)
@@ -546,15 +549,15 @@ mod tests {
         runs.put(&mut encoded);
         let outcomes = StoredOutcome::Outcomes(encoded.into());
         for kept in [plain, outcomes] {
-            assert!(kept.fits(&two));
-            assert!(!kept.fits(&three));
+            assert!(kept.fits(&two, false));
+            assert!(!kept.fits(&three, false));
         }
         let mismatch = StoredOutcome::RevisionMismatch {
             expectation: 0,
             actual: 1,
         };
-        assert!(!mismatch.fits(&two), "it expects nothing");
+        assert!(!mismatch.fits(&two, false), "it expects nothing");
         let not_here = StoredOutcome::NotHere { position: 1 };
-        assert!(!not_here.fits(&two), "it has one hunt");
+        assert!(!not_here.fits(&two, false), "it has one hunt");
     }
 }

@@ -89,7 +89,7 @@ table! {
     NO_DISK: NoRoom, ResourceExhausted, NOT, ROOM, "set or lower `retention.max_bytes` and restart the nodes, or give them more disk space";
     KEY_REUSED: KeyReused, FailedPrecondition, NOT, NEVER, "that batch stands; use a new key only for a new request";
     KEY_USED_UP: KeyReused, FailedPrecondition, NOT, NEVER, "use a new key";
-    BATCH_REJECTED: BatchRejected, FailedPrecondition, NOT, NEVER, "decide again, under the same key or the next sequence";
+    BATCH_REJECTED: BatchRejected, FailedPrecondition, NOT, NEVER, "decide again; an idempotency key can stay the same";
     LOADS_FULL: LoadsFull, FailedPrecondition, NOT, NEVER, "open the session without a fingerprint; in huntctl, leave --resume out";
     SESSION_CONTENDED: SessionContended, Aborted, NOT, SOON, "open it again";
     FENCED: Fenced, FailedPrecondition, NOT, NEVER, "this producer must stop";
@@ -100,7 +100,7 @@ table! {
     PAYLOAD_MISMATCH: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use a new sequence for a new batch";
     OTHER_CONTENT: PayloadMismatch, FailedPrecondition, NOT, NEVER, "use another name";
     SESSION_UNKNOWN: SessionUnknown, FailedPrecondition, NOT, NEVER, "open the session again";
-    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "read the hunt and decide again, under the same key or the next sequence";
+    REVISION_MISMATCH: RevisionMismatch, FailedPrecondition, NOT, NEVER, "read the hunt and decide again; an idempotency key can stay the same";
     BATCH_NOT_HERE: NotHere, FailedPrecondition, NOT, NEVER, "the sequence is used up; send the hunt's events in a session of that partition";
 
     // Groups.

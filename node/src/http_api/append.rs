@@ -4,6 +4,7 @@ use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use huntlog_json::{PARSED_BYTES_PER_VALUE_MAX, ParseError, parse_batch};
+use huntlog_machine::LEVEL_CONDITIONS;
 use huntlog_proto::v1;
 use huntlog_util::time::format_time_if;
 use prost::Message as _;
@@ -18,7 +19,7 @@ use super::json::line;
 use super::preconditions::Precondition;
 use super::problem::Problem;
 use super::{Responded, reserve, response};
-use crate::errors::status_of_failure;
+use crate::errors::{ApiError, status_of_failure};
 use crate::limits::{
     CLIENT_MESSAGE_BYTES_MAX, DECODED_SMALL_BYTES_MAX, HTTP_BODY_TIMEOUT, HTTP_BODY_VALUES_MAX,
 };
@@ -67,6 +68,7 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
     if let Some(precondition) = precondition {
         precondition.add_to(&mut batch)?;
     }
+    check_level(&exchange, &batch)?;
     drop(room);
     let request = exchange.request(v1::AppendRequest {
         partition: 0,
@@ -97,6 +99,17 @@ pub(super) async fn append(exchange: Exchange, body: &mut Body) -> Responded {
         "application/json",
         exchange.count(text.await?, true)?,
     ))
+}
+
+/// Refuses expected revisions below the level at which a refusal leaves the key unused, and at which
+/// several guarded events are atomic.
+fn check_level(exchange: &Exchange, batch: &v1::Batch) -> Result<(), ApiError> {
+    let Some(expected) = batch.expected_revisions.first() else {
+        return Ok(());
+    };
+    let context = exchange.context();
+    let partition = context.partitions().layout().partition_of(&expected.hunt);
+    Ok(context.running(partition)?.check_level(LEVEL_CONDITIONS)?)
 }
 
 /// Some clients name a charset as the encoding, and their bodies can be read.

@@ -78,10 +78,11 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
             is_public,
         },
     );
-    let mut older_elsewhere = false;
-    if let Some(last) = last {
-        older_elsewhere = reads.find_last(last, &mut requests, &mut cursor).await?;
-    }
+    let found = match last {
+        Some(last) => reads.find_last(last, &mut requests, &mut cursor).await?,
+        None => LastEvents::default(),
+    };
+    let mut older_elsewhere = found.older_elsewhere;
 
     let start = cursor.clone();
     let failed = |status| Problem::from(status).after(&start);
@@ -134,6 +135,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
     }
     if last.is_some() {
         page.events.sort_by_key(order);
+        page.revision = found.revision.filter(|_| has_one_hunt && !is_full);
     }
     let to_json = move |page: v1::ReadResponse| {
         line(&Page {
@@ -143,6 +145,15 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         })
     };
     exchange.json(page, to_json).await
+}
+
+/// What the search for the last events learns, besides their places.
+#[derive(Default)]
+struct LastEvents {
+    /// Whether another node has older events than this one.
+    older_elsewhere: bool,
+    /// The revision of a read's only hunt, where the search has ended.
+    revision: Option<u64>,
 }
 
 fn last(query: &Query) -> Result<Option<u32>, Problem> {
@@ -190,14 +201,15 @@ impl Reads<'_> {
     }
 
     /// Narrows `cursor` and `requests` to the newest `last` events of all partitions. Only their places
-    /// are kept meanwhile, since the events can exceed a page. Returns as [`open`] does.
+    /// are kept meanwhile, since the events can exceed a page.
     async fn find_last(
         &self,
         last: u32,
         requests: &mut [v1::ReadRequest],
         cursor: &mut VectorCursor,
-    ) -> Result<bool, Status> {
-        let (mut places, mut older_elsewhere) = (Vec::new(), false);
+    ) -> Result<LastEvents, Status> {
+        let mut places = Vec::new();
+        let mut found = LastEvents::default();
         for request in requests {
             let offset = &mut cursor.offsets_mut()[request.partition as usize];
             let newest = v1::ReadRequest {
@@ -205,8 +217,9 @@ impl Reads<'_> {
                 ..request.clone()
             };
             let (mut parts, has_skipped) = self.open(&newest, offset, true).await?;
-            older_elsewhere |= has_skipped;
+            found.older_elsewhere |= has_skipped;
             while let Some(part) = parts.message().await? {
+                found.revision = part.revision;
                 places.extend(part.events.iter().map(order));
                 (*offset, request.until_offset) = (part.next_offset, Some(part.end_offset));
                 request.passed_freezes = part.passed_freezes;
@@ -217,6 +230,6 @@ impl Reads<'_> {
         for (_, partition, offset) in places.into_iter().rev().take(last as usize) {
             cursor.offsets_mut()[partition as usize] = offset;
         }
-        Ok(older_elsewhere)
+        Ok(found)
     }
 }

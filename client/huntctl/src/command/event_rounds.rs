@@ -14,6 +14,11 @@ use crate::failure::Failure;
 /// The size of a full batch. Hashed and normalised answers can take twelve times as much in the log.
 const BATCH_BYTES_TARGET: usize = 384 << 10;
 
+// A load keeps the number of its batches for ever. With other sizes, a later release would skip or
+// repeat lines when it resumes one.
+const _: () =
+    assert!(BATCH_BYTES_TARGET == 384 << 10 && BATCH_EVENTS == 4_096 && BATCH_BYTES == 4 << 20);
+
 /// Consecutive events of the input.
 #[derive(Default)]
 pub(super) struct Round {

@@ -7,7 +7,16 @@ The generated messages and stubs of the whole gRPC API are in `huntlog.v1`.
 from . import events
 from .blocking import Client, Producer, Reader, Worker
 from .client import AsyncClient
-from .errors import BatchRejected, Cut, Error, KeyReused, KeysFull, NotApplied, OutcomeUnknown, RevisionMismatch
+from .errors import (
+    BatchRejected,
+    Cut,
+    Error,
+    KeyReused,
+    KeysFull,
+    NotApplied,
+    OutcomeUnknown,
+    RevisionMismatch,
+)
 from .events import Outcome
 from .handler import Delivery, Park, Retry, Unavailable
 from .producer import AsyncProducer

@@ -85,7 +85,11 @@ class Producer(_Closing):
         _loop.run_with_callbacks(self._async.flush)
 
     def submit(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
+        self,
+        *events: Event,
+        expect: Iterable[ExpectedRevision] = (),
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> Future[list[Outcome]]:
         """Like `append`, but returns a future as soon as the buffer has taken the events."""
         return _loop.run(self._async._submit, events, expect, atomic, timeout)

@@ -89,8 +89,8 @@ class AsyncClient:
         With `window="short"`, the key is kept for ten minutes: use that for frequent events.
 
         If the rules reject an event of an `atomic` batch, none is applied, and `BatchRejected` is
-        raised. Several events with `expect` are atomic by default. After that or `RevisionMismatch`,
-        decide again, and use the same key.
+        raised. Several events with `expect` are atomic by default. After that or
+        `RevisionMismatch`, decide again, and use the same key.
         """
         batch = build_batch(events, expect, atomic)
         batch.idempotency_key = key

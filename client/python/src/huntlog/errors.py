@@ -27,7 +27,10 @@ _TRANSIENT_CODES = {
 # Room can take hours to appear, so the caller gets these refusals although they have a retry delay.
 _FULL = ("KEYS_FULL", "NO_ROOM")
 
-_OUTCOMES = {"NOT_APPLIED": "this request was not applied", "UNKNOWN": "it may or may not be applied"}
+_OUTCOMES = {
+    "NOT_APPLIED": "this request was not applied",
+    "UNKNOWN": "it may or may not be applied",
+}
 
 
 class Cut(NamedTuple):
@@ -127,7 +130,10 @@ class BatchRejected(NotApplied):
 
 
 class KeyReused(NotApplied):
-    """An earlier append with this key and other events was applied. `metadata` says where."""
+    """An earlier append with this key and other events was applied, at `metadata["log_index"]`.
+
+    Without that entry, none of the earlier events was accepted, and the request needs a new key.
+    """
 
 
 class KeysFull(NotApplied):

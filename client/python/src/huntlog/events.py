@@ -33,7 +33,9 @@ def event(
     return Event(hunt=hunt, player=player, metadata=metadata, **content)
 
 
-def hunt_created(hunt: str, definition: HuntDefinition | Mapping[str, Any], *, metadata: Metadata = None) -> Event:
+def hunt_created(
+    hunt: str, definition: HuntDefinition | Mapping[str, Any], *, metadata: Metadata = None
+) -> Event:
     """Creates a draft. A mapping is a parsed hunt file, or has the fields of `HuntDefinition`."""
     return event(hunt, "hunt_created", metadata=metadata, definition=definition)
 

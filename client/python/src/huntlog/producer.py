@@ -28,10 +28,15 @@ _producers: weakref.WeakSet["AsyncProducer"] = weakref.WeakSet()
 _failed: set["AsyncProducer"] = set()
 
 
-def build_batch(events: Sequence[Event], expect: Iterable[ExpectedRevision], atomic: bool | None) -> Batch:
+def build_batch(
+    events: Sequence[Event], expect: Iterable[ExpectedRevision], atomic: bool | None
+) -> Batch:
     if not all(isinstance(event, Event) for event in events):
         raise TypeError("each argument must be an Event; pass a list as *events")
-    return Batch(events=events, expected_revisions=expect, atomic=atomic)
+    batch = Batch(events=events, expected_revisions=expect)
+    if atomic is not None:
+        batch.atomic = atomic
+    return batch
 
 
 async def prepare(
@@ -73,7 +78,11 @@ class AsyncProducer:
 
     @_loop.threadsafe
     async def append(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
+        self,
+        *events: Event,
+        expect: Iterable[ExpectedRevision] = (),
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> list[Outcome]:
         """Appends events of one partition as one batch, and returns the outcome of each.
 
@@ -91,7 +100,11 @@ class AsyncProducer:
             raise
 
     async def submit(
-        self, *events: Event, expect: Iterable[ExpectedRevision] = (), atomic: bool | None = None, timeout: float | None = None
+        self,
+        *events: Event,
+        expect: Iterable[ExpectedRevision] = (),
+        atomic: bool | None = None,
+        timeout: float | None = None,
     ) -> asyncio.Future[list[Outcome]]:
         """Like `append`, but returns a future as soon as the buffer has taken the events."""
         return await self._submit_from(asyncio.get_running_loop(), events, expect, atomic, timeout)
@@ -127,7 +140,11 @@ class AsyncProducer:
 
     @_loop.threadsafe
     async def _submit(
-        self, events: Sequence[Event], expect: Iterable[ExpectedRevision], atomic: bool | None, timeout: float | None
+        self,
+        events: Sequence[Event],
+        expect: Iterable[ExpectedRevision],
+        atomic: bool | None,
+        timeout: float | None,
     ) -> Future[list[Outcome]]:
         append = await self._enqueue(build_batch(events, expect, atomic), timeout)
         self._watch(append, append.future)
@@ -140,9 +157,7 @@ class AsyncProducer:
         # Wrapped on the I/O thread, the result does not queue behind the application's callbacks.
         return asyncio.wrap_future(await self._submit(*arguments), loop=loop)
 
-    async def _enqueue(
-        self, batch: Batch, timeout: float | None
-    ) -> Append:
+    async def _enqueue(self, batch: Batch, timeout: float | None) -> Append:
         if self._pid not in (None, os.getpid()):
             message = "forked processes would fence each other in one session; name it after fork"
             raise NotApplied(message, "FORKED")

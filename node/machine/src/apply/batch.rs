@@ -52,7 +52,7 @@ impl<'e> ApplyContext<'_, 'e> {
     /// Answers a retried batch with its original result.
     fn repeat_result(&mut self, batch: &BatchRef<'e>, mut result: StoredResult) -> BatchResult {
         let body = Body::decode(batch.body).expect(VALIDATED);
-        if !result.kept.fits(&body) {
+        if !result.kept.fits(&body, batch.events_hash().is_some()) {
             let sequence = batch.sequence;
             return self.refuse(match batch.key_owner {
                 Some(_) => result.key_reused(),

@@ -72,7 +72,8 @@ impl SessionTable<'_> {
         let is_load = opening.fingerprint != 0 && level >= LEVEL_LOADS && !planted!(LoadExpires);
         let becomes_load = is_load && !session.is_some_and(Session::is_load);
         let limit = self.limits.loads_max();
-        if becomes_load && self.sessions.loads >= limit {
+        // A load from before feature level 14 must be able to finish, also at the limit.
+        if is_load && session.is_none() && self.sessions.loads >= limit {
             return Err(SessionRefusal::LoadsFull { limit });
         }
 

@@ -30,13 +30,14 @@ impl StoredResult {
 
     /// Returns the refusal of another batch under this one's key.
     pub(crate) fn key_reused(&self) -> Refusal {
-        if self.kept.is_refusal() {
+        let first_offset = self.kept.first_offset();
+        if first_offset.is_none() && !matches!(self.kept, StoredOutcome::Dropped) {
             return Refusal::KeyUsedUp;
         }
         Refusal::KeyReused(EarlierBatch {
             log_index: self.log_index,
             time_ms: self.time_ms,
-            first_offset: self.kept.first_offset(),
+            first_offset,
         })
     }
 }

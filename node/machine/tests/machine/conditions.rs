@@ -183,6 +183,14 @@ fn a_large_outcome_is_found_in_the_log_by_a_repeat_with_other_revisions() {
 }
 
 #[test]
+fn a_key_whose_events_were_all_rejected_is_not_called_applied() {
+    let mut replica = bank(LEVEL_CONDITIONS);
+    applied(Attempt::of(vec![custom("nowhere", b"")]).send(&mut replica));
+    let corrected = Attempt::of(vec![custom("a", b"")]);
+    assert_eq!(refusal(corrected.send(&mut replica)), Refusal::KeyUsedUp);
+}
+
+#[test]
 fn a_lost_race_takes_no_key_and_the_request_goes_on() {
     let mut replica = bank(LEVEL_CONDITIONS);
     let keys = replica.machine.view().key_count();

@@ -99,6 +99,17 @@ fn a_full_table_of_loads_refuses_only_new_loads() {
 }
 
 #[test]
+fn a_load_from_before_level_14_goes_on_in_a_full_table() {
+    let mut replica = replica_at(LATEST_LEVEL - 1);
+    load(&mut replica, "old");
+    replica.apply(0, &[encode_raise_level(LATEST_LEVEL)]);
+    load(&mut replica, "first");
+    load(&mut replica, "second");
+    assert!(matches!(open(&mut replica, "old", 7), Ok((_, 1, None))));
+    through_a_snapshot(&mut replica);
+}
+
+#[test]
 fn a_load_from_before_level_14_is_kept_once_it_is_repeated_but_has_no_count() {
     let mut replica = replica_at(LATEST_LEVEL - 1);
     load(&mut replica, "file");

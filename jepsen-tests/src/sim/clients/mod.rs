@@ -362,8 +362,10 @@ impl Shared {
         let endpoint = Endpoint::from_shared(format!("http://{}", client_address(member)));
         let way = self.way.clone();
         let connect = tower::service_fn(move |uri| dial(&way, ip, &uri).map_ok(TokioIo::new));
-        let endpoint = endpoint.expect("an address").timeout(TIMEOUT);
+        // The time-out of a request does not cover dialling a machine that is off.
+        let endpoint = endpoint.expect("an address").connect_timeout(TIMEOUT);
         endpoint
+            .timeout(TIMEOUT)
             .initial_stream_window_size(window_bytes)
             .connect_with_connector_lazy(connect)
     }

@@ -19,7 +19,7 @@ fn stream(hunt: &str) -> Value {
 
 /// Returns a cluster with the streams `a` and `b` at revision 1, and the id of a follower if it has one.
 async fn two_streams(nodes: u64) -> (Cluster, u64) {
-    let mut cluster = start_cluster(nodes, support::LONG_TIMERS).await;
+    let cluster = start_cluster(nodes, support::LONG_TIMERS).await;
     let leader = cluster.leader().await.expect("a leader");
     http::append(&cluster, leader, "open", &json!([stream("a"), stream("b")])).await;
     (cluster, leader % nodes + 1)

@@ -1,7 +1,7 @@
 //! Forks: the epochs of an earlier cluster are refused with its cut, and new ones exceed them (I24).
 
 use huntlog_machine::{
-    BatchResult, CommandResult, Cut, Fork, LATEST_LEVEL, Limits, Machine, Refusal, SessionRefusal,
+    BatchResult, CommandResult, Cut, Fork, LATEST_LEVEL, Machine, Refusal, SessionRefusal,
     encode_backup_time, encode_fork, encode_raise_level, encode_reopen_session,
 };
 

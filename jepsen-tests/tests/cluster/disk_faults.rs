@@ -11,9 +11,7 @@ use std::time::Duration;
 use huntlog_client::proto::TakeSnapshotRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
 use huntlog_client::proto::event_service_client::EventServiceClient;
-use huntlog_jepsen::{
-    Cluster, ClusterError, Injection, LoopDisk, NodeProcess, Throttle, binary, channel,
-};
+use huntlog_jepsen::{Cluster, Injection, LoopDisk, NodeProcess, Throttle, binary, channel};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -42,8 +40,8 @@ fn open_segment(data_dir: &Path) -> String {
         .to_string()
 }
 
-/// Fills the leader's disk. The node runs out of space for its segments or, if a whole segment
-/// is preallocated, for its index.
+/// Fills the leader's disk from outside. If a whole segment is preallocated, it is the index that
+/// lacks space.
 async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     require(LoopDisk::unavailable());
     let mut cluster = start_on_disks(disk_bytes).await;
@@ -51,33 +49,32 @@ async fn a_full_disk(disk_bytes: u64, free_bytes: u64) {
     load.progress(&cluster, 50).await;
     let victim = cluster.leader().await.expect("a leader");
     let ballast = cluster.disk(victim).fill(free_bytes).expect("filled");
-    assert_eq!(ended(cluster.node(victim)).await, LACKING);
-    let log = cluster.node(victim).log();
-    let stops = log
-        .lines()
-        .find(|line| line.contains(r#""message":"the node stops""#));
-    let stops = stops.expect("it says why it stops");
-    assert_contains!(
-        stops,
-        "No space left on device",
-        "make room on the disk, then restart the node"
-    );
+
+    // The node usually notices in time, and hands over. It stops only if a write fails before that.
+    led_by_another(&cluster, victim).await;
     load.progress(&cluster, 50).await;
+    let log = cluster.node(victim).log();
+    let mut lines = log.lines();
+    if let Some(stops) = lines.find(|line| line.contains(r#""message":"the node stops""#)) {
+        assert_contains!(
+            stops,
+            "No space left on device",
+            "make room on the disk, then restart the node"
+        );
+    }
+    cluster.node(victim).kill().await.expect("killed");
 
     // Reserved space lets the node start one more time on a completely full disk.
     cluster.disk(victim).fill(0).expect("filled");
     let known = cluster.node(victim).log().len();
     cluster.node(victim).start().expect("started");
-    match cluster.wait_ready().await {
-        Ok(()) => {}
-        // The load goes on and may have filled the disk again before the node was
-        // ready.
-        Err(ClusterError::Ended { node, .. }) if node == victim => {
-            let log = cluster.node(victim).log().split_off(known);
-            assert_contains!(log, "the data directory is open", "No space left on device");
-        }
-        Err(error) => panic!("it is back: {error}"),
-    }
+    // It takes no entries without room, so it may never get ready.
+    let log_file = cluster.node(victim).spec().log_file();
+    until(&cluster, "the opening of the data directory", async || {
+        let log = fs::read_to_string(&log_file).ok()?.split_off(known);
+        log.contains("the data directory is open").then_some(())
+    })
+    .await;
     cluster.node(victim).kill().await.expect("killed");
 
     // The reserved space is used up now. The node names the missing resource and leaves

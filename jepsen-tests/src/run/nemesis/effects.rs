@@ -63,28 +63,45 @@ impl Injector {
             Hold::Clock(_, seconds) => Ok(self.clock_is_off(injected.nodes[0], *seconds).await),
             Hold::Slow(injection) => Ok(injection.count() > 0),
             Hold::Lie(injections) => Ok(injections.iter().any(|one| one.count() > 0)),
+            Hold::Ballast(_) => {
+                let id = injected.nodes[0];
+                Ok(self.has_ended(id).await || self.disk_is_full(id).await)
+            }
             // For these faults, the only visible effect is that the node exits.
-            Hold::Failing(_) | Hold::Ballast(_) | Hold::Flipped { named: false, .. } => {
-                let mut cluster = self.cluster.lock().await;
-                let node = cluster.find(injected.nodes[0]);
-                Ok(node.is_some_and(|node| node.has_ended()))
+            Hold::Failing(_) | Hold::Flipped { named: false, .. } => {
+                Ok(self.has_ended(injected.nodes[0]).await)
             }
         }
     }
 
+    async fn has_ended(&self, id: u64) -> bool {
+        let mut cluster = self.cluster.lock().await;
+        cluster.find(id).is_some_and(|node| node.has_ended())
+    }
+
     async fn clock_is_off(&self, id: u64, by_seconds: i32) -> bool {
+        gauge(&self.metrics_of(id).await, SKEW)
+            .is_some_and(|seconds| (seconds - f64::from(by_seconds)).abs() <= SKEW_SLACK_SECONDS)
+    }
+
+    async fn disk_is_full(&self, id: u64) -> bool {
+        let metrics = self.metrics_of(id).await;
+        let free = gauge(&metrics, "huntlog_disk_free_bytes");
+        let floor = gauge(&metrics, "huntlog_disk_floor_bytes");
+        free.zip(floor).is_some_and(|(free, floor)| free < floor)
+    }
+
+    /// Returns an empty text if the node does not answer, so that it shows no effect.
+    async fn metrics_of(&self, id: u64) -> String {
         let address = {
             let mut cluster = self.cluster.lock().await;
             cluster.find(id).map(|node| node.spec().admin_address())
         };
         let Some(address) = address else {
-            return false;
+            return String::new();
         };
-        // A node that does not answer shows no effect.
         let metrics = timeout(ANSWER_LIMIT, metrics(&address, &self.stage.target)).await;
-        let metrics = metrics.ok().and_then(Result::ok).unwrap_or_default();
-        gauge(&metrics, SKEW)
-            .is_some_and(|seconds| (seconds - f64::from(by_seconds)).abs() <= SKEW_SLACK_SECONDS)
+        metrics.ok().and_then(Result::ok).unwrap_or_default()
     }
 }
 

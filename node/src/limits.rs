@@ -873,6 +873,8 @@ pub(crate) const HELLOS_AWAITED_MAX: u32 = 5;
 pub(crate) const MEMORY_PER_THREAD_BYTES: usize = 4 * huntlog_proto::codec::DECODED_BYTES_MAX;
 /// Time for which a follower waits for apply to make room, before it takes another entry anyway.
 pub(crate) const INTAKE_WAIT_MAX: Duration = Duration::from_millis(200);
+/// Memory beyond its heap that a follower risks for entries which cannot be committed without it.
+pub(crate) const NEEDED_ENTRIES_OVERDRAFT_BYTES: u64 = 2 << 20;
 /// Time for which a follower delays its refusal of entries. The others commit them meanwhile, if
 /// they can.
 pub(crate) const INTAKE_REFUSAL_PAUSE: Duration = Duration::from_millis(500);

@@ -106,7 +106,7 @@ impl Replica {
             let has_unapplied = !self.unapplied.runs.lock().is_empty();
             let applied = timeout(limits::INTAKE_WAIT_MAX, marks.changed());
             if !(has_unapplied && offer.can_wait && matches!(applied.await, Ok(Ok(())))) {
-                break (1, self.check_survival(&new[0])?);
+                break (1, self.check_survival(&new[0], offer)?);
             }
         };
         self.unapplied.add(index_of(&new[count - 1]), bytes);
@@ -138,7 +138,7 @@ impl Replica {
 
     /// Checks that an entry which may not fit cannot get the node killed, and returns its cost. If it
     /// could do so alone, the node counts as exhausted, so that it warns, and is offered a snapshot.
-    fn check_survival(&self, entry: &peer::Entry) -> Result<Bytes, Resource> {
+    fn check_survival(&self, entry: &peer::Entry, offer: Offer) -> Result<Bytes, Resource> {
         let room = &self.budgets.room;
         let (_, bytes) = self.needs_of(entry);
         let reading = room.measure();
@@ -146,7 +146,12 @@ impl Replica {
             self.room().refused = Some((index_of(entry), bytes.memory));
         }
         let with_unapplied = bytes.plus(*room.unapplied.lock());
-        match bytes.memory == 0 || reading.can_survive(with_unapplied.memory) {
+        // Otherwise a few bytes that were in flight would hold up the deletion behind them.
+        let overdraft_bytes = match offer.is_needed {
+            true => limits::NEEDED_ENTRIES_OVERDRAFT_BYTES,
+            false => 0,
+        };
+        match bytes.memory == 0 || reading.fits_in_heap(with_unapplied.memory, overdraft_bytes) {
             true => Ok(bytes),
             false => Err(Resource::Memory),
         }

@@ -70,7 +70,14 @@ impl Reading {
 
     /// Returns whether the process stays alive if the state grows by `memory_bytes`.
     pub(super) fn can_survive(&self, memory_bytes: u64) -> bool {
+        self.fits_in_heap(memory_bytes, 0)
+    }
+
+    /// Returns whether the state can grow by `memory_bytes`, if it may take `overdraft_bytes` of what is
+    /// set aside for the rest of the process.
+    pub(super) fn fits_in_heap(&self, memory_bytes: u64, overdraft_bytes: u64) -> bool {
         let limit = self.sample.memory_bytes.map_or(u64::MAX, heap_bytes);
+        let limit = limit.saturating_add(overdraft_bytes);
         memory_bytes <= limit.saturating_sub(self.used_bytes)
     }
 

@@ -5,6 +5,7 @@
 //! | `config` | the TOML file |
 //! | `groups` | each endpoint's durable group, and `init` |
 //! | `delivery` | the worker of an endpoint: messages, requests, retries |
+//! | `public_view` | the events that spectators never get, and those that a chat always posts |
 //! | `scoreboard` | the public pages |
 //! | `service` | `run`: starting, reloading, stopping, and the admin port |
 //! | `http` | the server behind both ports |
@@ -17,6 +18,7 @@ mod http;
 mod limits;
 mod metrics;
 mod output;
+mod public_view;
 mod scoreboard;
 mod service;
 

@@ -20,7 +20,7 @@ use ring::hmac;
 
 use super::address;
 use super::parse_hunt;
-use crate::limits;
+use crate::{limits, public_view};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -96,11 +96,13 @@ impl Endpoint {
         // Chats take at most one message a second.
         let concurrency =
             (table.number("concurrency", 1..=1_024)).unwrap_or(if is_webhook { 32 } else { 1 });
-        let (filter, retry) = (read_filter(&mut table), read_retry_policy(&mut table));
         let answers = table.flag("answers");
+        let is_public = table.flag_or("public_view", !is_webhook && !answers);
+        let filter = read_filter(&mut table, is_public);
+        let retry = read_retry_policy(&mut table);
         Some(Self {
             answers,
-            is_public: table.flag_or("public_view", !is_webhook && !answers),
+            is_public,
             headers: headers.unwrap_or_default(),
             proxy: read_secret(&mut table, ["proxy", "proxy_file"], dir, parse_proxy),
             name: name?,
@@ -136,8 +138,18 @@ fn read_secret<T>(
     table.text(key, parse).or(from_file)
 }
 
-fn read_filter(table: &mut Table<'_>) -> Filter {
+/// Returns the error for a part of a filter that would select nothing.
+fn not_public(what: &str) -> String {
+    format!(
+        "this endpoint gets the public view, which has no {what}; if only staff read it, set public_view = false"
+    )
+}
+
+fn read_filter(table: &mut Table<'_>, is_public: bool) -> Filter {
     let kind = |name: &str| match (parse_event_type(name), parse_effect_type(name)) {
+        (Some(kind), _) if is_public && public_view::lacks_kind(kind) => {
+            Err(not_public(&format!("{name:?} events")))
+        }
         (Some(kind), _) => Ok(kind.into()),
         (_, Some(_)) => Err(format!("{name:?} is an effect; list it in `effects`")),
         _ => Err(format!(
@@ -145,6 +157,9 @@ fn read_filter(table: &mut Table<'_>) -> Filter {
         )),
     };
     let effect = |name: &str| match (parse_effect_type(name), parse_event_type(name)) {
+        (Some(effect), _) if is_public && public_view::lacks_effect(effect) => {
+            Err(not_public(&format!("{name:?} effects")))
+        }
         (Some(effect), _) => Ok(effect.into()),
         (_, Some(_)) => Err(format!("{name:?} is a kind of event; list it in `kinds`")),
         _ => Err(format!(
@@ -158,6 +173,9 @@ fn read_filter(table: &mut Table<'_>) -> Filter {
         custom_types: sorted(table.list("custom_types", parse_hunt)),
         players: Vec::new(),
     };
+    if is_public && !filter.custom_types.is_empty() {
+        table.error("custom_types", &not_public("custom events"));
+    }
     let max = limits::FILTER_VALUES_MAX;
     if filter.hunts.len() + filter.types.len() + filter.effects.len() + filter.custom_types.len()
         > max

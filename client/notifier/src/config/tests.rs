@@ -115,6 +115,33 @@ proxy = 'socks5://ada:hush@a.invalid'";
 }
 
 #[tokio::test]
+async fn a_filter_for_private_events_needs_an_endpoint_without_the_public_view() {
+    let with = |settings: &str, filter: &str| {
+        with_url("http://a.invalid/", &format!("{settings}\n{filter}"))
+    };
+    for (filter, place) in [
+        ("custom_types = ['position']", "column 16: custom_types"),
+        ("kinds = ['custom']", "column 10: kinds"),
+        ("kinds = ['announced', 'hint_taken']", "column 23: kinds"),
+        ("effects = ['answer_wrong']", "column 12: effects"),
+    ] {
+        let error = format!("line 7, {place}: this endpoint gets the public view");
+        for public in ["format = 'slack'", "public_view = true"] {
+            assert_errors(with(public, filter), &[&error]);
+        }
+        for private in [
+            "",
+            "format = 'slack'\npublic_view = false",
+            "format = 'discord'\nanswers = true",
+        ] {
+            assert!(with(private, filter).is_ok(), "{private} {filter}");
+        }
+    }
+    let solves = "kinds = ['announced', 'clue_attempted']\neffects = ['clue_solved']";
+    assert!(with("format = 'slack'", solves).is_ok());
+}
+
+#[tokio::test]
 async fn urls_are_checked() {
     for (url, error) in [
         ("http://127.0.0.1/", "127.0.0.1 is not a public address"),

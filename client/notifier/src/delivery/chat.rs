@@ -15,6 +15,7 @@ use crate::limits;
 pub(super) struct Context {
     pub definition: proto::HuntDefinition,
     pub player: proto::Player,
+    pub is_hunt_deleted: bool,
     /// Whether the line is for spectators, who get no player's id.
     is_public: bool,
 }
@@ -37,6 +38,7 @@ impl Context {
         let found = client.hunt(request).await;
         // A deleted hunt's remaining events are described by their ids.
         if is_refused_as(&found, ErrorReason::NotFound) {
+            context.is_hunt_deleted = true;
             return Ok(context);
         }
         let hunt = found?.hunt.unwrap_or_default();

@@ -51,7 +51,7 @@ pub(super) fn redact(committed: &mut proto::CommittedEvent) {
         Some(
             Kind::HuntCreated(proto::HuntCreated { definition })
             | Kind::DefinitionReplaced(proto::DefinitionReplaced { definition })
-            | Kind::AmendmentBegun(proto::AmendmentBegun { definition })
+            | Kind::AmendmentBegun(proto::AmendmentBegun { definition, .. })
             | Kind::DefinitionAmended(proto::DefinitionAmended { definition, .. }),
         ) => {
             for clue in definition.iter_mut().flat_map(|it| &mut it.clues) {

@@ -22,7 +22,7 @@ use super::throttle::{Permit, Throttle};
 use super::{chat, compose};
 use crate::config::{Endpoint, Format};
 use crate::metrics::EndpointMetrics;
-use crate::{groups, limits};
+use crate::{groups, limits, public_view};
 
 pub(crate) struct Worker {
     endpoint: Endpoint,
@@ -170,18 +170,15 @@ impl Worker {
         }
     }
 
-    /// Returns the event as the endpoint may see it; `None` if the public view lacks it. An event that
-    /// may have waited is read again too, since its texts can have been erased meanwhile.
-    async fn refresh(
+    /// Reads an event again, since its texts can have been erased. Returns `None` if the view lacks it.
+    async fn read_again(
         &self,
-        committed: proto::CommittedEvent,
+        committed: &proto::CommittedEvent,
+        is_public: bool,
     ) -> Result<Option<proto::CommittedEvent>, CallError> {
-        let is_public = self.endpoint.is_public;
-        if !is_public && *self.reread_until.lock() <= Instant::now() {
-            return Ok(Some(committed));
-        }
         let request = proto::ReadRequest {
             from_offset: committed.offset,
+            until_offset: Some(committed.offset + 1),
             max_events: 1,
             // An identity with scopes may read only its own hunts.
             filter: committed.event.as_ref().map(|it| proto::Filter {
@@ -195,26 +192,72 @@ impl Worker {
             reader = reader.public_view();
         }
         let present = reader.next().await?;
-        let present = present.filter(|it| it.offset == committed.offset);
-        Ok(present.or((!is_public).then_some(committed)))
+        Ok(present.filter(|it| it.offset == committed.offset))
+    }
+
+    async fn read_context(
+        &self,
+        committed: &proto::CommittedEvent,
+    ) -> Result<chat::Context, CallError> {
+        match (self.endpoint.format, &committed.event) {
+            (Format::CloudEvents, _) | (_, None) => Ok(chat::Context::default()),
+            (_, Some(event)) => {
+                chat::Context::read(&self.client, event, self.endpoint.is_public).await
+            }
+        }
     }
 
     /// Returns the message for an event, unless the endpoint may not see it.
     async fn prepare(
         &self,
-        id: String,
-        event: proto::CommittedEvent,
+        committed: &proto::CommittedEvent,
     ) -> Result<Option<Message>, CallError> {
-        let Some(event) = self.refresh(event).await? else {
+        let is_public = self.endpoint.is_public;
+        let is_chat = self.endpoint.format != Format::CloudEvents;
+        let is_public_notice = is_public && is_chat && public_view::is_notice(committed);
+        let may_have_waited = Instant::now() < *self.reread_until.lock();
+
+        // Get the event as the endpoint may see it now.
+        let event = if is_public && public_view::lacks(committed) {
+            None
+        } else if is_public_notice {
+            self.read_again(committed, false).await?
+        } else if is_public {
+            self.read_again(committed, true).await?
+        } else if may_have_waited {
+            let present = self.read_again(committed, false).await?;
+            present.or_else(|| Some(committed.clone()))
+        } else {
+            Some(committed.clone())
+        };
+        let Some(mut event) = event else {
             return Ok(None);
         };
-        let context = match (self.endpoint.format, &event.event) {
-            (Format::CloudEvents, _) | (_, None) => chat::Context::default(),
-            (_, Some(event)) => {
-                chat::Context::read(&self.client, event, self.endpoint.is_public).await?
+
+        // Write the message. No node has reduced a notice to the public view.
+        let context = self.read_context(&event).await?;
+        if is_public_notice {
+            if context.is_hunt_deleted {
+                return Ok(None);
             }
-        };
+            public_view::redact_notice(&mut event, &context.definition);
+        }
+        let id = id_of(committed);
         Ok(Some(compose(&self.endpoint, id, event, &context)))
+    }
+
+    /// Reports a failure of [`Self::prepare`], which does not count against the event.
+    fn postpone(&self, error: &CallError) -> HandlerError {
+        let reason = format!("reading the event or its names: {error}");
+        self.metrics.failed.inc();
+        warn!(
+            endpoint = self.name(),
+            reason, "a message cannot be written"
+        );
+        HandlerError::Unavailable {
+            reason,
+            delay: None,
+        }
     }
 
     /// Waits for the event's turn. Fails if the worker stops, or if an open circuit allows no trial.
@@ -239,22 +282,25 @@ impl Worker {
     }
 
     async fn deliver(&self, event: proto::CommittedEvent, number: u32) -> Result<(), HandlerError> {
-        let (id, began) = (id_of(&event), Instant::now());
+        // An event that the public view lacks must not wait for a turn, nor use one up.
+        let mut message = None;
+        if self.endpoint.is_public {
+            let prepared = self.prepare(&event).await;
+            message = prepared.map_err(|error| self.postpone(&error))?;
+            if message.is_none() {
+                return Ok(());
+            }
+        }
+
+        // During the wait, a text can be erased or a player hidden.
+        let id = id_of(&event);
+        let began = Instant::now();
         let permit = self.admit(&id, number).await?;
         self.note_delay(began);
-        let committed_ns = ns_of(event.committed_at.unwrap_or_default());
-        let message = self.prepare(id, event).await.map_err(|error| {
-            let reason = format!("reading the event or its names: {error}");
-            self.metrics.failed.inc();
-            warn!(
-                endpoint = self.name(),
-                reason, "a message cannot be written"
-            );
-            HandlerError::Unavailable {
-                reason,
-                delay: None,
-            }
-        })?;
+        if message.is_none() || began.elapsed() > limits::SLOW_DELIVERY {
+            let prepared = self.prepare(&event).await;
+            message = prepared.map_err(|error| self.postpone(&error))?;
+        }
         let Some(message) = message else {
             return Ok(());
         };
@@ -268,6 +314,7 @@ impl Worker {
         let Err(failed) = sent else {
             permit.note_success();
             self.update_breaker(|it| it.note_delivery(&attempt));
+            let committed_ns = ns_of(event.committed_at.unwrap_or_default());
             let seconds = (i128::from(wall_ns()) - committed_ns).max(0) as f64 / 1e9;
             self.metrics.delivery_age_seconds.observe(seconds);
             return Ok(());

@@ -1,5 +1,6 @@
 //! `huntlog-notifier` on real nodes, with the sink of `python/sink.py`.
 
+mod chats;
 mod deliveries;
 mod failures;
 mod names;

@@ -141,7 +141,8 @@ impl Board {
             };
             let board = client.scoreboard(request).await?;
             is_frozen(board.as_of)?;
-            let new = Some(Standings::new(&version.0, board, view));
+            let cluster_id = client.cluster_id().await?;
+            let new = Some(Standings::new(&cluster_id, &version.0, board, view));
             (self.standings).send_if_modified(|it| std::mem::replace(it, new) != *it);
         }
         Ok(version)

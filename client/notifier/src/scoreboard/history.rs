@@ -59,7 +59,7 @@ impl History {
     /// Returns the ranks of the present leaders among `rows`, and of the linked row.
     pub(super) fn to_json(&self, rows: &[Row], query: &Query) -> Value {
         let (leaders, others) = rows.split_at(rows.len().min(limits::LEADERS));
-        let linked = (others.iter()).filter(|row| query.row.as_ref() == Some(&row.link));
+        let linked = others.iter().filter(|row| row.is_linked_by(query));
         let rows = (leaders.iter().chain(linked.take(limits::LEADERS))).map(|row| {
             let mut json = row.json.clone();
             json["ranks"] = json!(self.ranks.get(&row.player).unwrap_or(&Vec::new()));

@@ -5,6 +5,7 @@ use huntlog_json::{hunt_state, player_name, points};
 use huntlog_util::text::{is_deceptive, searchable};
 use huntlog_util::time::format_time_if;
 use memchr::memmem::Finder;
+use ring::hmac;
 use serde_json::{Value, json};
 
 use crate::config::View;
@@ -14,7 +15,7 @@ use crate::limits;
 #[derive(Default, PartialEq)]
 pub(super) struct Query {
     search: String,
-    pub row: Option<String>,
+    row: Option<String>,
     pages_skipped: usize,
 }
 
@@ -37,20 +38,27 @@ impl Query {
 #[derive(PartialEq)]
 pub(super) struct Row {
     pub player: String,
-    /// The id, or the name if ids are hidden. A hash of the id would confirm guessed ids.
-    pub link: String,
+    /// The id, or the name if ids are hidden.
+    label: String,
+    /// The id, or a keyed hash of it if ids are hidden.
+    link: String,
     pub json: Value,
 }
 
 impl Row {
-    fn new(row: proto::ScoreboardRow, hides_ids: bool) -> Self {
+    fn new(row: proto::ScoreboardRow, hides_ids: bool, key: &hmac::Key) -> Self {
         let is_blank = (row.display_name.chars()).all(|c| c.is_whitespace() || is_deceptive(c));
         let name = match is_blank {
             true if hides_ids => "(no name)".to_owned(),
             true => row.player.clone(),
             false => player_name(&row).to_owned() + if row.display_name_cut { "…" } else { "" },
         };
+        let link = match hides_ids {
+            true => hex::encode(&hmac::sign(key, row.player.as_bytes()).as_ref()[..8]),
+            false => row.player.clone(),
+        };
         let mut json = json!({
+            "link": link,
             "rank": row.rank,
             "name": name,
             "points": points(row.points, row.signed_points),
@@ -60,12 +68,18 @@ impl Row {
         if !hides_ids {
             json["player"] = row.player.as_str().into();
         }
-        let link = if hides_ids { &name } else { &row.player };
+        let label = if hides_ids { name } else { row.player.clone() };
         Self {
-            link: link.clone(),
             player: row.player,
+            label,
+            link,
             json,
         }
+    }
+
+    pub(super) fn is_linked_by(&self, query: &Query) -> bool {
+        let row = query.row.as_ref();
+        row.is_some_and(|it| *it == self.link || *it == self.label)
     }
 }
 
@@ -74,7 +88,7 @@ pub(super) struct Standings {
     /// The fields that all pages share.
     pub head: Value,
     pub rows: Vec<Row>,
-    /// Each row's name and link in their searchable form, each on a line. A search has no line
+    /// Each row's name and label in their searchable form, each on a line. A search has no line
     /// break, so one pass over this text finds its rows.
     searchable: String,
     /// The offset in `searchable` at which each row ends.
@@ -83,7 +97,12 @@ pub(super) struct Standings {
 }
 
 impl Standings {
-    pub(super) fn new(hunt: &proto::Hunt, board: GetScoreboardResponse, view: View) -> Self {
+    pub(super) fn new(
+        cluster_id: &str,
+        hunt: &proto::Hunt,
+        board: GetScoreboardResponse,
+        view: View,
+    ) -> Self {
         let as_of = board.as_of.unwrap_or_default();
         let definition = hunt.definition.clone().unwrap_or_default();
         let head = json!({
@@ -98,12 +117,18 @@ impl Standings {
             "total": board.total,
             "unlisted": board.total.saturating_sub(board.rows.len() as u64),
         });
+        // A plain hash would confirm guessed ids. Every instance knows the cluster's random id, and
+        // no page has it.
+        let secret = format!("{cluster_id}/{}", hunt.id);
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let rows = board.rows.into_iter();
-        let rows: Vec<_> = rows.map(|row| Row::new(row, view.hides_ids)).collect();
+        let rows: Vec<_> = rows
+            .map(|row| Row::new(row, view.hides_ids, &key))
+            .collect();
         let (mut text, mut row_ends) = (String::new(), Vec::new());
         for row in &rows {
             let name = row.json["name"].as_str().unwrap_or_default();
-            text += &format!("{}\n{}\n", searchable(name), searchable(&row.link));
+            text += &format!("{}\n{}\n", searchable(name), searchable(&row.label));
             row_ends.push(text.len());
         }
         Self {
@@ -120,7 +145,7 @@ impl Standings {
             id: id.to_owned(),
             ..Default::default()
         };
-        let mut standings = Self::new(&hunt, GetScoreboardResponse::default(), view);
+        let mut standings = Self::new("", &hunt, GetScoreboardResponse::default(), view);
         standings.head["state"] = "deleted".into();
         standings
     }
@@ -144,9 +169,10 @@ impl Standings {
 
     pub(super) fn page(&self, query: &Query) -> Value {
         let mut rows = self.find(&query.search);
-        if let Some(link) = &query.row {
+        if query.row.is_some() {
             let mut is_near = vec![false; self.rows.len()];
-            for index in (0..self.rows.len()).filter(|index| self.rows[*index].link == *link) {
+            for index in (0..self.rows.len()).filter(|index| self.rows[*index].is_linked_by(query))
+            {
                 let end = self.rows.len().min(index + 1 + limits::NEIGHBOURS);
                 is_near[index.saturating_sub(limits::NEIGHBOURS)..end].fill(true);
             }
@@ -170,6 +196,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_link_cannot_be_computed_from_a_guessed_id() {
+        let link_in = |cluster_id: &str| {
+            let row = proto::ScoreboardRow {
+                player: "ada@example.org".to_owned(),
+                ..Default::default()
+            };
+            let board = GetScoreboardResponse {
+                rows: vec![row],
+                ..Default::default()
+            };
+            let view = View {
+                rows: 10,
+                hides_ids: true,
+            };
+            let mut standings = Standings::new(cluster_id, &proto::Hunt::default(), board, view);
+            standings.rows.remove(0).link
+        };
+        assert_eq!(link_in("one"), link_in("one"));
+        assert_ne!(link_in("one"), link_in("another"));
+    }
+
+    #[test]
     fn a_search_finds_each_row_once_and_never_spans_two_texts() {
         let row = |(player, name): (&str, &str)| proto::ScoreboardRow {
             player: player.to_owned(),
@@ -185,7 +233,7 @@ mod tests {
             rows: 10,
             hides_ids: false,
         };
-        let standings = Standings::new(&proto::Hunt::default(), board, view);
+        let standings = Standings::new("", &proto::Hunt::default(), board, view);
         for (search, expected) in [
             ("", &[0, 1, 2][..]),
             ("ab", &[0, 2]),

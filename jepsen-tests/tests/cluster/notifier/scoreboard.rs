@@ -68,7 +68,7 @@ impl Stage {
         column(&self.serves(&path, |_| true).await, "name")
     }
 
-    async fn calls(&self, method: &str) -> u64 {
+    pub(super) async fn calls(&self, method: &str) -> u64 {
         let metrics = get(&self.cluster.nodes()[0].spec().admin_address(), "/metrics").await;
         let method = format!("{method}\"");
         let lines = metrics.lines();
@@ -266,6 +266,31 @@ async fn a_player_below_the_first_page_is_found_by_page_search_and_link() {
     assert!(get(&stage.site(), "/").await.contains("Harbour"));
     // The hunt had two versions.
     assert_eq!(stage.calls("GetScoreboard").await, 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn namesakes_have_their_own_links_which_outlast_a_restart_and_a_new_name() {
+    let stage = Stage::start(1, 1, false).await;
+    // After `ada`, these have the ranks from 2 on.
+    let registered = |it| event::player_registered(HUNT, &format!("p{it}"), "Foxes");
+    stage.append((2..10).map(registered)).await;
+    let mut notifier = stage.serve_scoreboard("").await;
+    let board = stage.serves("scoreboard.json", |_| true).await;
+    let link = board["rows"][8]["link"].as_str().expect("a link");
+    let path = format!("scoreboard.json?row={link}");
+    let linked = stage.serves(&path, |_| true).await;
+    assert_eq!(column(&linked, "rank"), json!([6, 7, 8, 9, 10]));
+    let named = stage.serves("scoreboard.json?row=Foxes", |_| true).await;
+    assert_eq!(named["rows"], board["rows"]);
+
+    notifier.process.kill().await.expect("killed");
+    let renamed = Kind::PlayerRenamed(proto::PlayerRenamed {
+        display_name: "Vixens".to_owned(),
+    });
+    stage.append([event::of_kind(HUNT, "p9", renamed)]).await;
+    let _notifier = stage.run(PORT);
+    let linked = stage.serves(&path, |_| true).await;
+    assert_eq!(linked["rows"][3]["name"], "Vixens");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

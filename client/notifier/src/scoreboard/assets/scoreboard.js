@@ -10,8 +10,7 @@ const clock = new Intl.DateTimeFormat([], { month: "short", day: "numeric", hour
 const formatTime = (time) => clock.format(new Date(time));
 const query = new URLSearchParams(location.search);
 const isSelection = Boolean(query.get("search")) || query.has("row");
-const idOf = (row) => row.player ?? row.name;
-const isOwn = (row) => idOf(row) === query.get("row");
+const isOwn = (row) => [row.link, row.player ?? row.name].includes(query.get("row"));
 const linkTo = (page) => `?${new URLSearchParams({ ...Object.fromEntries(query), page })}`;
 let shown = { rows: [] };
 
@@ -24,12 +23,12 @@ function create(tag, properties, ...children) {
 function toRow(entry) {
   const { rank, name, points, solved, last_solve_at } = entry;
   const row = create("tr", { ariaCurrent: isOwn(entry) ? "true" : null });
-  const link = create("a", { href: `?${new URLSearchParams({ row: idOf(entry) })}` }, create("bdi", {}, name));
+  const link = create("a", { href: `?${new URLSearchParams({ row: entry.link })}` }, create("bdi", {}, name));
   for (const content of [rank, link, points, solved, last_solve_at ? formatTime(last_solve_at) : "–"]) {
     row.append(create("td", { className: content === link ? "" : "number" }, content));
   }
   row.classList.toggle("leader", rank <= 3);
-  row.classList.toggle("scored", points > shown.rows.find((it) => idOf(it) === idOf(entry))?.points);
+  row.classList.toggle("scored", points > shown.rows.find((it) => it.link === entry.link)?.points);
   return row;
 }
 

@@ -29,6 +29,7 @@ pub(super) struct Views {
     fold_client: Client,
     commands: Commands,
     pasts: Pasts,
+    parked_refused_at: Mutex<Option<Instant>>,
     cache: Cache<Query, Entry>,
     /// The turns of live updates. Tokio's mutex is fair, so no view starves.
     turns: Mutex<Interval>,
@@ -108,6 +109,7 @@ impl Views {
             monitor: Monitor::start(destination).await?,
             commands,
             pasts: Pasts::new(),
+            parked_refused_at: Mutex::new(None),
             cache: Cache::new(),
             turns: Mutex::new(turns),
         })
@@ -174,6 +176,7 @@ impl Views {
                 fold_client,
                 commands: &self.commands,
                 pasts: &self.pasts,
+                parked_refused_at: &self.parked_refused_at,
             };
             pages::read(&sources, query).await
         };

@@ -20,6 +20,15 @@ use crate::support::{
 const MARKUP: &str = "\"><img src=x onerror=alert(1)>";
 const ESCAPED: &str = "&quot;&gt;&lt;img src=x onerror=alert(1)&gt;";
 
+const IDENTITIES: &str = "
+[[identity]]
+name = 'fan'
+roles = ['public']
+[[identity]]
+name = 'keeper'
+roles = ['operator']
+";
+
 /// Three nodes with two partitions and TLS. In the hunt `cove`, Ann gives [`MARKUP`] as her answer
 /// to `steps`, and then the player with that name solves it. The group `badges` parks that solve.
 struct Site {
@@ -30,8 +39,10 @@ struct Site {
 impl Site {
     async fn start() -> Self {
         let mut cluster = prepare(3, 2, LONG_TIMERS);
-        let secrets = cluster.secure("[[identity]]\nname = 'fan'\nroles = ['public']\n");
-        secrets.issue("fan", "client/fan", valid_for(90));
+        let secrets = cluster.secure(IDENTITIES);
+        for name in ["fan", "keeper"] {
+            secrets.issue(name, &format!("client/{name}"), valid_for(90));
+        }
         start_nodes(&mut cluster).await;
         let options = ClientOptions {
             tls: Some(secrets.tls(Some("root"))),

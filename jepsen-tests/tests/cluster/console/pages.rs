@@ -113,7 +113,7 @@ async fn pages_have_their_content(console: &Console) {
         "parked replay badges --partition {}",
         partition_of("cove", 2)
     );
-    expect(&parked, 200, &["printer", &replay]);
+    expect(&parked, 200, &["printer", "<bdi>bob</bdi>", &replay]);
     let cluster = wait_for(console, "/", "1 more failure").await;
     expect(&cluster, 200, &["Node 3", "GB free", "data-leader"]);
     let finding = wait_for(console, "/", "badges: 1 parked").await;
@@ -282,6 +282,11 @@ async fn missing_roles_are_named(site: &Site) {
     expect(&console.get("/events").await, 403, &["role `reader`"]);
     let hunt = wait_for(&console, "/hunt?hunt=cove", "role `reader`").await;
     assert_eq!(players(&hunt), ["%232", "%231"]);
+
+    // An operator who may not read events still sees that they are parked.
+    let console = Console::start(&site.cluster, "keeper").await;
+    let parked = wait_for(&console, "/group?group=badges", "&lt;b&gt;out of ink").await;
+    assert!(!parked.contains("<bdi>bob</bdi>"), "{parked}");
 }
 
 async fn paging_finds_every_event_once(site: &Site, console: &Console) {

@@ -5,17 +5,19 @@ use futures::future::try_join_all;
 use huntlog_client::proto;
 use maud::{Markup, html};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::{Sources, View};
 use crate::console::html::{
     Tone, badge, cells, command, figure, hunt_link, link, number, pager, panel, tab, table, text,
     time, token_pager,
 };
-use crate::console::limits::PAGE_ROWS;
-use crate::console::problem::Problem;
+use crate::console::limits::{PAGE_ROWS, REFUSAL_PAUSE};
+use crate::console::problem::{Kind, Problem};
 use crate::console::query::Query;
 use crate::console::routes::Page;
 use crate::group::show::{differences, fetch, figures, losses, partition_of};
+use crate::lookup::first_event;
 
 fn state(group: &proto::GetGroupResponse, figures: &Value) -> Markup {
     let marks = figures["warnings"].as_array().into_iter().flatten();
@@ -186,6 +188,34 @@ async fn failing_keys(
     })
 }
 
+/// Adds each event's player to its key, which has none in a group that is ordered by hunt. The page
+/// needs only the role `operator`, so it does without the players if the events cannot be read.
+async fn add_players(sources: &Sources<'_>, partition: u32, events: &mut [proto::ParkedEvent]) {
+    let refused_at = *sources.parked_refused_at.lock().await;
+    if refused_at.is_some_and(|it| it.elapsed() < REFUSAL_PAUSE) {
+        return;
+    }
+    let client = sources.client.at(partition);
+    for parked in events {
+        let key = parked.key.get_or_insert_default();
+        if parked.lost || !key.player.is_empty() {
+            continue;
+        }
+        let found = match first_event(&client, parked.offset, None).await {
+            Ok(found) => found.filter(|it| it.offset == parked.offset),
+            Err(error) => {
+                if Problem::from(error).kind == Kind::Forbidden {
+                    *sources.parked_refused_at.lock().await = Some(Instant::now());
+                }
+                return;
+            }
+        };
+        if let Some(event) = found.and_then(|it| it.event) {
+            key.player = event.player;
+        }
+    }
+}
+
 async fn parked_events(
     sources: &Sources<'_>,
     query: &Query,
@@ -199,7 +229,8 @@ async fn parked_events(
         page_token: query.text("parked"),
         consistency: None,
     };
-    let page = sources.client.list_parked(request).await?;
+    let mut page = sources.client.list_parked(request).await?;
+    add_players(sources, partition, &mut page.events).await;
     let rows = page.events.iter().map(|it| {
         let reason = html! {
             (text(&it.reason)) " "

@@ -12,6 +12,8 @@ mod what_if;
 
 use huntlog_client::Client;
 use maud::{Markup, html};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::commands::Commands;
 use super::pasts::Pasts;
@@ -26,6 +28,8 @@ pub(super) struct Sources<'a> {
     pub fold_client: Client,
     pub commands: &'a Commands,
     pub pasts: &'a Pasts,
+    /// The last time that the identity lacked the right to read a parked event.
+    pub parked_refused_at: &'a Mutex<Option<Instant>>,
 }
 
 pub(super) struct View {

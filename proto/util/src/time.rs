@@ -4,7 +4,8 @@ use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::civil::Weekday;
-use jiff::fmt::temporal::Pieces;
+use jiff::fmt::temporal::{Pieces, PiecesOffset};
+use jiff::tz::{AmbiguousOffset, Offset};
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
 use serde::{Serialize, Serializer};
 
@@ -18,6 +19,16 @@ pub enum TimeError {
     /// A time without an offset from UTC: it means a different moment in each time zone.
     #[error("{0:?} has no UTC offset; write {0}Z for UTC, or an offset as in {0}+02:00")]
     NoOffset(String),
+    /// A local time that its zone skips, with the times that may be meant.
+    #[error(
+        "{0:?} does not exist, because the clocks are put forward then; give the UTC offset instead of the zone: {1} or {2}"
+    )]
+    Skipped(String, String, String),
+    /// A local time that its zone has twice, with both of them.
+    #[error(
+        "{0:?} occurs twice, because the clocks are put back then; give the UTC offset instead of the zone: {1} or {2}"
+    )]
+    Repeated(String, String, String),
     /// A date with the weekday of another one.
     #[error("{0:?} contradicts itself: that date is a {1:?}")]
     WrongWeekday(String, Weekday),
@@ -63,12 +74,61 @@ pub fn parse_duration(text: &str) -> Result<Duration, TimeError> {
 
 /// Parses an RFC 3339 time, such as 2018-03-16T19:18:19Z. Also takes the forms of git, systemd and
 /// databases: a weekday before the date, and a space before the offset or `UTC`.
+/// A time such as `2027-07-01T10:00[Europe/Berlin]` has to occur exactly once in its zone.
 pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
+    match clock_change_error(text) {
+        Some(error) => Err(error),
+        None => parse_recorded_time(text),
+    }
+}
+
+/// Returns the error for a time that a change of its zone's clocks skips or repeats.
+fn clock_change_error(text: &str) -> Option<TimeError> {
+    // Most times name no zone, and need not be parsed twice.
+    if !text.contains('[') {
+        return None;
+    }
+    let joined = in_rfc_3339(text);
+    let pieces = Pieces::parse(&joined).ok()?;
+    let zone = pieces.to_time_zone().ok().flatten()?;
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or_default());
+    let with = |offset: Offset| {
+        let time = offset.to_timestamp(local).ok()?;
+        Some(time.display_with_offset(offset).to_string())
+    };
+    let text = text.to_owned();
+    // No offset agrees with the zone at a time that it skips, but a time in UTC is not local.
+    match (zone.to_ambiguous_timestamp(local).offset(), pieces.offset()) {
+        (_, Some(PiecesOffset::Zulu)) => None,
+        (AmbiguousOffset::Gap { before, after }, _) => {
+            Some(TimeError::Skipped(text, with(before)?, with(after)?))
+        }
+        (AmbiguousOffset::Fold { before, after }, None) => {
+            Some(TimeError::Repeated(text, with(before)?, with(after)?))
+        }
+        _ => None,
+    }
+}
+
+/// Returns what follows the weekday, if `text` begins with one.
+fn after_weekday(text: &str) -> Option<&str> {
     let weekdays = ["Mon ", "Tue ", "Wed ", "Thu ", "Fri ", "Sat ", "Sun "];
-    let dated = weekdays.iter().find_map(|day| text.strip_prefix(day));
-    let joined = (dated.unwrap_or(text).replace(" UTC", "Z"))
+    weekdays.iter().find_map(|day| text.strip_prefix(day))
+}
+
+/// Removes a weekday, and joins the offset to the time.
+fn in_rfc_3339(text: &str) -> String {
+    let dated = after_weekday(text).unwrap_or(text);
+    dated
+        .replace(" UTC", "Z")
         .replace(" +", "+")
-        .replace(" -", "-");
+        .replace(" -", "-")
+}
+
+/// Parses a time as [`parse_time`] does, for a record that nobody can correct. A time that its zone
+/// skips or repeats gets the offset from before the change of the clocks.
+pub fn parse_recorded_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
+    let joined = in_rfc_3339(text);
     // An offset and a time zone can contradict each other.
     let parsed = match joined.contains('[') {
         true => joined.parse::<Zoned>().map(|time| time.timestamp()),
@@ -82,7 +142,7 @@ pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
         }
     })?;
     // The weekday is that of the date as it is written, whatever the offset.
-    if let Some(Ok(date)) = dated.map(|_| Pieces::parse(&joined).map(|it| it.date()))
+    if let Some(Ok(date)) = after_weekday(text).map(|_| Pieces::parse(&joined).map(|it| it.date()))
         && !text.starts_with(&date.strftime("%a ").to_string())
     {
         return Err(TimeError::WrongWeekday(text.to_owned(), date.weekday()));
@@ -166,6 +226,37 @@ mod tests {
         assert!(parse_time("2027-07-01T10:00[Europe/Berlin]").is_ok());
         let offset = parse_time("2018-03-16T21:18:19+02:00").expect("valid");
         assert_eq!(format_time(&offset), "2018-03-16T19:18:19Z");
+    }
+
+    #[test]
+    fn a_time_that_a_clock_change_skips_or_repeats_needs_its_offset() {
+        let skipped = "2027-03-28T02:30:00+01:00 or 2027-03-28T02:30:00+02:00";
+        let repeated = "2027-10-31T02:30:00+02:00 or 2027-10-31T02:30:00+01:00";
+        for (local, cause, remedy) in [
+            ("2027-03-28T02:30", "does not exist", skipped),
+            ("2027-03-28T02:30+01:00", "does not exist", skipped),
+            ("2027-10-31T02:30", "occurs twice", repeated),
+            ("Sun 2027-10-31 02:30", "occurs twice", repeated),
+        ] {
+            let text = format!("{local}[Europe/Berlin]");
+            let error = parse_time(&text).expect_err(&text).to_string();
+            assert!(error.contains(cause) && error.ends_with(remedy), "{error}");
+        }
+        for (text, utc) in [
+            ("2027-03-28T01:59[Europe/Berlin]", "2027-03-28T00:59:00Z"),
+            ("2027-03-28T03:00[Europe/Berlin]", "2027-03-28T01:00:00Z"),
+            ("2027-03-28T02:30Z[Europe/Berlin]", "2027-03-28T02:30:00Z"),
+            ("2027-03-28T02:30:00+01:00", "2027-03-28T01:30:00Z"),
+            ("2027-10-31T01:59[Europe/Berlin]", "2027-10-30T23:59:00Z"),
+            ("2027-10-31T03:00[Europe/Berlin]", "2027-10-31T02:00:00Z"),
+            (
+                "2027-10-31T02:30+01:00[Europe/Berlin]",
+                "2027-10-31T01:30:00Z",
+            ),
+            ("2027-10-31T02:30[Asia/Tokyo]", "2027-10-30T17:30:00Z"),
+        ] {
+            assert_eq!(format_time(&parse_time(text).expect(text)), utc);
+        }
     }
 
     #[test]

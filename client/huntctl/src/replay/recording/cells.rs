@@ -1,6 +1,6 @@
 //! Times and verdicts as guess logs write them.
 
-use huntlog_util::time::{TimeError, parse_time, timestamp_of_ns};
+use huntlog_util::time::{TimeError, parse_recorded_time, timestamp_of_ns};
 use jiff::civil::DateTime;
 use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
@@ -68,7 +68,11 @@ pub(super) fn read_time(text: &str, zone: Option<&TimeZone>) -> Result<(Timestam
     if padded.get(10..11) == Some(" ") && padded.get(12..13) == Some(":") {
         padded.insert(11, '0');
     }
-    match (parse_time(&padded), zone, padded.parse::<DateTime>()) {
+    match (
+        parse_recorded_time(&padded),
+        zone,
+        padded.parse::<DateTime>(),
+    ) {
         (Ok(time), ..) => Ok((time, false)),
         (Err(TimeError::NoOffset(_)), Some(zone), Ok(local)) => {
             let ambiguous = zone.to_ambiguous_timestamp(local);

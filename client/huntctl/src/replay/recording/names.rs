@@ -35,6 +35,16 @@ fn form(spelling: &str) -> String {
     spaced.replace(['‘', '’'], "'").to_lowercase()
 }
 
+/// Gives all encodings of one text, such as `é` in one character or two, the first of them.
+pub(super) fn unify_encodings<'a>(names: impl Iterator<Item = &'a mut String>) {
+    let mut firsts: HashMap<String, String> = HashMap::new();
+    for name in names {
+        let composed: String = name.as_str().nfc().collect();
+        let first = firsts.entry(composed).or_insert_with(|| name.clone());
+        name.clone_from(first);
+    }
+}
+
 /// The names of one column, in the order of their first guesses.
 #[derive(Default)]
 pub(super) struct Names {

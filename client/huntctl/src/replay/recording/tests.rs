@@ -192,12 +192,12 @@ fn an_invalid_puzzle_name_gets_a_derived_id_and_a_note() {
         "\u{e9}",
     ];
     let rows = puzzles.map(|puzzle| format!("2024-07-01T10:00Z,t,{puzzle},g,N\n"));
-    let recording = parse_with(&rows.concat(), "--no-header --merge-names").expect("valid");
+    let recording = parse_with(&rows.concat(), "--no-header").expect("valid");
     let named = Vec::from_iter(recording.puzzles.into_iter().map(|it| it.named));
     let ids = named.iter().map(|it| &it.id);
     assert!(ids.eq(["a", "puzzle-2'", "puzzle-2", "We \u{2764} it", "\u{e9}"]));
     assert_eq!(names(&named), puzzles[..5]);
-    assert_eq!(recording.notes.len(), 4, "{:?}", recording.notes);
+    assert_eq!(recording.notes.len(), 3, "{:?}", recording.notes);
 }
 
 /// Parses rows without a header, after giving each a time.
@@ -230,6 +230,33 @@ fn spellings_that_share_a_solve_are_different_names() {
     assert_ne!(exact.digest, recording.digest);
     let puzzles = parse_rows(&["t,P,x,Y", "t,p,y,Y"], "").expect("valid");
     assert_eq!(puzzles.puzzles.len(), 2);
+}
+
+#[test]
+fn two_encodings_of_a_name_are_one_name_and_another_accent_is_not() {
+    let rows = [
+        "Caf\u{e9},\u{e9}t\u{e9},x,Y",
+        "Cafe\u{301},\u{e9}t\u{e9},x,Y",
+        "Caf\u{e8},e\u{301}te\u{301},x,Y",
+        "Cafe,\u{e9}t\u{e9},x,Y",
+    ];
+    for flags in ["", "--exact-names", "--merge-names"] {
+        let recording = parse_rows(&rows, flags).expect(flags);
+        assert_eq!(names(&recording.teams), ["Caf\u{e9}", "Caf\u{e8}", "Cafe"]);
+        assert_eq!(recording.puzzles.len(), 1, "{flags}");
+    }
+}
+
+#[test]
+fn a_recorded_time_in_the_night_of_a_clock_change_is_taken() {
+    for (local, utc) in [
+        ("2024-03-31T02:30", "2024-03-31T01:30:00Z"),
+        ("2024-10-27T02:30", "2024-10-27T00:30:00Z"),
+    ] {
+        let row = format!("{local}[Europe/Berlin],t,p,x,Y");
+        let recording = parse_with(&row, "--no-header").expect(local);
+        assert_eq!(sent(&recording), [format!("{utc} team-001 p x true")]);
+    }
 }
 
 #[test]

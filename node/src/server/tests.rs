@@ -37,6 +37,7 @@ mod routing;
 mod silence;
 mod snapshots;
 mod stopping;
+mod successors;
 mod transfer;
 mod visibility;
 

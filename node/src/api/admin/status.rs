@@ -67,7 +67,6 @@ pub(in crate::api) fn members_to_proto(partition: &Partition) -> Vec<v1::Member>
     let state = partition.raft().state();
     let voters = state.voters();
     let progress = partition.raft().progress().members.unwrap_or_default();
-    let drained = partition.lead().drained_nodes();
     let member = |(node_id, node): (NodeId, MemberNode)| {
         let known = progress.get(&node_id);
         v1::Member {
@@ -80,7 +79,7 @@ pub(in crate::api) fn members_to_proto(partition: &Partition) -> Vec<v1::Member>
             since_contact: known
                 .and_then(|known| known.since_contact)
                 .and_then(duration_to_proto),
-            draining: drained.contains(&node_id),
+            draining: !partition.lead().fitness_of(node_id).is_in_service,
         }
     };
     state.members().nodes.into_iter().map(member).collect()

@@ -88,17 +88,15 @@ pub(crate) async fn balance_leaders(
     }
 }
 
-/// Whether `node` could be elected at once. A transfer deposes the leader even if `node` is not
-/// elected. A copy in progress keeps its leader, which was chosen for its history.
+/// Whether the partition can move to `node` now. A copy in progress keeps its leader, which was chosen
+/// for its history.
 fn can_take(partition: &Partition, node: NodeId) -> bool {
-    let (lead, members) = (partition.lead(), partition.raft().state().members());
+    let lead = partition.lead();
     partition.serves()
-        && !members.joint
-        && members.voters.contains(&node)
+        && !partition.raft().state().members().joint
         && lead.quorum().holds()
-        && lead.keeps_up(node)
         && !lead.sends_copy()
-        && !lead.drained_nodes().contains(&node)
+        && lead.is_fit_successor(node)
 }
 
 /// Asks `node` whether it can lead. The periodic hellos are too old for that: a node that has
@@ -121,8 +119,9 @@ async fn is_willing(
     let own = cluster.identity().local();
     let response = probe_member(&own, cluster.peers(), node, &member).await;
     response.is_ok_and(|response| {
+        partition.lead().note_fitness(&response);
         (is_new || response.fit_to_lead)
-            && !response.draining
+            && partition.lead().is_fit_successor(node)
             && runs_partition(&response, partition.id())
     })
 }

@@ -16,6 +16,8 @@ use crate::partition::{AdminError, Partition, Partitions};
 struct Others {
     in_service: BTreeSet<NodeId>,
     drained: BTreeSet<NodeId>,
+    /// The voters that have failed, or whose disks hang.
+    impaired: BTreeSet<NodeId>,
     silent: BTreeSet<NodeId>,
 }
 
@@ -38,7 +40,7 @@ async fn ask_voters(partitions: &[&Partition], peers: &Peers) -> Vec<peer::Hello
 }
 
 impl Others {
-    /// Groups the other voters by their `responses`, and records in `partition` which are drained.
+    /// Groups the other voters by their `responses`, and records their fitness in `partition`.
     fn group_voters(partition: &Partition, responses: &[peer::HelloResponse]) -> Self {
         let mut others = Self {
             silent: partition.raft().state().voters(),
@@ -48,11 +50,14 @@ impl Others {
         for response in responses {
             let id = NodeId(response.node_id);
             if runs_partition(response, partition.id()) && others.silent.remove(&id) {
-                partition.lead().note_drained(id, response.draining);
-                match response.draining {
-                    true => others.drained.insert(id),
-                    false => others.in_service.insert(id),
+                partition.lead().note_fitness(response);
+                let fitness = partition.lead().fitness_of(id);
+                let group = match (fitness.is_in_service, fitness.can_lead) {
+                    (false, _) => &mut others.drained,
+                    (true, false) => &mut others.impaired,
+                    (true, true) => &mut others.in_service,
                 };
+                group.insert(id);
             }
         }
         others
@@ -61,7 +66,7 @@ impl Others {
     /// Checks that the responding voters, this node included, can elect a leader.
     fn check_quorum(&self) -> Result<(), AdminError> {
         let answering = 1 + self.in_service.len() + self.drained.len();
-        let voters = answering + self.silent.len();
+        let voters = answering + self.impaired.len() + self.silent.len();
         match 2 * answering > voters {
             true => Ok(()),
             false => Err(AdminError::NoQuorum { answering, voters }),
@@ -76,11 +81,16 @@ impl Others {
             .map(|id| format!("node {id} is drained"));
         let silent = self.silent.iter();
         let silent = silent.map(|id| format!("node {id} is not reachable"));
-        drained.chain(silent).collect()
+        let impaired = self.impaired.iter().copied().map(describe_impaired);
+        drained.chain(impaired).chain(silent).collect()
     }
 }
 
-/// Hands leadership to `to`, or to the most up-to-date voter in service. Only voters that have
+fn describe_impaired(id: NodeId) -> String {
+    format!("node {id} has failed, or its disk hangs")
+}
+
+/// Hands leadership to `to`, or to the best successor in service. Only voters that have
 /// just responded are considered.
 ///
 /// # Errors
@@ -106,6 +116,9 @@ pub(crate) async fn transfer_leader(
     let successors = match to {
         Some(to) if others.drained.contains(&to) => return Err(AdminError::Drained(to)),
         Some(to) if others.in_service.contains(&to) => BTreeSet::from([to]),
+        Some(to) if others.impaired.contains(&to) => {
+            return Err(AdminError::NoSuccessor(vec![describe_impaired(to)]));
+        }
         Some(to) => return Err(AdminError::Silent(to)),
         None => others.in_service.clone(),
     };

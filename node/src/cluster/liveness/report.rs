@@ -82,6 +82,7 @@ impl ClusterState {
             fit_to_lead: health.is_ready()
                 && health.can_lead()
                 && room.shortages.worst() < Some(Shortage::Full),
+            cannot_lead: !health.can_lead(),
             room: Some(room.to_proto()),
             has_storage_fault: health.has_storage_fault(),
             draining: partitions.values().any(|it| it.lead().is_drained()),

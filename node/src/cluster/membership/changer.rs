@@ -288,7 +288,7 @@ impl MemberChanger {
         }
         let source = survey.source(first.id(), own);
         // A shorter copy loses nothing. It only keeps the node from replacing that voter.
-        if source != own && first.lead().keeps_up(source) {
+        if source != own && first.lead().is_fit_successor(source) {
             drop(first.lead().transfer(&[source].into()).await);
         }
         match first.raft().state().leads() {

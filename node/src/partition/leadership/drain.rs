@@ -46,8 +46,8 @@ impl LeaderState {
 
     /// Keeps this node from leading while it is drained or cannot lead, as far as possible. It then
     /// stands for election only after hearing from no leader for [`limits::DRAINED_SILENCE_MAX`]: a
-    /// better node would have been elected by then. A drained leader hands over as soon as a node in
-    /// service is available, and so does one that cannot be called. Returns when Raft stops.
+    /// better node would have been elected by then. A drained leader hands over as soon as a fitter
+    /// node is available, and so does one that cannot be called. Returns when Raft stops.
     pub(crate) async fn avoid_leadership(&self, peers: &Peers) {
         let mut raft = self.raft.watch();
         let mut keeps = false;
@@ -79,10 +79,10 @@ impl LeaderState {
         }
     }
 
-    /// Hands leadership over to a node in service. If none takes it, sets `keeps`, and logs
+    /// Hands leadership over to a fitter node. If none takes it, sets `keeps`, and logs
     /// once that this node keeps leadership.
     async fn hand_on(&self, keeps: &mut bool) {
-        let error = match self.in_service() {
+        let error = match self.fitter_voters() {
             successors if successors.is_empty() => AdminError::NoOtherVoter,
             successors => match self.transfer(&successors).await {
                 Ok(_) | Err(AdminError::OtherLeads { .. }) => return,
@@ -96,19 +96,5 @@ impl LeaderState {
                 "this node is drained, but leads and accepts writes because no node in service can"
             );
         }
-    }
-
-    /// Returns the other voters that respond to this leader and are not drained, as far as it
-    /// knows.
-    fn in_service(&self) -> BTreeSet<NodeId> {
-        let drained = self.others_drained.lock().clone();
-        let members = self.raft.progress().members.unwrap_or_default();
-        let mut others = self.raft.state().voters();
-        others.remove(&self.node_id);
-        others.retain(|id| {
-            let contact = members.get(id).and_then(|member| member.since_contact);
-            !drained.contains(id) && contact.is_some_and(|ago| ago < limits::PEER_CONNECT_TIMEOUT)
-        });
-        others
     }
 }

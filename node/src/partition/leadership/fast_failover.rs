@@ -12,7 +12,6 @@ use std::time::Duration;
 use huntlog_raft::{Ballot, RaftTimings};
 use tokio::time::Instant;
 
-use super::priority::election_priority;
 use super::state::LeaderState;
 
 /// Timings of a follower's requests for votes after a connection has broken.
@@ -163,11 +162,7 @@ impl LeaderState {
     /// Returns how many candidates ask for votes before this node, and how many there are. `lost`
     /// is the ballot that elected the old leader.
     fn rank(&self, lost: &Ballot) -> (usize, usize) {
-        let drained = self.others_drained.lock().clone();
-        let voters = self.raft.state().voters();
-        let mut candidates: Vec<_> = voters.iter().copied().collect();
-        candidates.sort_by_key(|id| election_priority(self.partition, &voters, *id));
-        candidates.retain(|id| *id != lost.node_id && !drained.contains(id));
+        let candidates = self.candidates_after(lost.node_id);
         let before = candidates.iter().take_while(|id| **id != self.node_id);
         (before.count(), candidates.len())
     }

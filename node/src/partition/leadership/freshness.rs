@@ -35,8 +35,7 @@ impl LeaderState {
 
     /// Whether no entry of the current term is applied yet. Until then, a leader may refuse writes.
     pub(crate) fn is_term_new(&self) -> bool {
-        let applied = self.replica.tail().mark().next_index.saturating_sub(1);
-        self.replica.log().id_at(applied).map(|id| id.term) != Some(self.raft.state().vote.term)
+        !self.replica.has_applied_term(self.raft.state().vote.term)
     }
 
     /// Whether an election may still help a request that has `waited` for one. If not, this node may be

@@ -7,6 +7,7 @@ mod freshness;
 mod priority;
 mod stalls;
 mod state;
+mod successor;
 mod transfer;
 mod uncallable;
 

@@ -1,6 +1,6 @@
 //! This node's view of who leads its Raft group, and the state behind its leadership decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::successor::Fitness;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::partition::write::{HeldAppends, Proposer};
@@ -26,12 +27,12 @@ pub(crate) struct LeaderState {
     pub(super) proposer: Proposer,
     pub(super) quorum: QuorumContact,
     pub(super) timings: RaftTimings,
-    health: Health,
+    pub(super) health: Health,
     pub(super) metrics: PartitionMetrics,
     /// Whether an operator has taken this node out of service.
     pub(super) is_drained: AtomicBool,
-    /// The other drained nodes, as far as this node knows.
-    pub(super) others_drained: Mutex<BTreeSet<NodeId>>,
+    /// The fitness that each other node has last reported.
+    pub(super) reported: Mutex<BTreeMap<NodeId, Fitness>>,
     pub(super) freshness: Freshness,
     pub(super) stalls: Mutex<Stalls>,
     /// The leader that this node cannot call, and the cause.
@@ -55,7 +56,6 @@ pub(super) struct Stalls {
 }
 
 impl LeaderState {
-    /// Creates the state, with no drained nodes known yet.
     pub(in crate::partition) fn new(
         parts: &PartitionParts,
         raft: RaftGroup,
@@ -76,7 +76,7 @@ impl LeaderState {
             health: parts.health.clone(),
             metrics,
             is_drained: AtomicBool::new(false),
-            others_drained: Mutex::default(),
+            reported: Mutex::default(),
             freshness: Freshness {
                 started: Instant::now(),
                 is_silent: AtomicBool::new(false),
@@ -102,22 +102,6 @@ impl LeaderState {
 
     /// Whether this node stands for election in its turn.
     pub(super) fn is_candidate(&self) -> bool {
-        !self.is_drained() && self.health.can_lead()
-    }
-
-    pub(crate) fn drained_nodes(&self) -> BTreeSet<NodeId> {
-        let mut drained = self.others_drained.lock().clone();
-        if self.is_drained() {
-            drained.insert(self.node_id);
-        }
-        drained
-    }
-
-    pub(crate) fn note_drained(&self, node: NodeId, drained: bool) {
-        let mut others = self.others_drained.lock();
-        match drained {
-            true => others.insert(node),
-            false => others.remove(&node),
-        };
+        self.fitness_of(self.node_id).is_candidate()
     }
 }

@@ -1,11 +1,9 @@
 //! Handing leadership over.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use huntlog_raft::{MemberProgress, NodeId, ProposeError};
+use huntlog_raft::{NodeId, ProposeError};
 
-use super::priority::election_priority;
 use super::state::LeaderState;
 use crate::limits;
 use crate::partition::error::AdminError;
@@ -29,7 +27,7 @@ impl LeaderState {
         self.hand_to(target).await
     }
 
-    /// Hands leadership to the most suitable voter, even a drained one if there is no
+    /// Hands leadership to the most suitable voter, even an unfit one if there is no
     /// other. Used when this node cannot remain the leader.
     pub(crate) async fn give_up(&self) -> Result<NodeId, AdminError> {
         let target = self.successor(&self.raft.state().members().voters_to_be)?;
@@ -71,54 +69,6 @@ impl LeaderState {
             progress.is_some_and(|member| member.matched.map(|id| id.index) > own)
         });
         self.quorum.holds() && 2 * ahead.count() > voters.len()
-    }
-
-    /// Whether `node` has responded to this leader within its lease, and lacks few entries.
-    pub(crate) fn keeps_up(&self, node: NodeId) -> bool {
-        let progress = self.raft.progress();
-        let lease = self.timings.lease();
-        let member = progress
-            .members
-            .as_ref()
-            .and_then(|members| members.get(&node));
-        member.is_some_and(|member| {
-            let reach = member
-                .matched
-                .map(|id| id.index + limits::SUCCESSOR_LAG_ENTRIES_MAX);
-            reach >= progress.last_log_index
-                && member.since_contact.is_some_and(|since| since < lease)
-        })
-    }
-
-    /// Chooses the best of `candidates` to lead instead of this node. The criteria, most important
-    /// first: the voter responds; it is not drained; it keeps up and has the earliest turn (only
-    /// with several partitions); it has the most of the log.
-    fn successor(&self, candidates: &BTreeSet<NodeId>) -> Result<NodeId, AdminError> {
-        let members = self.raft.progress().members;
-        let members = members.ok_or(AdminError::NotLeader(self.partition))?;
-        let drained = self.others_drained.lock().clone();
-        let responds = |member: &MemberProgress| {
-            let since = member.since_contact;
-            since.is_some_and(|since| since < limits::PEER_CONNECT_TIMEOUT)
-        };
-        let voters = self.raft.state().voters();
-        let turn = |id| {
-            (self.total.is_several() && self.keeps_up(id))
-                .then(|| Reverse(election_priority(self.partition, &voters, id)))
-        };
-        members
-            .iter()
-            .filter(|(id, _)| **id != self.node_id && candidates.contains(id))
-            .max_by_key(|(id, member)| {
-                (
-                    responds(member),
-                    !drained.contains(id),
-                    turn(**id),
-                    member.matched,
-                )
-            })
-            .map(|(id, _)| *id)
-            .ok_or(AdminError::NoOtherVoter)
     }
 
     async fn hand_to(&self, target: NodeId) -> Result<NodeId, AdminError> {

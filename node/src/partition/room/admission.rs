@@ -125,14 +125,14 @@ impl Partition {
         )
     }
 
-    /// Returns the ledger's verdict, without the successors that are drained, or that leading would fill.
+    /// Returns the ledger's verdict, without the successors that are no candidates, or that leading would fill.
     pub(super) fn judge(&self, voters: &BTreeSet<NodeId>, need: Need) -> Verdict {
         let room = self.room();
         let verdict = room.ledger.lock().judge(room.node_id, voters, need);
-        let Verdict::HandOver(lack, successors) = verdict else {
+        let Verdict::HandOver(lack, mut successors) = verdict else {
             return verdict;
         };
-        let mut successors = &successors - &self.lead.drained_nodes();
+        successors.retain(|node| self.lead.fitness_of(*node).is_candidate());
         // Equal nodes would otherwise pass the leadership around, each full as soon as it has it.
         let leading_bytes = self.coordinator_bytes();
         let ledger = room.ledger.lock();

@@ -131,8 +131,7 @@ impl Cluster {
             return;
         }
         if refusal.reason == ErrorReason::TimeJump {
-            // Stay with this node: the clocks are too far ahead of the log's time, so any other
-            // node would refuse as well.
+            // Stay with this node: the time is in doubt, so any other node would refuse as well.
             return;
         }
         self.directory().refused(partition, address);

@@ -254,6 +254,14 @@ bugs! {
     StampWithoutClocks "stamp-without-clocks" => "I49",
     /// A node follows every step of its wall clock at once.
     ClockStepTrusted "clock-step-trusted" => "I52",
+    /// A node goes on by the old time after a step of its wall clock, and has no doubt of it.
+    StepIgnored "step-ignored" => "I49",
+    /// A step of a wall clock counts as soon as an earlier step has lasted.
+    StepInheritsWait "step-inherits-wait" => "I52",
+    /// A leader judges play by the earliest time, although the outcome differs by the latest.
+    PlayIgnoresDoubt "play-ignores-doubt" => "I59",
+    /// Retention by age counts from an entry's stamp, although its time was in doubt.
+    DoubtExpiresEarly "doubt-expires-early" => "I50",
     /// Retention by size deletes all entries before the watermark, also in the newest segments.
     WatermarkOverrulesSegments "watermark-overrules-segments" => "I47",
     /// An entry with a stamp in the future keeps all later segments on the disk.

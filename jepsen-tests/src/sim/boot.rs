@@ -21,8 +21,8 @@ struct State {
     /// The true time of the boot; `None` while the machine is off.
     at_ms: Option<u64>,
     record: Option<Vec<u8>>,
-    /// The true time at which the record was last stored in this boot.
-    stored_ms: Option<u64>,
+    /// Whether the record was stored in this boot.
+    has_stored: bool,
 }
 
 impl Boot {
@@ -34,7 +34,16 @@ impl Boot {
 
     pub(super) fn power_off(&self) {
         let mut state = self.0.lock();
-        (state.number, state.at_ms, state.stored_ms) = (state.number + 1, None, None);
+        state.number += 1;
+        state.at_ms = None;
+        state.has_stored = false;
+    }
+
+    /// Keeps the boot-time clock from counting a `time` that has passed.
+    pub(super) fn miss(&self, time: Duration) {
+        if let Some(at_ms) = &mut self.0.lock().at_ms {
+            *at_ms += 1_000 * time.as_secs();
+        }
     }
 
     pub(super) fn id(&self) -> String {
@@ -53,10 +62,11 @@ impl Boot {
 
     pub(super) fn store(&self, record: &[u8]) {
         let mut state = self.0.lock();
-        (state.record, state.stored_ms) = (Some(record.to_vec()), Some(true_time_ms()));
+        state.record = Some(record.to_vec());
+        state.has_stored = true;
     }
 
-    pub(super) fn stored_ms(&self) -> Option<u64> {
-        self.0.lock().stored_ms
+    pub(super) fn has_stored(&self) -> bool {
+        self.0.lock().has_stored
     }
 }

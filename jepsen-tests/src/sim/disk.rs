@@ -17,7 +17,7 @@ use prost::Message as _;
 use tokio::sync::Notify;
 
 use super::interpose::true_time_ms;
-use super::invariants::{Deletions, Held, Kept, NewEntry, stamp_of};
+use super::invariants::{Deletions, Held, Kept, NewEntry, times_of};
 use super::random::Random;
 
 /// The size at which segments are sealed: small, so that a short run has several.
@@ -551,10 +551,12 @@ async fn watch_stamps(storage: Storage, disk: Disk, node: NodeId, appended: Arc<
             let log = storage.partition(partition);
             let own = appended_since(&log, &mut searched).filter(|entry| entry.id.node_id == node);
             state.new_entries.extend(own.filter_map(|entry| {
+                let (stamp_ms, latest_ms) = times_of(&entry)?;
                 Some(NewEntry {
                     partition,
                     index: entry.id.index,
-                    stamp_ms: stamp_of(&entry)?,
+                    stamp_ms,
+                    latest_ms,
                     stamped_ms: earliest_ms..=now_ms,
                     raises_to: raised_level(&entry),
                 })

@@ -180,7 +180,10 @@ async fn the_logs_time_follows_a_long_jump_once_an_operator_accepts_it() {
     ];
     cluster.node(1).start_with(&ahead).expect("started");
     cluster.wait_ready().await.expect("ready");
-    play("meanwhile").await.unavailable("TIME_JUMP");
+    // A hunt without times has the same outcomes by the log's time.
+    play("meanwhile").await.done();
+    let ready = get(&spec_of(&cluster, 1).admin_address(), "/readyz").await;
+    assert!(ready.contains("time_jump"), "{ready}");
     accept(700).await.refused("TIME_JUMP");
     let accepted = accept(801).await.done();
     assert_eq!(accepted["already_done"], false);

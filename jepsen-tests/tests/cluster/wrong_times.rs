@@ -76,7 +76,7 @@ async fn the_first_entry_after_a_staggered_restart_has_the_present_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_restarted_nodes_whose_clocks_differ_wait_for_the_third() {
+async fn two_restarted_nodes_whose_clocks_differ_go_on_by_the_earlier() {
     let mut cluster = prepare(3, 1, "");
     fake_clocks(&mut cluster);
     start_nodes(&mut cluster).await;
@@ -92,29 +92,29 @@ async fn two_restarted_nodes_whose_clocks_differ_wait_for_the_third() {
         cluster.node(id).start().expect("started");
     }
     let running = endpoints_of(&cluster, &[1, 2]);
-    until(&cluster, "a refusal that names the clocks", async || {
-        let answer = ask(&running, "--timeout 3s play --events 1").await;
-        assert_ne!(answer.status, 0, "something was written");
-        answer.error.contains("cannot tell the time").then_some(())
-    })
-    .await;
+    let sent = SystemTime::now();
+    assert_stamp(write(&cluster, HUNT).await.committed_at, sent, HOUR);
 
     // Either node can be the wrong one, so both report it.
     for id in [1, 2] {
-        until(&cluster, "the reason why it is not ready", async || {
+        until(&cluster, "a warning beside its readiness", async || {
             let ready = get(&spec_of(&cluster, id).admin_address(), "/readyz").await;
-            (ready.starts_with("HTTP/1.1 503") && ready.contains("time_unknown")).then_some(())
+            (ready.starts_with("HTTP/1.1 200") && ready.contains("time_unknown")).then_some(())
         })
         .await;
     }
     assert_contains!(ask_text(&running, "doctor --fast").await.1, "time_unknown");
-    let read = ask(&running, &format!("--timeout 2s hunt get {HUNT}")).await;
-    assert_contains!(read.error, "cannot tell the time");
-    ask(&running, &format!("hunt get {HUNT} --stale"))
-        .await
-        .done();
+    ask(&running, &format!("hunt get {HUNT}")).await.done();
+    let accept = "cluster accept-time --until 2099-01-01T00:00:00Z";
+    ask(&running, accept).await.refused("clocks differ");
 
-    cluster.node(3).start().expect("started");
+    bring_up(&mut cluster, 3).await;
+    until(&cluster, "the end of the doubt", async || {
+        let leader = cluster.leader().await.ok()?;
+        let ready = get(&spec_of(&cluster, leader).admin_address(), "/readyz").await;
+        (!ready.contains("time_unknown")).then_some(())
+    })
+    .await;
     let sent = SystemTime::now();
     assert_stamp(write(&cluster, HUNT).await.committed_at, sent, 2 * HOUR);
 }

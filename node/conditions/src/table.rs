@@ -136,16 +136,18 @@ conditions! {
             node's machine responds.",
         command: "cat /etc/resolv.conf",
     }
-    TimeUnknown = "time_unknown", Critical as Reason {
-        meaning: "A node cannot tell the time, and reaches no node that can",
-        impact: "It refuses writes if it leads, and linearizable reads of hunts.",
+    TimeUnknown = "time_unknown", Critical as Warning {
+        meaning: "The time is in doubt, because most clocks have jumped, booted or differ",
+        impact: "Events get the earliest possible time. Play is refused in hunts that may have \
+            started, ended, frozen or released a clue by the latest.",
         next_step: "Compare each clock with a trusted source and correct it, or start the voters \
-            that are down. After a boot, the wait ends by itself within a minute.",
+            that are down. If the clocks are right, wait for up to three minutes, or run `huntctl \
+            cluster accept-time --until TIME`.",
         command: "date --utc",
     }
     ClockStep = "clock_step", Warning as Warning {
         meaning: "A node's clock has jumped",
-        impact: "The node ignores the jump for three minutes. If most clocks stay at the new time, \
+        impact: "The node does not believe the jump for three minutes. If most clocks stay at the new time, \
             the log follows them, and a jump forward cannot be undone.",
         next_step: "Correct the clock at once if it is wrong. If it is right, wait, or run `huntctl \
             cluster accept-time --until TIME`.",
@@ -160,7 +162,8 @@ conditions! {
     }
     TimeJump = "time_jump", Critical as Warning {
         meaning: "The clocks are too far ahead of the log's time",
-        impact: "Every write is refused, because the jump would end hunts and cannot be undone.",
+        impact: "The log keeps its old time, because the jump would end hunts and cannot be undone. \
+            Play is refused in hunts that the jump would start or end.",
         next_step: "Fix the clocks. If they are correct, accept their time with `huntctl cluster \
             accept-time --until TIME`.",
         command: "date --utc",

@@ -129,7 +129,7 @@ impl Machine {
         }
     }
 
-    fn has_applied(&self, batch: &BatchRef<'_>) -> bool {
+    pub(crate) fn has_applied(&self, batch: &BatchRef<'_>) -> bool {
         if batch.key_owner.is_some() {
             let quoted = batch.quoted_key();
             return self.holds_key(batch.session) || quoted.is_some_and(|it| self.holds_key_id(it));

@@ -25,6 +25,7 @@ pub struct View {
     pub(crate) level: u32,
     pub(crate) last_applied: Option<LogId>,
     pub(crate) time_ms: u64,
+    pub(crate) is_time_in_doubt: bool,
     pub(crate) end_offset: u64,
     pub(crate) hunts: Hunts,
     pub(crate) sessions: Sessions,
@@ -57,6 +58,7 @@ impl View {
             level: FIRST_LEVEL,
             last_applied: None,
             time_ms: 0,
+            is_time_in_doubt: false,
             end_offset: 0,
             hunts: Hunts::default(),
             sessions: Sessions::default(),
@@ -132,6 +134,12 @@ impl View {
     #[must_use]
     pub fn time_ms(&self) -> u64 {
         self.time_ms
+    }
+
+    /// Returns whether the last entry with a stamp may have been written later than the log's time says.
+    #[must_use]
+    pub fn is_time_in_doubt(&self) -> bool {
+        self.is_time_in_doubt
     }
 
     /// Returns the epoch or fence that the entry at `log_index` issues, if it follows the last fork.

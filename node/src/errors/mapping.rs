@@ -301,6 +301,9 @@ impl ErrorMapping {
             }
             WriteError::LevelNotServed { .. } => table::LEVEL_NOT_SERVED.into(),
             WriteError::TimeJump(jump) => Self::time_jump(table::TIME_JUMP, jump),
+            WriteError::TimeMatters { hunt, doubt } => {
+                Self::time_jump(table::TIME_JUMP, doubt).with("hunt", hunt)
+            }
             WriteError::ClocksUnknown => table::CLOCKS_UNKNOWN.into(),
             WriteError::LeadershipLost => table::LEADERSHIP_LOST.into(),
             WriteError::NodeFailed => table::NODE_FAILED.into(),
@@ -428,6 +431,7 @@ impl ErrorMapping {
             AdminError::NoOtherVoter => table::NO_OTHER_VOTER.into(),
             AdminError::Timeout(_) => table::NOT_DONE_YET.into(),
             AdminError::ClocksPast(jump) => Self::time_jump(table::CLOCKS_PAST, jump),
+            AdminError::ClocksDiffer(doubt) => Self::time_jump(table::CLOCKS_DIFFER, doubt),
             AdminError::ClocksUnknown => table::CLOCKS_UNKNOWN.into(),
             AdminError::Empty => table::LOG_EMPTY.into(),
             AdminError::Snapshot(_) | AdminError::Stopped(_) => table::NODE_FAILED.into(),

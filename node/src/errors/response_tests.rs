@@ -36,6 +36,7 @@ fn write_errors() -> Vec<WriteError> {
         NotLeader { leader: TWO, node: Some(node) },
         NotLeader { leader: TWO, node: None },
         NoLeader, Stopping, LeadershipLost, NodeFailed, TimeJump(JUMP), ClocksUnknown,
+        TimeMatters { hunt: "h".into(), doubt: JUMP },
         Overloaded { in_flight_bytes: 64 },
         FeatureLevel { have: 1, need: 2 },
         LevelNotServed { have: 1, need: 2 },
@@ -80,7 +81,7 @@ fn admin_errors() -> Vec<AdminError> {
     use AdminError::*;
     vec![
         NotLeader(PartitionId(0)), Timeout(Duration::from_secs(2)), Stopped(self::Stopped::ended()),
-        NoOtherVoter, Empty, Silent(TWO), Drained(TWO), NoVoter(TWO), ClocksPast(JUMP),
+        NoOtherVoter, Empty, Silent(TWO), Drained(TWO), NoVoter(TWO), ClocksPast(JUMP), ClocksDiffer(JUMP),
         NoSuccessor(vec!["node 2 is drained".into()]), LastInService(Vec::new()),
         NoQuorum { answering: 2, voters: 5 },
         OtherLeads { wanted: TWO, leader: NodeId(3) },

@@ -79,8 +79,8 @@ table! {
     LEADERSHIP_LOST: LeadershipLost, Unavailable, UNKNOWN, SOON, RETRY;
     LEVEL_NOT_SERVED: NoLeader, Unavailable, NOT, SOON, "retry; if it persists, `huntctl cluster health` says what the cluster waits for";
     LEVEL_TOO_LOW: FeatureLevel, FailedPrecondition, NOT, NEVER, "upgrade every node, then activate the level with `huntctl cluster finalize`";
-    TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
-    CLOCKS_UNKNOWN: NoLeader, Unavailable, NOT, LATER, "retry; if it persists, correct the clocks or start the nodes that are down";
+    TIME_JUMP: TimeJump, Unavailable, NOT, LATER, "retry in a few minutes; to end the wait, fix the clocks, or, if they are correct, run `huntctl cluster accept-time --until T` with a time T later than they show";
+    CLOCKS_UNKNOWN: NoLeader, Unavailable, NOT, LATER, "retry; if it persists, start the nodes that are down";
     SESSIONS_FULL: SessionsFull, ResourceExhausted, NOT, SESSIONS, "open it again later, when one has become idle";
     KEYS_FULL: KeysFull, ResourceExhausted, NOT, SESSIONS, "retry later, when old keys have expired";
     DAY_KEYS_FULL: KeysFull, ResourceExhausted, NOT, LATER, "retry then, or now with the short window, which has its own keys (in HTTP, `Idempotency-Window: short`)";
@@ -147,6 +147,7 @@ table! {
     OTHER_LEADS: OtherLeads, FailedPrecondition, UNKNOWN, NEVER, "";
     NO_OTHER_VOTER: NoOtherVoter, FailedPrecondition, NOT, NEVER, "add a voter first";
     NOT_DONE_YET: Deadline, DeadlineExceeded, UNKNOWN, LATER, "check the status before you retry";
+    CLOCKS_DIFFER: TimeJump, FailedPrecondition, NOT, NEVER, "fix the wrong clock, or start the voters that are down";
     CLOCKS_PAST: TimeJump, FailedPrecondition, NOT, NEVER, "fix the clocks, or accept a time later than they show";
     LOG_EMPTY: LogEmpty, FailedPrecondition, NOT, NEVER, "append something first";
 

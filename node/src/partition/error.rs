@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::write::{TimeJump, WriteError};
+use super::time::{TimeJump, time_in_words};
+use super::write::WriteError;
 use huntlog_raft::{NodeId, PartitionId, Stopped};
 
 /// Error of an operation on a partition. Its message says what happened. The table in
@@ -42,6 +43,9 @@ pub(crate) enum AdminError {
     /// the log.
     #[error("{0}")]
     ClocksPast(TimeJump),
+    /// The running voters' clocks differ, so there is no one time to accept.
+    #[error("the voters' clocks differ: one says {}, and another {}", time_in_words(.0.log_ms), time_in_words(.0.clock_ms))]
+    ClocksDiffer(TimeJump),
     #[error("{}", WriteError::ClocksUnknown)]
     ClocksUnknown,
     #[error("there is nothing in the log yet")]

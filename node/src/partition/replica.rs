@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use huntlog_machine::committed::Filter;
-use huntlog_machine::{ApplyError, DigestCheck, EntryRef, Machine};
+use huntlog_machine::{ApplyError, DigestCheck, EntryBuilder, EntryRef, LEVEL_DOUBT, Machine};
 use huntlog_proto::peer;
 use huntlog_storage::PartitionLog;
 use parking_lot::{MappedMutexGuard, Mutex, RwLock, RwLockReadGuard};
@@ -16,10 +16,11 @@ use super::budgets::Budgets;
 use super::hosting::Elsewhere;
 use super::read::{AppliedMark, FanOut, Tail};
 use super::room::{ReplicaRoom, Unapplied};
-use super::write::{LogClock, Stamp, TimeJump, time_in_words};
+use super::time::{LogClock, Stamp, time_in_words};
+use super::write::WriteError;
 use crate::limits;
 use crate::telemetry::{PartitionMetrics, SnapshotKind};
-use huntlog_raft::{AppliedEntry, ApplyObserver, LogId, NodeId, blocking};
+use huntlog_raft::{AppliedEntry, ApplyObserver, LogId, NodeId, RaftGroup, blocking};
 
 /// The applied state, the tail of the log, and the log itself.
 pub(crate) struct Replica {
@@ -348,21 +349,39 @@ impl Replica {
 
     /// Returns the log's time as it is now, which goes on between entries.
     pub(crate) fn log_time_ms(&self) -> u64 {
-        self.now_ms().unwrap_or_else(|_| self.tail.mark().time_ms)
+        self.clock.now_ms(self.log.id())
     }
 
     pub(crate) fn clock(&self) -> &LogClock {
         &self.clock
     }
 
-    /// Like [`Self::log_time_ms`], but fails while the clocks are too far ahead of the log.
-    pub(super) fn now_ms(&self) -> Result<u64, TimeJump> {
-        self.clock.now_ms(self.log.id())
+    /// Returns the stamp of an entry that `raft` is given now.
+    pub(super) async fn await_stamp(&self, raft: &RaftGroup) -> Result<Stamp, WriteError> {
+        let present = self.clock.await_present(|| raft.state().voters()).await;
+        let present = present.ok_or(WriteError::ClocksUnknown)?;
+        Ok(self.clock.stamp(self.log.id(), present))
     }
 
-    /// Returns the time of `stamp`. If the stamp moves the log's time far ahead, logs a warning
-    /// that names the hunts that start or end as a result.
-    pub(super) fn announced_time_ms(&self, stamp: Stamp) -> u64 {
+    /// Checks that the log can hold an entry with `stamp`. Below [`LEVEL_DOUBT`] it cannot record a
+    /// doubt, so it only goes on from a time that the clocks have agreed on.
+    pub(super) fn check_stamp(&self, stamp: Stamp) -> Result<(), WriteError> {
+        let unrecorded = stamp.doubt().filter(|_| self.level() < LEVEL_DOUBT);
+        match unrecorded {
+            Some(doubt) if !self.clock.has_kept_up(stamp) => Err(WriteError::TimeJump(doubt)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether an entry of `term` is the last applied one.
+    pub(super) fn has_applied_term(&self, term: u64) -> bool {
+        let applied = self.tail.mark().next_index.saturating_sub(1);
+        self.log.id_at(applied).is_some_and(|id| id.term == term)
+    }
+
+    /// Begins an entry with `stamp`. If that moves the log's time far ahead, logs a warning that
+    /// names the hunts that start or end as a result.
+    pub(super) fn begin_entry(&self, stamp: Stamp) -> EntryBuilder {
         if let Some(from_ms) = stamp.from_ms {
             let view = self.machine().view().clone();
             let due: Vec<_> = view.due_by(stamp.time_ms).collect();
@@ -375,7 +394,8 @@ impl Replica {
                 "log time jumps forward; these hunts start or end as a result"
             );
         }
-        stamp.time_ms
+        let latest_ms = stamp.latest_ms.filter(|_| self.level() >= LEVEL_DOUBT);
+        EntryBuilder::new(stamp.time_ms, self.digest_check()).with_latest_ms(latest_ms)
     }
 
     async fn wait_mark(

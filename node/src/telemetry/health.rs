@@ -111,11 +111,9 @@ impl HealthState {
     /// Returns whether the node could accept writes if it led. Otherwise it leaves elections to the
     /// others, and the balancer gives it no partition.
     pub(crate) fn can_lead(&self) -> bool {
-        // These reports make the node unready too, except for a hung disk: such a node still forwards
-        // requests, and a stall of a shared disk must not take all nodes out of service.
-        use Condition::{DiskHangs, Failed, TimeUnknown};
-        !(self.reports())
-            .any(|(condition, ..)| matches!(condition, Failed | TimeUnknown | DiskHangs))
+        // A node with a hung disk stays ready: it still forwards requests, and a stall of a shared disk
+        // must not take all nodes out of service.
+        self.is_live() && !self.warnings.contains_key(&Condition::DiskHangs)
     }
 
     pub(crate) fn is_ready(&self) -> bool {

@@ -4,6 +4,7 @@
 mod archiver;
 mod claimer;
 mod collector;
+mod deadlines;
 mod eraser;
 mod filler;
 mod game;
@@ -49,6 +50,7 @@ use tonic::transport::{Channel, Endpoint};
 pub(super) use archiver::Archiver;
 pub(super) use claimer::{Claimer, Disk as ClaimerDisk};
 pub(super) use collector::Collector;
+pub(super) use deadlines::DeadlinePlayer;
 pub(super) use eraser::Eraser;
 pub(super) use filler::Filler;
 pub(super) use game::{Game, WorkProbe};

@@ -131,10 +131,12 @@ impl Deletions {
     }
 }
 
-/// Returns the stamp of `entry`, unless it is one of Raft's own.
-pub(in crate::sim) fn stamp_of(entry: &LogEntry) -> Option<u64> {
+/// Returns the stamp of `entry` and its latest time, unless it is one of Raft's own.
+pub(in crate::sim) fn times_of(entry: &LogEntry) -> Option<(u64, u64)> {
     let data = entry_data(&entry.payload).ok()??;
-    Some(EntryRef::decode(data).ok()?.stamp_ms())
+    let decoded = EntryRef::decode(data).ok()?;
+    let stamp_ms = decoded.stamp_ms();
+    Some((stamp_ms, decoded.latest_ms().unwrap_or(stamp_ms)))
 }
 
 fn read_entries(storage: &Storage, times: &TrueTimes) -> Vec<Entry> {
@@ -152,13 +154,15 @@ fn read_entries(storage: &Storage, times: &TrueTimes) -> Vec<Entry> {
             let end = range.end.min(log.committed().map_or(0, |id| id.index + 1));
             let stored = log.read_history(range.start.max(log.history_start())..end, usize::MAX);
             entries.extend(stored.unwrap_or_default().iter().filter_map(|entry| {
-                let (index, stamp_ms) = (entry.id.index, stamp_of(entry)?);
+                let index = entry.id.index;
+                let (stamp_ms, latest_ms) = times_of(entry)?;
                 // No leader has appended the entries that a restore adds.
                 let true_ms = times.get(&(*partition, index, stamp_ms));
                 Some(Entry {
                     partition: *partition,
                     index,
                     stamp_ms,
+                    latest_ms,
                     true_ms: true_ms.copied().unwrap_or(stamp_ms),
                     bytes: entry.payload.len() as u64,
                     segment: segment.number,

@@ -34,7 +34,7 @@ mod true_stamps;
 pub(super) use bounded::{bounded, streams_bounded};
 pub(super) use converged::{Standing, converged};
 pub(super) use damage_reported::{Explained, Known, damage_reported};
-pub(super) use deletions::{Deletions, stamp_of};
+pub(super) use deletions::{Deletions, times_of};
 pub(super) use durable::{Held, durable};
 pub(super) use erased::{Erased, marker, markers_in};
 pub(super) use fits::fits;

@@ -8,8 +8,9 @@ use super::true_stamps::STAMP_SKEW_MS;
 
 /// Returns whether a limit of `max_age_ms`, or of 0 for none, lets `entry` go at the true time `now_ms`.
 pub(super) fn is_old_enough(entry: &Entry, max_age_ms: u64, now_ms: u64) -> bool {
-    // I50 excepts an entry that was stamped too early. I49 judges whether a wrong quorum explains that.
-    let from_ms = entry.true_ms.min(entry.stamp_ms);
+    // I50 excepts an entry that was stamped too early without a doubt. I49 judges whether a wrong
+    // quorum explains that.
+    let from_ms = entry.true_ms.min(entry.latest_ms);
     max_age_ms > 0 && from_ms + max_age_ms <= now_ms + STAMP_SKEW_MS
 }
 

@@ -66,6 +66,7 @@ mod tests {
             partition: PartitionId(partition),
             index,
             stamp_ms: 0,
+            latest_ms: 0,
             stamped_ms: 0..=0,
             raises_to,
         }

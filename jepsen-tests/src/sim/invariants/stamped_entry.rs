@@ -8,6 +8,8 @@ pub(super) struct Entry {
     pub(super) partition: PartitionId,
     pub(super) index: u64,
     pub(super) stamp_ms: u64,
+    /// The latest time that the entry names; its stamp, unless the time was in doubt.
+    pub(super) latest_ms: u64,
     pub(super) true_ms: u64,
     pub(super) bytes: u64,
     pub(super) segment: u64,

@@ -17,8 +17,8 @@ pub(in crate::sim) struct MachineClock {
     pub(in crate::sim) step_ms: i64,
     /// The error that all clocks of the machine share.
     pub(in crate::sim) drift_ms: i64,
-    /// The true time at which the node has last stored a reading, since the machine's boot.
-    pub(in crate::sim) stored_ms: Option<u64>,
+    /// Whether the node has stored a reading since the machine's boot, by which it can tell a step.
+    pub(in crate::sim) has_stored: bool,
     pub(in crate::sim) is_down: bool,
 }
 
@@ -27,17 +27,20 @@ pub(in crate::sim) struct Steps {
     /// The errors that a node may believe, by node and error, each with the true time of its end. The
     /// correction of a believed step is a step too.
     believed: BTreeMap<(u64, i64), u64>,
+    /// The errors that each wall clock has had since it was last right, each with the true time of its step.
+    made: BTreeMap<u64, Vec<(i64, u64)>>,
     /// Whether the last reading had a step that its node must ignore.
     are_ignored: bool,
 }
 
 impl Steps {
-    /// Takes each node's clock at `now_ms`. Returns the nodes that may believe a wrong time.
+    /// Takes each node's clock at `now_ms`. Returns the wrong times that nodes may believe, each as the
+    /// node and the error.
     pub(in crate::sim) fn see(
         &mut self,
         clocks: impl Iterator<Item = (u64, MachineClock)> + Clone,
         now_ms: u64,
-    ) -> impl Iterator<Item = u64> {
+    ) -> impl Iterator<Item = (u64, i64)> {
         let is_wrong = |error_ms: i64| error_ms.unsigned_abs() > RIGHT_CLOCK_MS;
         let drifting = clocks.clone().filter(move |(_, it)| is_wrong(it.drift_ms));
         // A restart begins the delay of a correction again.
@@ -48,22 +51,39 @@ impl Steps {
         }
         self.believed.retain(|_, until_ms| now_ms < *until_ms);
         self.are_ignored = false;
-        for (node, clock) in clocks.filter(|(_, it)| is_wrong(it.step_ms)) {
+        for (node, clock) in clocks {
+            if !is_wrong(clock.step_ms) {
+                self.made.remove(&node);
+                continue;
+            }
+            let lasted = self.note_step(node, clock.step_ms, now_ms);
             let is_near = |error_ms: i64| error_ms.abs_diff(clock.step_ms) <= STAMP_SKEW_MS;
-            let is_unchecked = clock
-                .stored_ms
-                .is_none_or(|at_ms| at_ms + DELAY_MS <= now_ms + 1_000);
             let is_small = clock.step_ms.unsigned_abs() <= 1_000 + RIGHT_CLOCK_MS;
             let is_shared = self.believed.keys().any(|(_, error_ms)| is_near(*error_ms))
                 || drifting.clone().any(|(_, it)| is_near(it.drift_ms));
-            if is_unchecked || is_small || is_shared {
+            if !clock.has_stored || is_small || is_shared || lasted.contains(&clock.step_ms) {
                 self.believe(node, clock.step_ms, now_ms);
             } else {
                 self.are_ignored = true;
             }
+            for step_ms in lasted {
+                self.believe(node, step_ms, now_ms);
+            }
         }
-        let believing = self.believed.keys().map(|(node, _)| *node);
-        believing.chain(drifting.map(|(node, _)| node))
+        let drifted = drifting.map(|(node, it)| (node, it.drift_ms));
+        self.believed.keys().copied().chain(drifted)
+    }
+
+    /// Notes the error of a wall clock. Returns those of its errors that began at least the delay ago.
+    fn note_step(&mut self, node: u64, step_ms: i64, now_ms: u64) -> Vec<i64> {
+        let made = self.made.entry(node).or_default();
+        if made.last().is_none_or(|(last_ms, _)| *last_ms != step_ms) {
+            made.push((step_ms, now_ms));
+        }
+        let lasted = made
+            .iter()
+            .filter(|(_, at_ms)| at_ms + DELAY_MS <= now_ms + 1_000);
+        lasted.map(|(step_ms, _)| *step_ms).collect()
     }
 
     /// Notes that `node` may follow a step, for example because an operator accepts it.
@@ -80,28 +100,34 @@ impl Steps {
 mod tests {
     use super::*;
 
-    fn believing(steps: &mut Steps, step_ms: i64, stored_ms: Option<u64>, now_ms: u64) -> usize {
+    fn believed(steps: &mut Steps, step_ms: i64, has_stored: bool, now_ms: u64) -> Vec<i64> {
         let clock = MachineClock {
             step_ms,
-            stored_ms,
+            has_stored,
             ..MachineClock::default()
         };
-        steps.see([(1, clock)].into_iter(), now_ms).count()
+        let believed = steps.see([(1, clock)].into_iter(), now_ms);
+        believed.map(|(_, error_ms)| error_ms).collect()
     }
 
     #[test]
-    fn a_step_excuses_a_stamp_only_once_it_has_lasted() {
+    fn each_step_excuses_a_stamp_only_once_it_has_lasted() {
         let mut steps = Steps::default();
-        assert_eq!(believing(&mut steps, 8_000, Some(0), 178_000), 0);
+        assert!(believed(&mut steps, 8_000, true, 0).is_empty());
+        assert!(believed(&mut steps, 900_000, true, 178_000).is_empty());
+        assert_eq!(believed(&mut steps, 900_000, true, 180_000), [8_000]);
         assert!(steps.are_ignored());
-        assert_eq!(believing(&mut steps, 8_000, Some(0), 180_000), 1);
+        assert_eq!(
+            believed(&mut steps, 900_000, true, 358_000),
+            [8_000, 900_000]
+        );
     }
 
     #[test]
     fn a_wrong_clock_at_a_boot_excuses_stamps_until_its_correction_has_lasted() {
         let mut steps = Steps::default();
-        assert_eq!(believing(&mut steps, 8_000, None, 0), 1);
-        assert_eq!(believing(&mut steps, 0, Some(0), 179_000), 1);
-        assert_eq!(believing(&mut steps, 0, Some(0), 180_000), 0);
+        assert_eq!(believed(&mut steps, 8_000, false, 0), [8_000]);
+        assert_eq!(believed(&mut steps, 0, true, 179_000), [8_000]);
+        assert!(believed(&mut steps, 0, true, 180_000).is_empty());
     }
 }

@@ -1,5 +1,6 @@
 //! Timed worlds: bursts of writes to otherwise idle partitions, under retention, between outages of the
-//! whole cluster and brief wrong clocks. The world's own checks judge them (I47, I49, I50, I52).
+//! whole cluster, pauses of its machines and brief wrong clocks. The world's own checks judge them (I47,
+//! I49, I50, I52), and a player those at a hunt's end (I59).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use huntlog_storage::Crash;
 
 use super::{Outcome, Plan, RECOVERY, operator, outcome, timers};
 use crate::history::{History, Phase as FaultPhase};
-use crate::sim::clients::{MachineChange, Phase, Program as _, Writer};
+use crate::sim::clients::{DeadlinePlayer, MachineChange, Phase, Program as _, Writer};
 use crate::sim::disk::SEGMENT_BYTES;
 use crate::sim::faults::Fault;
 use crate::sim::interpose::{skip_time, true_time_ms};
@@ -25,6 +26,7 @@ use crate::sim::random::Random;
 use crate::sim::trace::Trace;
 use crate::sim::world::World;
 
+const HOUR: Duration = Duration::from_hours(1);
 const DAY: Duration = Duration::from_hours(24);
 const CLOCK_ERRORS_MS: [i64; 6] = [
     8_000,
@@ -41,6 +43,7 @@ struct Episodes {
     world: World,
     random: Random,
     writer: Arc<Writer>,
+    player: Arc<DeadlinePlayer>,
     ids: Vec<u64>,
 }
 
@@ -66,11 +69,14 @@ pub(super) fn run(plan: Plan, trace: &Trace) -> (Outcome, History) {
         Random::new(random.next(), 0),
     ));
     world.add_client(0, writer.clone());
+    let player = Arc::new(DeadlinePlayer::new(Random::new(random.next(), 0)));
+    world.add_client(0, player.clone());
 
     let mut episodes = Episodes {
         world,
         random,
         writer,
+        player,
         ids,
     };
     // Most of that time is idle, and so it is cheap.
@@ -122,12 +128,14 @@ fn draw_setup(random: &mut Random) -> Setup {
 
 impl Episodes {
     fn play_one(&mut self) {
-        match self.random.below(10) {
+        match self.random.below(13) {
             0..4 => self.write_burst(),
             4 => self.stop_cluster(),
             5 => self.suspend_cluster(),
             6 => self.write_without_a_node(),
             7 => self.set_minority_wrong(),
+            8 | 9 => self.pause_machines(),
+            10 => self.step_twice(),
             _ => self.set_all_wrong(),
         }
         self.wait_up_to(3_000);
@@ -210,6 +218,64 @@ impl Episodes {
         self.await_writer();
     }
 
+    /// Lets all machines stand still until after the end of a hunt, and then sets their clocks right. To
+    /// the nodes, that looks like clocks that have gone wrong.
+    fn pause_machines(&mut self) {
+        let number = self.world.now.as_millis();
+        let ending = format!("ending-{number}");
+        let endless = format!("endless-{number}");
+        self.player.order_hunt(&ending, Some(HOUR));
+        self.await_player();
+        self.player.order_hunt(&endless, None);
+        self.await_player();
+
+        // No pause is as long as a clock's error, since no node could tell that from a brief wrong clock.
+        let least = *self.random.pick(&[2 * HOUR, 31 * DAY]);
+        let length = least + Duration::from_secs(self.random.below(4 * 3_600));
+        self.note(Fault::ClusterOutage, &self.ids);
+        self.world.pause_machines(length);
+        self.write_burst();
+        self.player.order_guess(&endless, true);
+        self.await_player();
+
+        self.player.order_guess(&ending, false);
+        self.wait(CLOCKS_SETTLE);
+        if self.random.one_in(2) {
+            self.set_wrong(&self.ids.clone());
+            self.write_burst();
+            self.set_right();
+        }
+        self.let_corrections_last();
+        self.await_player();
+        // Retention by age waits for an hour after a jump.
+        skip_time(HOUR);
+    }
+
+    fn await_player(&mut self) {
+        let player = &self.player;
+        let is_done = self
+            .world
+            .run_until(RECOVERY, |_| player.done(Phase::Chaos));
+        if !is_done {
+            let text = "I59: play waits, although its outcome is certain".to_owned();
+            self.world.violations.push(text);
+        }
+        self.world.violations.append(&mut player.violations.lock());
+    }
+
+    /// Steps all clocks a little, and far ahead just before the nodes believe the first step.
+    fn step_twice(&mut self) {
+        let ids = self.ids.clone();
+        self.set_ahead(&ids, 4_000);
+        self.wait(CLOCKS_SETTLE);
+        skip_time(CLOCK_STEP_DELAY - 2 * CLOCKS_SETTLE);
+        self.set_ahead(&ids, 86_400_000);
+        self.wait(2 * CLOCKS_SETTLE);
+        self.write_burst();
+        self.set_right();
+        self.let_corrections_last();
+    }
+
     /// Makes a node catch up, which writes its log out of order.
     fn write_without_a_node(&mut self) {
         let id = *self.random.pick(&self.ids);
@@ -223,7 +289,12 @@ impl Episodes {
     }
 
     fn set_wrong(&mut self, ids: &[u64]) {
-        let change = MachineChange::ClockAheadMs(*self.random.pick(&CLOCK_ERRORS_MS));
+        let error_ms = *self.random.pick(&CLOCK_ERRORS_MS);
+        self.set_ahead(ids, error_ms);
+    }
+
+    fn set_ahead(&mut self, ids: &[u64], error_ms: i64) {
+        let change = MachineChange::ClockAheadMs(error_ms);
         for id in ids {
             self.world.change_machine(*id, change);
         }

@@ -91,7 +91,7 @@ impl NodeMachine {
         MachineClock {
             step_ms: self.clock().wall_ahead_ms,
             drift_ms: self.process.as_ref().map_or(0, Process::drifted_ms),
-            stored_ms: self.boot.stored_ms(),
+            has_stored: self.boot.has_stored(),
             is_down: self.process.is_none(),
         }
     }

@@ -21,6 +21,17 @@ impl World {
         interpose::skip_time(Duration::from_secs(seconds));
     }
 
+    /// Lets `time` pass while all machines stand still, and then sets their wall clocks right.
+    pub(in crate::sim) fn pause_machines(&self, time: Duration) {
+        let seconds = time.as_secs();
+        self.trace
+            .line(&format!("world: all machines stand still for {seconds} s"));
+        interpose::skip_time(time);
+        for node in self.nodes.values() {
+            node.boot.miss(time);
+        }
+    }
+
     /// Shows the checker the machines' clocks, before their nodes read them.
     pub(super) fn note_clocks(&mut self) {
         // In the other worlds, three of the nodes can be the only voters.
@@ -29,8 +40,8 @@ impl World {
             _ => 1,
         };
         let clocks = self.nodes.iter().map(|(id, it)| (*id, it.describe_clock()));
-        let wrong = self.steps.see(clocks, interpose::true_time_ms());
-        self.stamps.see_clocks(wrong, tolerated, self.now);
+        let believed = self.steps.see(clocks, interpose::true_time_ms());
+        self.stamps.see_clocks(believed, tolerated, self.now);
     }
 
     /// Judges the entries that leaders have appended in this tick: their stamps (I49, I52) and level (I51).

@@ -128,7 +128,7 @@ async fn clock_skew_and_a_time_jump_are_detected() {
     for id in [1, 2] {
         monitored.cluster.node(id).start().expect("started");
     }
-    monitored.finds(TimeUnknown, "cannot tell the time").await;
+    monitored.finds(TimeUnknown, "in doubt").await;
     monitored.cluster.node(3).start().expect("started");
     monitored.finds(TimeJump, "accept-time").await;
     let (_, output) = ask_text(&monitored.cluster.endpoints(), "doctor --fast").await;

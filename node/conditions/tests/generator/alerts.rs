@@ -47,7 +47,7 @@ pub(crate) fn alert(condition: Condition) -> Option<(&'static str, String)> {
         TimeJump | DataDirUnusable | SegmentDamaged | DiskHangs => ("30s", &reported),
         CommitStalled => ("30s", &reported),
         // The wait after a boot needs no operator.
-        TimeUnknown => ("1m", &reported),
+        TimeUnknown => ("90s", &reported),
         // An operator has only three minutes to correct the clock.
         ClockStep => ("15s", &reported),
         ReplicaStalled => ("1m", &reported),

@@ -3,6 +3,7 @@
 
 mod batch;
 mod control;
+mod doubt;
 mod erasure;
 mod groups;
 mod keys;
@@ -27,6 +28,8 @@ use crate::sessions::{KeyTable, KeyWindow, Opening, SessionIndex, SessionTable};
 use crate::topics::TopicSet;
 use crate::workflow::{self, HuntState};
 use crate::{CommandResult, EventType, Limits, LogId, RejectReason, View};
+
+pub use doubt::InDoubt;
 
 const VALIDATED: &str = "the entry is validated before it is applied";
 
@@ -194,6 +197,7 @@ impl<'e> ApplyContext<'_, 'e> {
         let now_ms = self.entry.stamp_ms().max(self.view.time_ms);
         let elapsed_ms = now_ms - self.view.time_ms;
         self.view.time_ms = now_ms;
+        self.view.is_time_in_doubt = self.entry.latest_ms().is_some();
         self.sessions().elapse(elapsed_ms);
         let idle_clock_ms = self.view.sessions.idle_clock_ms();
         for window in KeyWindow::ALL {

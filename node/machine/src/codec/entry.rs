@@ -1,7 +1,7 @@
 //! A log entry: the leader's time stamp, and the commands that the leader gathered.
 //!
 //! ```text
-//! entry     = version:u8 stamp_ms check hunts:[str] directory:[item] command...
+//! entry     = extensions version:u8 stamp_ms check hunts:[str] directory:[item] command...
 //! check     = 0 | 1 index digest:16
 //! item      = command-length hunts:[hunt-index]
 //! ```
@@ -16,13 +16,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch::{Body, CommandRef, EncodedCommand, split_command};
 use super::event::EventRef;
-use super::extension::ExtensionsRef;
+use super::extension::{Extensions, ExtensionsRef, LATEST_TIME, Record};
 use super::hunts::check_distinct;
 use super::{DecodeError, Put, Reader};
 use crate::groups::GroupCommand;
-use crate::level::{
-    FIRST_LEVEL, LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS,
-};
+use crate::level::{LEVEL_EVENT_LOG, LEVEL_EVICTION, LEVEL_FORKS, LEVEL_PARTITIONS, LEVEL_POOLS};
 use crate::limits::AMENDMENT_EVENTS_MAX;
 use crate::{Digest, DigestCheck};
 
@@ -64,6 +62,21 @@ impl EntryBuilder {
             commands_bytes: 0,
             events: 0,
         }
+    }
+
+    /// Returns this entry with the latest time at which it can have been stamped, if the time is in
+    /// doubt. Its stamp is then the earliest.
+    #[must_use]
+    pub fn with_latest_ms(mut self, latest_ms: Option<u64>) -> Self {
+        if let Some(latest_ms) = latest_ms {
+            let mut extensions = Extensions::default();
+            extensions.set(LATEST_TIME, &latest_ms.to_le_bytes());
+            let mut head = Vec::new();
+            extensions.put(&mut head);
+            head.append(&mut self.head);
+            self.head = head;
+        }
+        self
     }
 
     /// Adds a command.
@@ -146,6 +159,7 @@ impl EntryBuilder {
 /// decoded when asked for.
 #[derive(Debug, Clone)]
 pub struct EntryRef<'a> {
+    extensions: ExtensionsRef<'a>,
     stamp_ms: u64,
     check: Option<DigestCheck>,
     hunts: Vec<&'a str>,
@@ -159,6 +173,7 @@ impl<'a> EntryRef<'a> {
     /// When the bytes are damaged or of a later release.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
+        let extensions = ExtensionsRef::borrow(&mut reader, Record::Entry)?;
         let version = reader.u8("entry")?;
         if version != VERSION {
             return Err(DecodeError::UnknownVersion {
@@ -194,6 +209,7 @@ impl<'a> EntryRef<'a> {
         let bodies = Reader::new(reader.raw(commands_bytes, "commands")?);
         reader.finish("entry")?;
         Ok(Self {
+            extensions,
             stamp_ms,
             check,
             hunts,
@@ -211,6 +227,13 @@ impl<'a> EntryRef<'a> {
         self.stamp_ms
     }
 
+    /// Returns the latest time at which the entry can have been stamped, if the time was in doubt.
+    #[must_use]
+    pub fn latest_ms(&self) -> Option<u64> {
+        let value = self.extensions.get(LATEST_TIME)?;
+        value.try_into().ok().map(u64::from_le_bytes)
+    }
+
     /// Returns the digest of the leader's state machine.
     #[must_use]
     pub fn check(&self) -> Option<DigestCheck> {
@@ -219,7 +242,7 @@ impl<'a> EntryRef<'a> {
 
     /// Returns the hunts that the commands concern, in order of first mention.
     #[must_use]
-    pub(crate) fn hunts(&self) -> &[&'a str] {
+    pub fn hunts(&self) -> &[&'a str] {
         &self.hunts
     }
 
@@ -273,7 +296,7 @@ impl<'a> EntryRef<'a> {
         mut inspect: impl FnMut(&EventRef<'a>),
     ) -> Result<Needs<'a>, DecodeError> {
         let mut needs = Needs {
-            level: FIRST_LEVEL,
+            level: self.extensions.level(),
             raises: None,
         };
         prefetch(self.commands.bodies.rest());

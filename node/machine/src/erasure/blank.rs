@@ -153,7 +153,8 @@ pub(crate) fn blank_entry<'v>(
         return Ok(None);
     }
     let mut results = RecordRef::decode(record)?.results;
-    let mut builder = EntryBuilder::new(entry.stamp_ms(), entry.check());
+    let mut builder =
+        EntryBuilder::new(entry.stamp_ms(), entry.check()).with_latest_ms(entry.latest_ms());
     let mut has_changed = false;
     for command in entry.commands() {
         let (result, mut indexes, mut own) = (results.next()?, command.hunts, Vec::new());

@@ -1,7 +1,10 @@
 //! The clues that are open to a player, and the events that the clock brings.
 
+use std::ops::RangeInclusive;
+
 use super::rules::{ClueIndex, Rules, has_bit};
 use super::{Freeze, Hunt, Player};
+use crate::codec::event::{EventRef, KindRef};
 use crate::workflow::{self, Clock};
 use crate::{EventType, HuntState, Timestamp};
 
@@ -102,6 +105,52 @@ impl Hunt {
                     .min_by_key(|(due_ms, _)| *due_ms)
             }
         }
+    }
+
+    /// Returns whether it matters to `event` at which of the `times_ms` it is applied. The clock has
+    /// brought its events up to the first of them.
+    pub(crate) fn depends_on_time(
+        &self,
+        event: &EventRef<'_>,
+        times_ms: &RangeInclusive<u64>,
+    ) -> bool {
+        let kind = event.kind.event_type();
+        if kind == EventType::HuntStarted {
+            // Timed clues count from the start's stamp, so an early one would release them early.
+            return self.state < HuntState::Running && !self.rules.timed().is_empty();
+        }
+        if !kind.is_play() || self.state >= HuntState::Finished {
+            return false;
+        }
+        if self
+            .due()
+            .is_some_and(|(due_ms, _)| due_ms <= *times_ms.end())
+        {
+            return true;
+        }
+
+        // A tester's head start, the credit for solves and a lockout give a player times of their own.
+        let Some(player) = self.game.players.get(event.player) else {
+            return false;
+        };
+        let clue = match event.kind {
+            KindRef::ClueAttempted { clue, .. } | KindRef::HintTaken { clue, .. } => {
+                self.rules.clue(clue)
+            }
+            _ => None,
+        };
+        let rights_at = |time_ms: u64| {
+            let is_unlocked = |clue| {
+                self.schedule
+                    .is_unlocked(&self.rules, player, clue, time_ms)
+            };
+            let is_locked_out = |clue| {
+                kind == EventType::ClueAttempted && time_ms < player.allowance(clue).locked_until_ms
+            };
+            let plays_early = self.plays_early(event.player, time_ms);
+            (plays_early, clue.map(is_unlocked), clue.map(is_locked_out))
+        };
+        rights_at(*times_ms.start()) != rights_at(*times_ms.end())
     }
 
     /// Returns whether `player` may see an unsolved `clue` at `time_ms`. No clue is open before the

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::codec::batch::read_partition_count;
 use crate::codec::definition::EncodedDefinition;
-use crate::codec::extension::{Extensions, LOAD, Record, SUPERSEDED_NONCES};
+use crate::codec::extension::{Extensions, LOAD, Record, SUPERSEDED_NONCES, TIME_IN_DOUBT};
 use crate::codec::{DecodeError, Reader};
 use crate::erasure::{DeletedHunt, DeletedHunts, Erasures};
 use crate::groups::ConsumerGroup;
@@ -169,6 +169,7 @@ impl Parts {
             });
         }
         view.time_ms = reader.varint("time")?;
+        view.is_time_in_doubt = frame.extensions.get(TIME_IN_DOUBT).is_some();
         view.end_offset = reader.varint("end offset")?;
         let superseded = frame.extensions.get(SUPERSEDED_NONCES);
         let (superseded, _) = superseded.unwrap_or_default().as_chunks();

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::codec::Put;
 use crate::codec::definition::put_definition;
-use crate::codec::extension::{LOAD, SUPERSEDED_NONCES};
+use crate::codec::extension::{LOAD, SUPERSEDED_NONCES, TIME_IN_DOUBT};
 use crate::groups::ConsumerGroup;
 use crate::hunt::{Hunt, Player};
 use crate::level::{
@@ -142,6 +142,9 @@ impl View {
         let superseded = Vec::from_iter(hashes.flat_map(|hash| hash.to_le_bytes()));
         if !superseded.is_empty() {
             extensions.set(SUPERSEDED_NONCES, &superseded);
+        }
+        if self.is_time_in_doubt {
+            extensions.set(TIME_IN_DOUBT, &[1]);
         }
         extensions
     }

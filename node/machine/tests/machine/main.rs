@@ -12,6 +12,7 @@ mod codec;
 mod conditions;
 mod demand;
 mod digests;
+mod doubt;
 mod expansive;
 mod forks;
 mod golden;

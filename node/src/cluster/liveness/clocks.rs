@@ -21,13 +21,14 @@ impl ClusterState {
         let (own, members) = (self.identity().local(), self.partitions().members());
         let clock = &self.own().clock;
         let others = members.iter().filter(|(id, _)| **id != own.node_id);
+        let asked = clock.host_time();
         let questions = others.map(async |(id, node)| {
-            let asked = clock.moment();
             if let Ok(response) = greet_member(&own, self.peers(), *id, node, accept_until_ms).await
             {
                 clock.observe(*id, &response, asked);
             }
         });
         futures::future::join_all(questions).await;
+        clock.end_round(asked);
     }
 }

@@ -46,7 +46,7 @@ pub(crate) async fn probe_members(
         let members = partitions.members();
         let room = &cluster.own().room;
         room.retain_members(|id| members.contains_key(&id));
-        let moment = clock.moment();
+        let moment = clock.host_time();
         let questions =
             members
                 .iter()
@@ -68,7 +68,7 @@ pub(crate) async fn probe_members(
                         .round_trip_seconds
                         .observe(asked.elapsed());
                     for partition in all.values() {
-                        partition.lead().note_drained(*id, response.draining);
+                        partition.lead().note_fitness(&response);
                     }
                     for history in &response.histories {
                         if let Some(partition) = all.get(&PartitionId(history.partition)) {
@@ -80,7 +80,7 @@ pub(crate) async fn probe_members(
                 });
         let began = Instant::now();
         let (responses, ()) = tokio::join!(future::join_all(questions), cluster.note_own_report());
-        clock.note_round(moment);
+        clock.end_round(moment);
         if responses
             .iter()
             .flatten()
@@ -137,11 +137,12 @@ pub(crate) async fn probe_members(
         }
         let others = members.into_keys().filter(|id| *id != own.node_id);
         record_contacts(&mut contacts, &others.collect(), &reached, &metrics);
+        let ahead_ms = clock.present().map_or(0, |present| present.own_lead_ms());
         #[expect(
             clippy::cast_precision_loss,
             reason = "a skew of 2^53 ms is not told finer"
         )]
-        let ahead_seconds = clock.ahead_ms() as f64 / 1_000.0;
+        let ahead_seconds = ahead_ms as f64 / 1_000.0;
         metrics.node.clock_skew_seconds.set(ahead_seconds);
     }
 }

@@ -77,7 +77,7 @@ pub(super) mod tests {
 
     use super::*;
     use crate::partition::Budgets;
-    use crate::partition::write::LogClock;
+    use crate::partition::LogClock;
     use crate::platform::OsPlatform;
     use crate::telemetry::Metrics;
 

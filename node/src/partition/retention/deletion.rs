@@ -18,6 +18,7 @@
 //! idle partition cannot take a newer snapshot, so a duplicate of the base stands in for the newer
 //! one. Nothing is proposed, so this works on followers too, and without a quorum.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,7 +35,7 @@ use super::policy::{Base, Due, Retention, next_base};
 use super::rebuild_records::{self, RebuildRecordsError};
 use super::rebuild_snapshot::derive_snapshot;
 use super::snapshots::{purge_through, try_snapshot};
-use super::stamps::read_stamp;
+use super::stamps::{read_latest_time, read_stamp};
 use super::steady_time::SteadyTime;
 use super::watermark::expired_end;
 use crate::limits;
@@ -104,9 +105,9 @@ impl RetentionTask {
         let clock = self.replica.clock();
         // A step back may be a correction, so it counts here before it is confirmed.
         let less_step = |time_ms: u64| time_ms.saturating_add_signed(clock.step_ms().min(0));
-        let clocks_ms = clock.clocks_ms().map_or(own_ms, less_step);
-        // Nothing expires by age while the nodes' clocks are too far ahead of the log's time.
-        self.replica.now_ms().unwrap_or(0).min(clocks_ms)
+        let earliest_ms = clock.present().map(|present| present.earliest_ms());
+        let clocks_ms = earliest_ms.map_or(own_ms, less_step);
+        self.replica.log_time_ms().min(clocks_ms)
     }
 
     /// Warns if more entries are too old by `clock_ms` than by `steady_ms`. Returns whether it has warned.
@@ -340,8 +341,9 @@ impl RetentionTask {
                 .collect();
             // This comes after the segments, so that it knows of every partition that has written to them.
             let expired = expired_end(&storage, &replica.budgets.expired.lock(), log.id());
-            let mut by_age =
-                retention.due_by_age(&kept, now_ms, |index| log_time_at(&replica, index));
+            let time_of = |index| log_time_at(&replica, index);
+            let latest_of = |index| latest_time_at(&replica, kept_start..=index);
+            let mut by_age = retention.due_by_age(&kept, now_ms, time_of, latest_of);
             if shared && retention.max_bytes.is_some() {
                 // A blank entry of an idle partition looks old even in a new segment. Without it,
                 // that segment would no longer count towards the size limit. Damage ends the search:
@@ -436,6 +438,18 @@ fn log_time_at(replica: &Replica, index: u64) -> Option<u64> {
         // A dormant replica never applies the end of its log. Only applied entries are deleted.
         None if replica.is_dormant() => Some(replica.tail().mark().time_ms),
         None => None,
+    }
+}
+
+/// Returns the latest time at which the last of `entries` can have been written, if that was in doubt.
+fn latest_time_at(replica: &Replica, entries: RangeInclusive<u64>) -> Option<u64> {
+    let latest_ms = read_latest_time(replica.log(), entries)?;
+    // A later stamp that is certain bounds it too. Otherwise a clock that was briefly far ahead
+    // would keep the end of an idle log until that time.
+    let machine = replica.machine();
+    match machine.view().is_time_in_doubt() {
+        true => Some(latest_ms),
+        false => Some(latest_ms.min(machine.view().time_ms())),
     }
 }
 

@@ -31,19 +31,23 @@ impl Retention {
     }
 
     /// Returns the entries that are too old. `time_of` gives the log's time of an entry, if it is known.
+    /// `latest_of` gives the latest time at which it can have been written, if that was in doubt.
     pub(super) fn due_by_age(
         &self,
         segments: &[ClosedSegment],
         now_ms: u64,
         time_of: impl Fn(u64) -> Option<u64>,
+        latest_of: impl Fn(u64) -> Option<u64>,
     ) -> Due {
-        // A segment of unknown age is deleted once a later segment is too old.
+        // A segment of unknown or doubtful age is deleted once a later segment is too old.
         let last_older_than = |age: Duration| {
+            let is_old = |time_ms: u64| Duration::from_millis(now_ms.saturating_sub(time_ms)) > age;
             let ends = segments.iter().filter_map(|segment| segment.last_index);
-            ends.filter_map(|index| Some((index, now_ms.saturating_sub(time_of(index)?))))
-                .take_while(|(_, age_ms)| Duration::from_millis(*age_ms) > age)
-                .map(|(index, _)| index)
-                .last()
+            let timed = ends.filter_map(|index| Some((index, time_of(index)?)));
+            let old = timed.take_while(|(_, time_ms)| is_old(*time_ms));
+            let old = Vec::from_iter(old.map(|(index, _)| index));
+            old.into_iter()
+                .rfind(|index| latest_of(*index).is_none_or(is_old))
         };
         self.max_age.map_or_else(Due::default, |age| Due {
             last: last_older_than(age),
@@ -179,7 +183,8 @@ mod tests {
             max_age: max_age_seconds.map(Duration::from_secs),
             max_bytes,
         };
-        let by_age = retention.due_by_age(&segments(), 60_000, |index| Some(index * 1_000));
+        let by_age =
+            retention.due_by_age(&segments(), 60_000, |index| Some(index * 1_000), |_| None);
         let by_size = retention.due_by_size(&segments(), 50, Some(u64::MAX));
         by_age.union(&by_size).last
     }
@@ -230,6 +235,23 @@ mod tests {
     }
 
     #[test]
+    fn a_segment_whose_time_was_in_doubt_waits_for_its_latest_time_or_a_later_segment() {
+        let last_to_go = |in_doubt: &[u64], latest_ms| {
+            let retention = Retention {
+                max_age: Some(Duration::from_secs(15)),
+                max_bytes: None,
+            };
+            let time_of = |index| Some(index * 1_000);
+            let latest_of = |index| in_doubt.contains(&index).then_some(latest_ms);
+            let due = retention.due_by_age(&segments(), 60_000, time_of, latest_of);
+            due.last
+        };
+        assert_eq!(last_to_go(&[20, 40], 45_000), Some(10));
+        assert_eq!(last_to_go(&[20, 40], 44_999), Some(40));
+        assert_eq!(last_to_go(&[20], u64::MAX), Some(40));
+    }
+
+    #[test]
     fn either_the_age_or_the_size_limit_triggers_deletion() {
         assert_eq!(last_to_go(Some(49), Some(350)), Some(20));
         assert_eq!(last_to_go(Some(15), Some(549)), Some(40));
@@ -264,13 +286,14 @@ mod tests {
             max_age: Some(Duration::from_secs(1)),
             max_bytes: None,
         };
-        let found = retention.due_by_age(&segments(), 60_000, |_| None).last;
+        let found = retention
+            .due_by_age(&segments(), 60_000, |_| None, |_| None)
+            .last;
         assert_eq!(found, None);
         // A segment of unknown age is at least as old as any later segment.
         for (known, expected) in [(20, Some(20)), (50, Some(50))] {
-            let found = retention.due_by_age(&segments(), 60_000, |index| {
-                (index == known).then_some(index * 1_000)
-            });
+            let time_of = |index| (index == known).then_some(index * 1_000);
+            let found = retention.due_by_age(&segments(), 60_000, time_of, |_| None);
             assert_eq!(found.last, expected);
         }
     }

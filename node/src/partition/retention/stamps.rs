@@ -1,7 +1,7 @@
 //! Look-ups of the stamps in one partition's log. Raft's own entries have no stamp.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use huntlog_machine::{EntryRef, RecordHeader};
 use huntlog_raft::entry_data;
@@ -23,6 +23,22 @@ pub(super) fn read_stamp(log: &PartitionLog, index: u64) -> Result<Option<u64>, 
         }
         Err(error) => Err(error),
     }
+}
+
+/// Returns the latest time of the last stamped one of `entries`, if its time was in doubt. An entry
+/// that cannot be read counts as certain, since damage must not stop retention. Blocks.
+pub(super) fn read_latest_time(log: &PartitionLog, entries: RangeInclusive<u64>) -> Option<u64> {
+    if planted!(DoubtExpiresEarly) {
+        return None;
+    }
+    let end = (*entries.end()).min(log.last()?.index);
+    for index in (*entries.start()..=end).rev() {
+        let read = log.read_history(index..index + 1, usize::MAX).ok()?;
+        if let Some(data) = entry_data(&read.first()?.payload).ok()? {
+            return EntryRef::decode(data).ok()?.latest_ms();
+        }
+    }
+    None
 }
 
 /// A log with a cache of its stamps, because each round of retention asks for the same entries.

@@ -58,7 +58,7 @@ pub(crate) async fn advance_watermark(
     let mut attempts = metrics.attempts(Job::Retention);
     loop {
         rounds.tick().await;
-        let clocks_ms = clock.clocks_ms();
+        let clocks_ms = clock.present().map(|present| present.latest_ms());
         let mut ahead = search.storage.partitions();
         ahead.retain(|id| clock.lead(*id).is_some());
         let round = spawn_blocking(move || (search.run(clocks_ms, &ahead, Instant::now()), search));

@@ -2,8 +2,7 @@
 
 use huntlog_raft::{MemberNode, NodeId, ProposalError};
 
-use super::clock::TimeJump;
-use crate::partition::Lack;
+use crate::partition::{Lack, TimeJump};
 
 /// The reason why a command has no result.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -34,11 +33,13 @@ pub(crate) enum WriteError {
         "the partition serves only from feature level {need} on, and this node knows it at level {have}"
     )]
     LevelNotServed { have: u32, need: u32 },
-    /// The clocks are too far ahead of the log.
-    #[error("{0}: the jump needs an operator's approval")]
+    /// The time is in doubt, and the feature level has no way to record that.
+    #[error("the time is in doubt: {0}")]
     TimeJump(TimeJump),
+    #[error("the outcome in hunt {hunt:?} depends on the time, which is in doubt: {doubt}")]
+    TimeMatters { hunt: String, doubt: TimeJump },
     #[error(
-        "the node cannot tell the time, because no majority of the voters has responded with clocks that agree, or the machines have just booted"
+        "the node cannot tell the time, because it has not heard the clocks of a majority of the voters"
     )]
     ClocksUnknown,
     /// The entry was appended, and its outcome is unknown to this node.

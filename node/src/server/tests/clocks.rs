@@ -18,7 +18,7 @@ fn set_ahead(nodes: &Nodes, days: i64) {
         clock_unix_ms: wall_clock_ms() + days * DAY_MS as i64,
         ..HelloResponse::default()
     };
-    clock.observe(NodeId(7), &response, clock.moment());
+    clock.observe(NodeId(7), &response, clock.host_time());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -28,16 +28,15 @@ async fn a_jump_of_the_clocks_waits_for_an_operator() {
     let until_ms = |days| wall_clock_ms() as u64 + days * DAY_MS;
     let log_ms = || partition.replica().machine().view().time_ms();
 
-    let jump = loop {
+    // The node updates its list of voters now and then, which undoes `set_ahead`.
+    while !partition.replica().machine().view().is_time_in_doubt() {
         set_ahead(&nodes, 800);
-        match nodes.write(opening("s")).await {
-            Err(WriteError::TimeJump(jump)) => break jump,
-            // The node has just updated its list of voters, which undid `set_ahead`. Try again.
-            written => written.map(drop).expect("nothing else is wrong"),
-        };
-    };
-    assert!(jump.clock_ms - jump.log_ms > 799 * DAY_MS, "{jump}");
-    assert!(log_ms() < until_ms(1), "nothing was written by that time");
+        nodes.write(opening("s")).await.expect("it needs no time");
+    }
+    assert!(
+        log_ms() < until_ms(1),
+        "the log has not followed the clocks"
+    );
 
     let past = loop {
         set_ahead(&nodes, 800);

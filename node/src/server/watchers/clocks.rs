@@ -1,5 +1,6 @@
 //! Tasks that report the state of the clocks, and keep a reading for the next start.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use crate::partition::{ClockRecord, LogClock, Partitions};
 use crate::platform::Platform;
 use crate::telemetry::{Condition, Health, Metrics};
 
-/// Reports while this node cannot tell the time, its clock has jumped or is far from the others', or
+/// Reports while the time is in doubt, this node's clock has jumped or is far from the others', or
 /// all clocks are far from the log's time.
 pub(in crate::server) async fn watch_clock(
     clock: Arc<LogClock>,
@@ -20,18 +21,15 @@ pub(in crate::server) async fn watch_clock(
     health: Health,
     metrics: Arc<Metrics>,
 ) {
-    let mut reported = None;
     loop {
-        let doubt = clock.doubt();
-        match doubt {
-            _ if doubt == reported => {}
-            Some(doubt) => {
-                tracing::warn!(code = Condition::TimeUnknown.row().id, "{doubt}");
-                health.report(Condition::TimeUnknown, None, doubt.to_string());
-            }
-            None => health.resolve(Condition::TimeUnknown, None),
-        }
-        reported = doubt;
+        let present = clock.settled_present(BTreeSet::new);
+        let doubt = present.filter(|it| it.is_in_doubt()).map(|present| {
+            format!(
+                "after a jump of the clocks or a boot, or because the clocks differ, the time is in doubt by {} s, so play that depends on it waits: fix the clocks, or accept the time with `huntctl cluster accept-time`",
+                (present.latest_ms() - present.earliest_ms() + 500) / 1_000
+            )
+        });
+        health.set_warning(Condition::TimeUnknown, doubt);
 
         let step = describe_offset(clock.step_ms()).map(|offset| {
             format!(
@@ -42,7 +40,8 @@ pub(in crate::server) async fn watch_clock(
         // The median leaves out the steps of all clocks, so it says nothing about this one.
         let has_stepped = step.is_some();
         health.set_warning(Condition::ClockStep, step);
-        match describe_offset(clock.ahead_ms()).filter(|_| !has_stepped) {
+        let ahead_ms = present.map_or(0, |present| present.own_lead_ms());
+        match describe_offset(ahead_ms).filter(|_| !has_stepped) {
             Some(offset) => health.warn(
                 Condition::ClockSkew,
                 format!("this node's clock is {offset} the voters' median; fix the clock"),
@@ -64,11 +63,11 @@ pub(in crate::server) async fn watch_clock(
             Some((partition, jump)) => health.warn(
                 Condition::TimeJump,
                 format!(
-                    "{jump}, so nothing is written to partition {partition}: fix the clocks, or accept the time with `huntctl cluster accept-time`"
+                    "{jump}, so partition {partition} goes on by the log's time, and play that depends on the time waits: fix the clocks, or accept the time with `huntctl cluster accept-time`"
                 ),
             ),
         }
-        // Readiness follows the first readings at once.
+        // The warnings follow new readings at once.
         let _ = tokio::time::timeout(limits::CLOCK_EXCHANGE_INTERVAL, clock.until_probed()).await;
     }
 }

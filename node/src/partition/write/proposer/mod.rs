@@ -5,16 +5,18 @@
 //! - Only 2 are in flight while entries are small and commit fast, or another partition is active.
 //! - Beside a *cold* partition, which is active but writes far less, entries shrink to as little as 128 KiB.
 //! - A single command waits briefly for a second one, but only in a steady stream on a busy leader.
+//! - Only 1 is in flight while the time is in doubt.
 
 mod arrivals;
 mod completion;
+mod doubt;
 mod sizing;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use huntlog_machine::{CommandResult, EncodedCommand, EntryBuilder, KeyShortage};
+use huntlog_machine::{CommandResult, EncodedCommand, KeyShortage};
 use huntlog_raft::RaftGroup;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
@@ -27,6 +29,7 @@ use crate::partition::PartitionTotal;
 use crate::partition::quorum_contact::QuorumContact;
 use crate::partition::replica::Replica;
 use crate::partition::room::{Room, Spending};
+use crate::partition::time::Stamp;
 use crate::telemetry::{AppendTrace, PartitionMetrics, ProposalResult, Stage};
 use arrivals::Arrivals;
 use completion::{ProposedEntry, refuse};
@@ -291,6 +294,7 @@ impl Proposer {
     }
 
     async fn propose_all(&self, parts: &ProposerParts) {
+        let mut is_in_doubt = false;
         for number in 0.. {
             if !self.something_waits().await {
                 break;
@@ -299,12 +303,28 @@ impl Proposer {
             // Take an in-flight permit only once there is work: `hold_appends` needs all
             // permits, so an idle proposer must not hold one.
             let (permits, target_bytes) = self.entry_limits(&parts.replica);
+            let permits = if is_in_doubt { ALL_PERMITS } else { permits };
             let permit = self.acquire_permits(parts, permits).await;
-            let submissions = self.next_submissions(target_bytes);
-            if parts.quorum.is_lost() {
-                refuse(submissions, &WriteError::NoLeader, &self.shared.metrics);
-            } else if !submissions.is_empty() {
-                self.propose(parts, number, submissions, permit).await;
+            let mut submissions = self.next_submissions(target_bytes);
+            if submissions.is_empty() {
+                continue;
+            }
+
+            // The entry carries the time, because apply reads no clock.
+            let stamp = match stamp_for(parts).await {
+                Ok(stamp) => stamp,
+                Err(error) => {
+                    refuse(submissions, &error, &self.shared.metrics);
+                    continue;
+                }
+            };
+            is_in_doubt = stamp.latest_ms.is_some();
+            if let Some(doubt) = stamp.doubt() {
+                submissions = self.keep_those_that_proceed(parts, submissions, doubt);
+            }
+            if !submissions.is_empty() {
+                self.propose(parts, number, stamp, submissions, permit)
+                    .await;
             }
         }
         let _ = self.shared.in_flight.acquire_many(ALL_PERMITS).await;
@@ -399,23 +419,11 @@ impl Proposer {
         &self,
         parts: &ProposerParts,
         number: u64,
+        stamp: Stamp,
         mut submissions: Vec<Submission>,
         permit: OwnedSemaphorePermit,
     ) {
-        let replica = &parts.replica;
-        // The entry carries the time, because apply reads no clock.
-        let clock = replica.clock();
-        let stamp = match clock.present(|| parts.raft.state().voters()).await {
-            Some(present) => clock
-                .stamp(replica.log().id(), present)
-                .map_err(WriteError::TimeJump),
-            None => Err(WriteError::ClocksUnknown),
-        };
-        let stamp_ms = match stamp {
-            Ok(stamp) => replica.announced_time_ms(stamp),
-            Err(error) => return refuse(submissions, &error, &self.shared.metrics),
-        };
-        let mut builder = EntryBuilder::new(stamp_ms, replica.digest_check());
+        let mut builder = parts.replica.begin_entry(stamp);
         for submission in &submissions {
             builder.push(&submission.command);
         }
@@ -444,4 +452,14 @@ impl Proposer {
         };
         parts.raft.propose(builder.finish(), entry).await;
     }
+}
+
+/// Returns the stamp of the next entry, or why this node cannot propose one.
+async fn stamp_for(parts: &ProposerParts) -> Result<Stamp, WriteError> {
+    if parts.quorum.is_lost() {
+        return Err(WriteError::NoLeader);
+    }
+    let stamp = parts.replica.await_stamp(&parts.raft).await?;
+    parts.replica.check_stamp(stamp)?;
+    Ok(stamp)
 }

@@ -195,7 +195,7 @@ test("an added clue reaches teams that solve its prerequisite before and after",
   );
   hunt("amend", "--file", definition, "--yes");
   await owls.reload();
-  await guess(owls, "white box", "Wasps!", "tried it already");
+  await guess(owls, "white box", "wasps", "tried it already");
   await guess(foxes, "gate", "5", "Correct!");
   for (const page of [owls, foxes]) await see(page, "Lower the bucket.");
   assert.equal(await owls.getByText("Lower the bucket.").innerText(), "Lower the bucket.\n  Wait.");

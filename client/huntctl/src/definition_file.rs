@@ -1,13 +1,16 @@
 //! The file of a hunt's definition, and its validation.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use huntlog_client::Reason;
 use huntlog_client::proto::{self, ErrorReason};
 use huntlog_json::DefinitionSource;
+use huntlog_machine::{AnswerRule, LATEST_LEVEL};
 use huntlog_util::input;
 use huntlog_util::time::{format_time, ns_of, wall_ns};
 use huntlog_validation::settle::check_definition;
+use huntlog_validation::spellings;
 use prost::Message as _;
 
 use crate::failure::Failure;
@@ -20,6 +23,18 @@ const WHAT_IF_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct DefinitionFile {
     name: String,
     source: DefinitionSource,
+}
+
+/// A right answer, and the normal forms that solve its clue.
+#[derive(Debug, serde::Serialize)]
+pub(crate) struct Accepted {
+    pub(crate) clue: String,
+    pub(crate) answer: String,
+    pub(crate) accepts: Vec<String>,
+}
+
+fn has_digits_or_signs(answer: &str) -> bool {
+    !answer.chars().all(|it| it.is_alphabetic() || it == ' ')
 }
 
 impl DefinitionFile {
@@ -110,6 +125,35 @@ impl DefinitionFile {
         Some(self.describe(field, &message))
     }
 
+    /// Returns what each right answer with digits or signs accepts.
+    pub(crate) fn accepted(&self) -> Vec<Accepted> {
+        let definition = self.definition();
+        let rule = AnswerRule::from_number(definition.answer_rule);
+        let rule = rule.unwrap_or(AnswerRule::newest(LATEST_LEVEL));
+        let mut spelled = definition.clone();
+        spelled.answer_rule = rule.number();
+        spellings::add_to_definition(&mut spelled);
+
+        let mut all = Vec::new();
+        for (clue, spelled) in definition.clues.iter().zip(&spelled.clues) {
+            if clue.r#match() == proto::AnswerMatch::Exact {
+                continue;
+            }
+            // A very large definition does not get all spellings.
+            let right = BTreeSet::from_iter(spelled.answers.iter().map(|it| rule.normalise(it)));
+            for answer in clue.answers.iter().filter(|it| has_digits_or_signs(it)) {
+                let texts = [vec![answer.clone()], spellings::spellings(answer, rule)].concat();
+                let forms = texts.iter().map(|text| rule.normalise(text));
+                all.push(Accepted {
+                    clue: clue.id.clone(),
+                    answer: answer.clone(),
+                    accepts: forms.filter(|form| right.contains(form)).collect(),
+                });
+            }
+        }
+        all
+    }
+
     /// Returns what is valid, but hardly meant.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let (starts_at, ends_at) = (self.definition().starts_at, self.definition().ends_at);
@@ -137,9 +181,6 @@ pub(crate) async fn submit_definition(
     file: &DefinitionFile,
     append: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
-    if let Some(fault) = file.passed_end() {
-        return Err(Failure::Usage(format!("{fault}; nothing was sent")));
-    }
     output::warn(&file.warnings());
     append.await.map_err(|failure| file.with_lines(failure))
 }

@@ -12,20 +12,19 @@ import os
 import re
 import secrets
 import time
-from contextlib import suppress
 from pathlib import Path
 from urllib.parse import unquote
 
 from flask import Flask, abort, redirect, render_template, request, session, url_for
 from flask.typing import ResponseReturnValue
 from texts import Texts
-from views import Solution, View, fold, fold_answer
+from views import Solution, View, fold
 from werkzeug import Response
 from werkzeug.exceptions import HTTPException
 
 import huntlog
 from huntlog import events
-from huntlog.v1.definition_pb2 import ANSWER_MATCH_EXACT, HuntState
+from huntlog.v1.definition_pb2 import HuntState
 from huntlog.v1.hunt_service_pb2 import PLAYER_STATUS_ACTIVE, Player
 
 HUNT = os.environ.get("SITE_HUNT", "orchard")
@@ -239,22 +238,20 @@ def require_team() -> str:
 
 
 def guess_once(team: str, clue: str, answer: str) -> huntlog.Outcome | None:
-    """Appends a guess, or returns None if it was wrong and the clue's answers are the same."""
-    clues = client.hunt(HUNT).definition.clues
-    is_exact = any(it.id == clue and it.match == ANSWER_MATCH_EXACT for it in clues)
-    normalise = str if is_exact else fold_answer
-    event, form = events.clue_attempted(HUNT, team, clue, answer), normalise(answer)
+    """Appends a guess, or returns None if this text was wrong and the clue's answers are the same.
+
+    Only huntlog knows which other texts are the same answer, so each of them is a new guess.
+    """
+    event = events.clue_attempted(HUNT, team, clue, answer)
     for turn in itertools.count():
         since = view_of_hunt().update().solutions.get(clue, Solution()).since
         guesses = view_of_team(team).update().guesses.get(clue, [])
-        if form in {normalise(it.answer) for it in guesses if it.is_wrong and it.revision > since}:
+        if any(it.answer == answer and it.is_wrong and it.revision > since for it in guesses):
             break
         # All phones of the team derive this key, so only one of two simultaneous guesses counts.
-        # If the other phone has sent another spelling, the next turn finds it in the view.
-        with suppress(huntlog.KeyReused):
-            (outcome,) = client.append(event, key=derive_key(team, clue, form, since, turn))
-            if not outcome.duplicate or still_holds(outcome, team, clue):
-                return outcome
+        (outcome,) = client.append(event, key=derive_key(team, clue, answer, since, turn))
+        if not outcome.duplicate or still_holds(outcome, team, clue):
+            return outcome
     return None
 
 

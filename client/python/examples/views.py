@@ -13,27 +13,11 @@ from huntlog.v1.event_pb2 import Announced
 GUESSES_SHOWN = 50
 # Emoji and some scripts need these invisible characters.
 JOINERS = re.compile(r"[\u200c\u200d\ufe0e\ufe0f\U000e0020-\U000e007f]")
-# Spaces and punctuation where every rule for answers ignores them. A dash at either end can count,
-# and so can most characters near a digit.
-FILLER = r"\s!?'\"\xab\xbb\u2018-\u201f\u2026"
-LETTER = r"[^\W\d_]"
-IGNORED = re.compile(
-    rf"^[{FILLER}]+(?=\w)"
-    rf"|(?<={LETTER})[{FILLER}.,\u2010-\u2015-]+(?={LETTER})"
-    rf"|(?<={LETTER}) (?=\d)|(?<=\d) (?={LETTER})"
-    rf"|(?<=\w)[{FILLER}.,]+$"
-)
 
 
 def fold(name: str) -> str:
     """Returns the form in which names are compared."""
     return " ".join(unicodedata.normalize("NFKC", JOINERS.sub("", name)).casefold().split())
-
-
-def fold_answer(answer: str) -> str:
-    """Returns a form that two answers share only if huntlog takes them for the same."""
-    text = IGNORED.sub("", unicodedata.normalize("NFC", answer))
-    return text.upper() + text.casefold()  # The rules for answers differ in which they use.
 
 
 class Guess(NamedTuple):

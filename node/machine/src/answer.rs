@@ -7,8 +7,9 @@ use unicase::UniCase;
 use unicode_normalization::UnicodeNormalization as _;
 use unicode_properties::{GeneralCategory, GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
+use crate::digit_groups;
 use crate::id::is_ignorable;
-use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_RANKS, LEVEL_SIGNS};
+use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_DIGIT_GROUPS, LEVEL_RANKS, LEVEL_SIGNS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
 use crate::signs::{keep_signs, mark_exponents};
 use crate::unicode_17;
@@ -36,15 +37,19 @@ pub enum AnswerRule {
     /// As [`Self::CaseFolding`], but the signs that tell answers apart count too: -5 is not 5,
     /// 3.14 is not 31.4, and C# is not C++.
     Signs,
+    /// As [`Self::CaseFolding`], but without accents, and with the gaps between digits and a few signs.
+    /// The leader adds other spellings of each right answer.
+    DigitGroups,
 }
 
 impl AnswerRule {
     /// Returns the rule that a new hunt gets by default at feature level `level`.
     #[must_use]
     pub fn newest(level: u32) -> Self {
-        match level >= LEVEL_SIGNS {
-            true => Self::Signs,
-            false => Self::CaseFolding,
+        match level {
+            LEVEL_DIGIT_GROUPS.. => Self::DigitGroups,
+            LEVEL_SIGNS.. => Self::Signs,
+            _ => Self::CaseFolding,
         }
     }
 
@@ -55,6 +60,7 @@ impl AnswerRule {
             Self::CaseFolding => 2,
             Self::Exact => 3,
             Self::Signs => 4,
+            Self::DigitGroups => 5,
         }
     }
 
@@ -64,6 +70,7 @@ impl AnswerRule {
             1 => Some(Self::UpperCase),
             2 => Some(Self::CaseFolding),
             4 => Some(Self::Signs),
+            5 => Some(Self::DigitGroups),
             _ => None,
         }
     }
@@ -76,6 +83,7 @@ impl AnswerRule {
             Self::CaseFolding => LEVEL_CASE_FOLDING,
             Self::Exact => LEVEL_RANKS,
             Self::Signs => LEVEL_SIGNS,
+            Self::DigitGroups => LEVEL_DIGIT_GROUPS,
         }
     }
 
@@ -86,6 +94,7 @@ impl AnswerRule {
             Self::CaseFolding if is_folded(answer) => fold(answer),
             Self::Exact => answer.to_owned(),
             Self::Signs if may_have_signs(answer) => fold_with_signs(answer),
+            Self::DigitGroups if may_have_groups(answer) => digit_groups::normalise(answer),
             _ => normalise(answer),
         }
     }
@@ -103,6 +112,7 @@ impl AnswerRule {
             Self::CaseFolding if is_folded(answer) => fold(answer).into(),
             Self::Exact => answer.into(),
             Self::Signs if may_have_signs(answer) => fold_with_signs(answer).into(),
+            Self::DigitGroups if may_have_groups(answer) => digit_groups::normalise(answer).into(),
             _ => logged.into(),
         }
     }
@@ -121,6 +131,12 @@ fn may_have_signs(answer: &str) -> bool {
     answer.len() <= FOLDED_ANSWER_BYTES_MAX && !answer.bytes().all(is_plain)
 }
 
+/// Returns whether [`AnswerRule::DigitGroups`] applies to an answer, by the same reasons as [`is_folded`].
+fn may_have_groups(answer: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphabetic() || byte == b' ';
+    answer.len() <= FOLDED_ANSWER_BYTES_MAX && !answer.bytes().all(is_plain)
+}
+
 /// Returns the normal form by [`AnswerRule::CaseFolding`].
 fn fold(answer: &str) -> String {
     fold_case(answer, false)
@@ -133,7 +149,7 @@ fn fold_with_signs(answer: &str) -> String {
 
 /// Folds the letters, digits and marks of an answer. Its other visible characters stay if
 /// `keeps_others` is set.
-fn fold_case(answer: &str, keeps_others: bool) -> String {
+pub(crate) fn fold_case(answer: &str, keeps_others: bool) -> String {
     let decomposed: String = answer.nfkd().collect();
     let folded = UniCase::unicode(decomposed).to_folded_case();
     let mut letter = None;

@@ -115,6 +115,16 @@ pub(crate) const LEVEL_LOADS: u32 = 14;
 /// Refuses a late copy of an opening that another one has superseded.
 pub(crate) const LEVEL_SUPERSEDED_NONCES: u32 = 14;
 
+/// Adds the latest time of an entry that was stamped while the time was in doubt.
+pub const LEVEL_DOUBT: u32 = 14;
+
+/// Adds the comparison of answers that keeps the groups of digits apart.
+pub(crate) const LEVEL_DIGIT_GROUPS: u32 = 14;
+
+/// Records that an amendment came from a file, and ranks solves and claims without those that an
+/// amendment has revoked.
+pub(crate) const LEVEL_AMENDED_FILES: u32 = 14;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

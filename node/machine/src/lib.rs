@@ -48,6 +48,7 @@ pub mod committed;
 mod definition;
 mod demand;
 mod digest;
+pub mod digit_groups;
 mod effect;
 mod erasure;
 mod event;
@@ -79,6 +80,7 @@ mod view;
 pub mod workflow;
 
 pub use answer::{AnswerRule, answer_hash, derived_salt, normalise};
+pub use apply::InDoubt;
 pub use bookmark::Bookmark;
 pub use codec::DecodeError;
 pub use codec::batch::{
@@ -107,7 +109,7 @@ pub use huntlog_ids::{Layout, LogId, NodeId, PartitionId, Pool, composed};
 pub use id::{decomposed, is_unseen};
 pub use key_usage::KeyShortage;
 pub use level::{
-    FIRST_LEVEL, LATEST_LEVEL, LEVEL_CONDITIONS, LEVEL_ERASURE, LEVEL_INPUT_CHECKS,
+    FIRST_LEVEL, LATEST_LEVEL, LEVEL_CONDITIONS, LEVEL_DOUBT, LEVEL_ERASURE, LEVEL_INPUT_CHECKS,
     LEVEL_KEY_WINDOWS, LEVEL_KEYS, LEVEL_PARTITIONS, LEVEL_PLACEMENT, LEVEL_RESULT_LIMITS,
     LEVEL_RULINGS, LOWEST_SERVED_LEVEL, LevelRange, release_of,
 };

@@ -258,11 +258,7 @@ fn whole_to_proto(definition: &HuntDefinition) -> v1::HuntDefinition {
         starts_at: definition.starts_at.map(timestamp_to_proto),
         ends_at: definition.ends_at.map(timestamp_to_proto),
         max_players: definition.max_players,
-        // The first answer rule is sent as 0, which means that rule in a definition with hashes.
-        answer_rule: match definition.answer_rule {
-            AnswerRule::UpperCase => 0,
-            rule => rule.number(),
-        },
+        answer_rule: definition.answer_rule.number(),
         answers_cut: false,
         freeze_at: definition.freeze_at.map(timestamp_to_proto),
         time_per_solve: duration_if_any(definition.time_per_solve_ms),

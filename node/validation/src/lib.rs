@@ -8,4 +8,5 @@ pub mod limits;
 pub mod room;
 pub mod ruling;
 pub mod settle;
+pub mod spellings;
 pub mod time;

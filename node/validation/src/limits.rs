@@ -9,6 +9,15 @@ pub const EVENT_BYTES_MAX: usize = MIB;
 pub const TEXT_BYTES_MAX: usize = KIB;
 /// Maximum size of an answer to a clue as it is typed, by a player or in a definition.
 pub const TYPED_ANSWER_BYTES_MAX: usize = 4 * KIB;
+/// Maximum size of a right answer that gets further spellings.
+pub const SPELLED_ANSWER_BYTES_MAX: usize = 128;
+/// Maximum number of spellings that are added to one right answer.
+pub const SPELLINGS_PER_ANSWER_MAX: usize = 15;
+/// Number of answers in a definition beyond which no spellings are added. Their hashes fit between
+/// [`EVENT_BYTES_MAX`] and [`DEFINITION_BYTES_MAX`].
+pub const SPELLED_DEFINITION_ANSWERS_MAX: usize = 15_000;
+/// Maximum number of spellings that one batch makes a node hold.
+pub const SPELLINGS_PER_BATCH_MAX: usize = 60_000;
 /// Maximum size of the text of an announcement.
 pub const ANNOUNCEMENT_BYTES_MAX: usize = 4 * KIB;
 /// Maximum number of keys in an event's metadata.

@@ -8,7 +8,7 @@ use huntlog_proto::v1;
 
 use crate::definition::{answered_bytes, definition_from_proto};
 use crate::faults::{Faults, InvalidRequest};
-use crate::limits;
+use crate::{limits, spellings};
 
 /// Checks a definition as a node does when a hunt is created. The paths of faults begin with
 /// `definition`.
@@ -17,7 +17,7 @@ use crate::limits;
 /// Returns every fault, with the path of its field.
 pub fn check_definition(mut definition: v1::HuntDefinition) -> Result<(), InvalidRequest> {
     let (mut faults, path) = (Faults::default(), "definition");
-    let rule = AnswerRule::newest(LATEST_LEVEL);
+    let rule = rule_of_new_hunt(&definition, LATEST_LEVEL, path, &mut faults);
     settle_definition(&mut definition, rule, path, &mut faults);
     let definition = definition_from_proto("", definition, format_args!("{path}"), &mut faults);
     check_hashed_size(&definition, path, &mut faults);
@@ -38,21 +38,36 @@ pub fn check_hashed_size(
     }
 }
 
-/// If a definition names no answer rule, any hashes in it were computed with the first rule. So it
-/// gets another rule only if there are no hashes.
-pub fn leaves_rule_open(definition: &v1::HuntDefinition) -> bool {
-    let hashed = |clue: &v1::Clue| !clue.answer_hashes.is_empty();
-    definition.answer_rule == 0 && !definition.clues.iter().any(hashed)
+/// Returns the answer rule that a new hunt gets at the feature `level`, unless its definition names one.
+/// It has to, if it has hashes: a rule that they were not made with would reject right answers.
+pub fn rule_of_new_hunt(
+    definition: &v1::HuntDefinition,
+    level: u32,
+    path: &str,
+    faults: &mut Faults,
+) -> AnswerRule {
+    if definition.answer_rule == 0 && has_normalised_hashes(definition) {
+        let message = "a definition with `answer_hashes` has to name the rule that they were made with; before release 0.16.0 that was 1";
+        faults.add(format_args!("{path}.answer_rule"), message);
+    }
+    AnswerRule::newest(level)
 }
 
-/// Checks the ids and texts of a definition, composes its ids, and gives it `rule` if it leaves
-/// the rule for answers open.
+/// Returns whether a definition has hashes that depend on its answer rule.
+#[must_use]
+pub fn has_normalised_hashes(definition: &v1::HuntDefinition) -> bool {
+    let mut clues = definition.clues.iter();
+    clues.any(|clue| !clue.answer_hashes.is_empty() && clue.r#match() != v1::AnswerMatch::Exact)
+}
+
+/// Checks the ids and texts of a definition, composes its ids, and gives it `rule` if it names none.
+/// Then adds the spellings of its answers, and returns their number.
 pub fn settle_definition(
     definition: &mut v1::HuntDefinition,
     rule: AnswerRule,
     path: &str,
     faults: &mut Faults,
-) {
+) -> usize {
     check_texts(definition, path, faults);
     let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
         settle_id(id, |_| false);
@@ -82,9 +97,10 @@ pub fn settle_definition(
     for id in required.flatten() {
         settle_id(id, |_| false);
     }
-    if leaves_rule_open(definition) {
+    if definition.answer_rule == 0 {
         definition.answer_rule = rule.number();
     }
+    spellings::add_to_definition(definition)
 }
 
 fn check_texts(definition: &v1::HuntDefinition, path: &str, faults: &mut Faults) {

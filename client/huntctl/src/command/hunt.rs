@@ -13,7 +13,7 @@ use super::pool::{missing_pool_warning, shard_warning};
 use super::scoreboard::{self, note_moment};
 use super::{erasure, guesses};
 use crate::append::{append_ending, append_one};
-use crate::definition_file::{DefinitionFile, submit_definition};
+use crate::definition_file::{Accepted, DefinitionFile, submit_definition};
 use crate::destination::Destination;
 use crate::failure::Failure;
 use crate::nodes::log_time_lead;
@@ -159,16 +159,33 @@ pub(crate) fn check(format: Format, path: &Path) -> Result<(), Failure> {
         file.definition().treasures.len(),
     );
     let name = path.display().to_string();
-    match format {
-        Format::Json => output::json(
-            &json!({"file": name, "clues": clues, "treasures": treasures, "warnings": warnings}),
-        ),
-        Format::Table => output::line(&format!(
-            "{name} is valid: {}, {}",
-            output::counted(clues, "clue"),
-            output::counted(treasures, "treasure")
-        )),
+    let accepted = file.accepted();
+    if format == Format::Json {
+        return output::json(&json!({
+            "file": name,
+            "clues": clues,
+            "treasures": treasures,
+            "warnings": warnings,
+            "answers": accepted,
+        }));
     }
+    output::line(&format!(
+        "{name} is valid: {}, {}",
+        output::counted(clues, "clue"),
+        output::counted(treasures, "treasure")
+    ))?;
+    if accepted.is_empty() {
+        return Ok(());
+    }
+    let row = |it: Accepted| vec![it.clue, it.answer, it.accepts.join(" | ")];
+    output::table(
+        &["CLUE", "ANSWER", "ACCEPTS"],
+        accepted.into_iter().map(row),
+    )?;
+    output::print_message(
+        "between digits, a point also stands for a comma, and a space for a dash, a colon and the like",
+    );
+    Ok(())
 }
 
 async fn locate(client: &Client, format: Format, hunt: &str) -> Result<(), Failure> {

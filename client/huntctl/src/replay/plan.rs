@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use huntlog_client::{event, limits, proto};
-use huntlog_machine::AnswerRule;
+use huntlog_machine::{AnswerRule, LATEST_LEVEL};
+use huntlog_validation::spellings;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
@@ -202,6 +203,8 @@ fn name_sessions(recording: &Recording, arguments: &ReplayArguments) -> Vec<Stri
 /// Returns the size of a definition in which the node has replaced the answers with hashes,
 /// and given each clue a salt.
 fn hashed_bytes(mut definition: proto::HuntDefinition) -> usize {
+    definition.answer_rule = AnswerRule::newest(LATEST_LEVEL).number();
+    spellings::add_to_definition(&mut definition);
     for clue in &mut definition.clues {
         clue.answer_hashes = vec![Bytes::from_static(&[0; 32]); clue.answers.len()];
         clue.answer_salt = Bytes::from_static(&[0; 16]);
@@ -247,8 +250,8 @@ mod tests {
         }
     }
 
-    /// The placeholder answer must be plain text: a definition with answer hashes would default
-    /// to the first answer rule.
+    /// The placeholder answer must be plain text: a definition with answer hashes has to name
+    /// its rule.
     #[test]
     fn unsolved_puzzles_leave_the_answer_rule_to_the_cluster() {
         let recording = recording("2018-03-16T19:18:19Z,t,p,g,N\n");

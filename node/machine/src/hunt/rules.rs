@@ -196,11 +196,12 @@ pub(crate) struct Rules {
 }
 
 /// The rules of a hunt that has nothing but a title, for each answer rule that a hunt can have.
-static PLAIN: LazyLock<[Arc<Rules>; 3]> = LazyLock::new(|| {
+static PLAIN: LazyLock<[Arc<Rules>; 4]> = LazyLock::new(|| {
     [
         AnswerRule::UpperCase,
         AnswerRule::CaseFolding,
         AnswerRule::Signs,
+        AnswerRule::DigitGroups,
     ]
     .map(|answer_rule| {
         let definition = HuntDefinition {

@@ -17,9 +17,10 @@ use std::path::Path;
 
 use clap::Args;
 use huntlog_client::limits;
-use huntlog_machine::AnswerRule;
+use huntlog_machine::{AnswerRule, LATEST_LEVEL, LOWEST_SERVED_LEVEL};
 use huntlog_util::input;
 use huntlog_util::time::ns_of;
+use huntlog_validation::spellings::spellings;
 use jiff::tz::TimeZone;
 use prost_types::Timestamp;
 use sha2::{Digest, Sha256};
@@ -141,6 +142,11 @@ impl Recording {
         let is_export = table.is_export();
         let mut rows = read_rows(table, layout, &mut notes)?;
         sort(&mut rows, &mut notes);
+        // An export has ids, and an old hunt can have one id in both encodings.
+        if !is_export {
+            names::unify_encodings(rows.iter_mut().map(|row| &mut row.team));
+            names::unify_encodings(rows.iter_mut().map(|row| &mut row.puzzle));
+        }
 
         let mut teams = Names::new("team", is_export || layout.exact_names);
         let mut puzzles = Names::new("puzzle", is_export || layout.exact_names);
@@ -383,16 +389,22 @@ fn with_answers(puzzles: Vec<Named>, guesses: &[Guess], notes: &mut Vec<String>)
         points: 1,
     };
     let mut puzzles = Vec::from_iter(puzzles.into_iter().map(puzzle));
-    // New hunts get the second rule. The first counts too, so that a replay which the previous release
-    // has begun continues with the same definition.
-    let forms = |guess: &Guess| {
-        [AnswerRule::CaseFolding, AnswerRule::Signs]
-            .map(|rule| (guess.puzzle, rule.number(), rule.normalise(&guess.text)))
+    // A new hunt gets one of these rules, depending on whether an upgrade is finalized.
+    let rules = [LOWEST_SERVED_LEVEL, LATEST_LEVEL].map(AnswerRule::newest);
+    let form = |guess: &Guess, rule: AnswerRule, text: &str| {
+        (guess.puzzle, rule.number(), rule.normalise(text))
     };
+    let forms = |guess: &Guess| rules.map(|rule| form(guess, rule, &guess.text));
     let mut right_forms = HashSet::new();
     for guess in guesses.iter().filter(|guess| guess.right) {
-        puzzles[guess.puzzle].answers.insert(guess.text.clone());
+        if !puzzles[guess.puzzle].answers.insert(guess.text.clone()) {
+            continue;
+        }
         right_forms.extend(forms(guess));
+        for rule in rules {
+            let others = spellings(&guess.text, rule);
+            right_forms.extend(others.iter().map(|text| form(guess, rule, text)));
+        }
     }
     for guess in guesses {
         let puzzle = &mut puzzles[guess.puzzle];

@@ -1,0 +1,165 @@
+//! The other ways to type a right answer, which a leader hashes with it.
+//!
+//! A normal form is frozen, since apply uses it. These spellings are not: the log has only their hashes.
+//! So all guessing about what an answer means is done here. For example, `12-24-36` looks like a code, so
+//! `122436` and `12/24/36` are right too. `3.14` looks like a number, so `314` is not.
+
+mod numbers;
+
+use std::collections::BTreeSet;
+
+use huntlog_machine::limits::CHANGED_ANSWERS_PER_CLUE_MAX;
+use huntlog_machine::{AnswerRule, digit_groups};
+use huntlog_proto::v1;
+
+use crate::limits;
+
+/// The usual ways to type a letter on a keyboard that lacks it.
+const PLAIN_LETTERS: [(char, &str, &str); 12] = [
+    ('ä', "a", "ae"),
+    ('ö', "o", "oe"),
+    ('ü', "u", "ue"),
+    ('å', "a", "aa"),
+    ('ø', "o", "oe"),
+    ('æ', "ae", "ae"),
+    ('œ', "oe", "oe"),
+    ('ł', "l", "l"),
+    ('đ', "d", "dj"),
+    ('ð', "d", "dh"),
+    ('þ', "th", "th"),
+    ('ı', "i", "i"),
+];
+
+/// Returns the other spellings of a right answer, the likeliest first. Each has a normal form of its own.
+#[must_use]
+pub fn spellings(answer: &str, rule: AnswerRule) -> Vec<String> {
+    if !may_vary(answer, rule) {
+        return Vec::new();
+    }
+    let folded = digit_groups::fold(answer);
+    let mut all = numbers::spellings(&folded);
+    all.extend(with_plain_letters(answer));
+    all.extend(with_other_signs(&folded));
+
+    let mut forms = BTreeSet::from([String::new(), rule.normalise(answer)]);
+    let distinct = all
+        .into_iter()
+        .filter(|it| forms.insert(rule.normalise(it)));
+    distinct.take(limits::SPELLINGS_PER_ANSWER_MAX).collect()
+}
+
+/// Returns false for most answers without other spellings, and costs far less than looking for them.
+fn may_vary(answer: &str, rule: AnswerRule) -> bool {
+    let is_words = answer
+        .split(' ')
+        .all(|word| word.bytes().all(|byte| byte.is_ascii_alphabetic()) && word.len() > 2);
+    rule == AnswerRule::DigitGroups && answer.len() <= limits::SPELLED_ANSWER_BYTES_MAX && !is_words
+}
+
+/// Adds the spellings of a clue's `answers` to them, at most `each_max` for each. They never make the list
+/// longer than a change of answers can be.
+pub fn add_spellings(answers: &mut Vec<String>, rule: AnswerRule, each_max: usize) {
+    let varying = answers.iter().filter(|it| may_vary(it, rule)).count();
+    let room = CHANGED_ANSWERS_PER_CLUE_MAX.saturating_sub(answers.len());
+    let each_max = each_max.min(room / varying.max(1));
+    if each_max == 0 {
+        return;
+    }
+    let mut forms = BTreeSet::from_iter(answers.iter().map(|it| rule.normalise(it)));
+    for position in 0..answers.len() {
+        let others = spellings(&answers[position], rule)
+            .into_iter()
+            .take(each_max);
+        answers.extend(others.filter(|it| forms.insert(rule.normalise(it))));
+    }
+}
+
+/// Adds the spellings of all answers of a definition, and returns their number. The answers of a very
+/// large definition get fewer each, so that it stays within its limit on size.
+pub fn add_to_definition(definition: &mut v1::HuntDefinition) -> usize {
+    let Some(rule) = AnswerRule::from_number(definition.answer_rule) else {
+        return 0;
+    };
+    let count = |definition: &v1::HuntDefinition| -> usize {
+        let clues = definition.clues.iter();
+        clues
+            .map(|it| it.answers.len() + it.answer_hashes.len())
+            .sum()
+    };
+    let given = count(definition);
+    let all = definition.clues.iter().flat_map(|clue| &clue.answers);
+    let varying = all.filter(|it| may_vary(it, rule)).count();
+    let each_max = limits::SPELLED_DEFINITION_ANSWERS_MAX.saturating_sub(given) / varying.max(1);
+    for clue in &mut definition.clues {
+        if clue.r#match() != v1::AnswerMatch::Exact {
+            add_spellings(&mut clue.answers, rule, each_max);
+        }
+    }
+    count(definition) - given
+}
+
+fn with_plain_letters(answer: &str) -> [String; 2] {
+    let mut short = huntlog_machine::composed(answer).to_lowercase();
+    let mut long = short.clone();
+    for (letter, one, two) in PLAIN_LETTERS {
+        short = short.replace(letter, one);
+        long = long.replace(letter, two);
+    }
+    [short, long]
+}
+
+fn with_other_signs(folded: &str) -> Vec<String> {
+    let is_digit = |character: char| character.is_ascii_digit();
+    let mut all = vec![
+        replace_between(folded, is_digit, "X", "*", is_digit),
+        replace_between(folded, is_digit, "*", "X", is_digit),
+        // `m²` is often typed as `m2`.
+        replace_between(folded, char::is_alphabetic, "^", "", is_digit),
+        replace_between(folded, char::is_alphabetic, "♥", " ", char::is_alphabetic),
+    ];
+    let is_measure = folded.ends_with("M2") || folded.ends_with("M3");
+    if is_measure || folded.contains(['=', '+']) {
+        all.push(replace_between(
+            folded,
+            char::is_alphabetic,
+            "",
+            "^",
+            is_digit,
+        ));
+    }
+    // People write an order with or without `>`.
+    let items = folded.split([' ', ',', '>']).filter(|it| !it.is_empty());
+    let items = Vec::from_iter(items);
+    let is_short = |item: &&str| item.len() <= 2 && item.chars().all(char::is_alphanumeric);
+    if items.len() >= 3 && items.iter().all(is_short) {
+        all.extend([items.join(" "), items.join(">")]);
+    }
+    all
+}
+
+/// Replaces each `old` that stands between a character of the kind `left` and one of the kind `right`,
+/// with or without spaces.
+fn replace_between(
+    text: &str,
+    left: impl Fn(char) -> bool,
+    old: &str,
+    new: &str,
+    right: impl Fn(char) -> bool,
+) -> String {
+    let mut replaced = String::new();
+    let mut copied = 0;
+    for (position, _) in text.match_indices(old) {
+        let end = position + old.len();
+        if text[..position].trim_end().ends_with(&left)
+            && text[end..].trim_start().starts_with(&right)
+        {
+            replaced.push_str(&text[copied..position]);
+            replaced.push_str(new);
+            copied = end;
+        }
+    }
+    replaced + &text[copied..]
+}
+
+#[cfg(test)]
+mod tests;

@@ -650,6 +650,9 @@ pub(crate) const JOB_RETRY_PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The longest pause before a background job is tried again.
 pub(crate) const JOB_RETRY_PAUSE_MAX: Duration = Duration::from_secs(600);
 
+/// Size of the entries that one step of the search for a person's events reads.
+pub(crate) const MENTION_SEARCH_STEP_BYTES: usize = 1 << 20;
+
 pub(crate) const DIGEST_COMPARISON_INTERVAL: Duration = Duration::from_secs(1);
 pub const CLOCK_EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which an empty node listens for former peers before it forms a cluster by itself. Each
@@ -661,8 +664,10 @@ pub(crate) const FORMER_PEERS_WAIT: Duration =
 pub(crate) const REFUSED_GREETING_PAUSE: Duration = Duration::from_secs(3600);
 /// Time for which a reading of a peer's clock is valid.
 pub const CLOCK_FRESH: Duration = Duration::from_secs(10);
-/// Maximum difference between an entry's time stamp and the voters' median clock. A node
-/// whose own clock differs by more reports a warning.
+/// Longest time for which the readings of a host's two clocks count as simultaneous.
+pub(crate) const CLOCK_READING_MAX_MS: i64 = 100;
+/// Maximum difference between two clocks that agree. A node whose own clock differs from the
+/// voters' time by more reports a warning.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 /// Time for which a step of a wall clock must last before its node follows it.
 pub const CLOCK_STEP_DELAY: Duration = Duration::from_mins(3);

@@ -31,7 +31,7 @@ impl Client {
     /// It cannot be undone, and is safe to repeat.
     ///
     /// # Errors
-    /// NOT_FOUND if the player is not registered and no event has the id; those of
+    /// NOT_FOUND if no stored event has the id, not even a rejected one; those of
     /// [`Self::shards_of`] and [`Self::append_keyed`].
     pub async fn erase_player(
         &self,
@@ -85,7 +85,7 @@ impl Client {
         Ok(shards)
     }
 
-    /// Refuses a misspelt id, whose erasure would succeed and erase nobody.
+    /// Asks the nodes whether there is anything to erase, in the hunt or in a shard.
     async fn check_player(
         &self,
         hunt: &str,
@@ -94,28 +94,16 @@ impl Client {
     ) -> Result<(), CallError> {
         let mut client = self.clone();
         client.consistency = None;
-        let request = v1::GetPlayerRequest {
-            hunt: hunt.to_owned(),
-            player: player.to_owned(),
-            ..Default::default()
-        };
-        match client.player(request).await {
-            Err(CallError::Refused(it)) if it.reason == v1::ErrorReason::NotFound => {}
-            registered => return registered.map(drop),
-        }
-        // A custom event can name a player who is not registered.
         for id in [hunt].into_iter().chain(shards.iter().map(String::as_str)) {
-            let request = v1::ReadRequest {
-                filter: Some(v1::Filter {
-                    hunts: vec![id.to_owned()],
-                    players: vec![player.to_owned()],
-                    ..Default::default()
-                }),
-                max_events: 1,
+            let request = v1::GetPlayerRequest {
+                hunt: id.to_owned(),
+                player: player.to_owned(),
+                search_events: true,
                 ..Default::default()
             };
-            if client.read(request).or_earliest().next().await?.is_some() {
-                return Ok(());
+            match client.player(request).await {
+                Err(CallError::Refused(it)) if it.reason == v1::ErrorReason::NotFound => {}
+                found => return found.map(drop),
             }
         }
         Err(not_found(format!(

@@ -104,6 +104,27 @@ async fn a_player_whom_only_a_track_names_is_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_person_whose_events_were_all_rejected_or_refused_is_erased() {
+    let cluster = Cluster::start(1).await.expect("a cluster");
+    let client = play(&cluster).await;
+    let refused = vec![event::player_registered("pier", "stale", "Stan Stale")];
+    let expected = vec![event::expect_no_event("pier")];
+    let refused = client
+        .append_keyed_expecting("key", refused, expected)
+        .await;
+    refused.expect_err("the hunt has events");
+    run(&cluster, "hunt finish pier").await.done();
+    let late = event::player_registered("pier", "late", "Lottie Late");
+    append(&client, vec![late]).await;
+    let steps = "
+        player erase pier late --yes
+        player erase pier stale --yes
+        player erase pier ltae --yes => 3 NOT_FOUND
+    ";
+    transcript(&cluster, steps).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_spares_the_tracks_of_a_running_hunt_and_finishes_when_repeated() {
     let cluster = Cluster::start(1).await.expect("a cluster");
     let client = play(&cluster).await;

@@ -426,7 +426,7 @@ async fn a_repeated_load_ends_like_the_first_and_sends_nothing() {
         "{metrics}"
     );
     // The node samples its gauges once a second.
-    support::until(&cluster, "one load in the metrics", async || {
+    until(&cluster, "one load in the metrics", async || {
         let spec = support::spec_of(&cluster, 1);
         let loads = support::metric_of(spec, r#"huntlog_loads{partition="0"}"#).await;
         (loads > 0.5 && loads < 1.5).then_some(())

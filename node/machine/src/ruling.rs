@@ -8,7 +8,9 @@
 //! ```
 
 use crate::codec::definition::{EncodedDefinition, put_definition};
+use crate::codec::extension::OF_FILE;
 use crate::codec::{DecodeError, Put, Reader};
+use crate::level::LEVEL_AMENDED_FILES;
 use crate::{EventType, HuntDefinition, Timestamp};
 
 /// A decision of the organisers. [`EventType::level`] gives the feature level of each kind.
@@ -106,7 +108,11 @@ pub enum RulingKind {
         win: bool,
     },
     /// Begins an amendment to this definition. Until its end, nobody plays.
-    AmendmentBegun(Box<HuntDefinition>),
+    AmendmentBegun {
+        target: Box<HuntDefinition>,
+        /// Whether the organiser gave the whole definition.
+        is_of_file: bool,
+    },
     AmendmentEnded,
 }
 
@@ -137,9 +143,15 @@ impl RulingKind {
     pub(crate) fn level(&self) -> u32 {
         let level = self.event_type().level();
         match self {
+            Self::AmendmentBegun {
+                target,
+                is_of_file: true,
+            } => LEVEL_AMENDED_FILES.max(target.level()),
             Self::DefinitionReplaced(definition)
             | Self::DefinitionAmended { definition, .. }
-            | Self::AmendmentBegun(definition) => level.max(definition.level()),
+            | Self::AmendmentBegun {
+                target: definition, ..
+            } => level.max(definition.level()),
             _ => level,
         }
     }
@@ -169,7 +181,7 @@ impl RulingKind {
             Self::PlayerErased => EventType::PlayerErased,
             Self::HuntDeleted => EventType::HuntDeleted,
             Self::PlayerReassessed { .. } => EventType::PlayerReassessed,
-            Self::AmendmentBegun(_) => EventType::AmendmentBegun,
+            Self::AmendmentBegun { .. } => EventType::AmendmentBegun,
             Self::AmendmentEnded => EventType::AmendmentEnded,
         }
     }
@@ -232,8 +244,13 @@ impl Ruling {
             RulingKind::HuntRescheduled { ends_at } | RulingKind::HuntReopened { ends_at } => {
                 out.put_timestamp(*ends_at);
             }
-            RulingKind::DefinitionReplaced(definition) | RulingKind::AmendmentBegun(definition) => {
-                out.put_bytes(&encoded(definition));
+            RulingKind::DefinitionReplaced(definition) => out.put_bytes(&encoded(definition)),
+            RulingKind::AmendmentBegun { target, is_of_file } => {
+                let mut marked = target.clone();
+                if *is_of_file {
+                    marked.extensions.set(OF_FILE, &[1]);
+                }
+                out.put_bytes(&encoded(&marked));
             }
             RulingKind::DefinitionAmended {
                 definition,
@@ -371,8 +388,9 @@ impl<'a> EncodedRuling<'a> {
                 win: reader.flag(what)?,
             },
             EventType::AmendmentBegun => {
-                let definition = EncodedDefinition(reader.bytes(what)?).decode()?;
-                RulingKind::AmendmentBegun(Box::new(definition))
+                let mut target = Box::new(EncodedDefinition(reader.bytes(what)?).decode()?);
+                let is_of_file = target.extensions.remove(OF_FILE);
+                RulingKind::AmendmentBegun { target, is_of_file }
             }
             EventType::AmendmentEnded => RulingKind::AmendmentEnded,
             other => {

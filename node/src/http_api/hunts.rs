@@ -87,6 +87,7 @@ pub(super) async fn list_players(exchange: Exchange) -> Responded {
 
 pub(super) async fn get_player(exchange: Exchange) -> Responded {
     let request = exchange.request(v1::GetPlayerRequest {
+        search_events: false,
         partition: 0,
         hunt: exchange.ids[0].clone(),
         player: exchange.ids[1].clone(),

@@ -6,7 +6,8 @@
 //! | `hosting` | whether a replica serves or is dormant |
 //! | `gate` | which commands the partition accepts |
 //! | `room` | the memory and disk that are left, and what is refused without them |
-//! | `write` | proposing of commands, and the log's time |
+//! | `time` | the earliest and the latest time that the present can be |
+//! | `write` | proposing of commands |
 //! | `read` | reading of events, and read indexes |
 //! | `leadership` | leadership |
 //! | `compaction` | snapshots and retention |
@@ -27,6 +28,7 @@ mod retention;
 mod room;
 mod snapshot_turns;
 mod start;
+mod time;
 mod write;
 
 use std::collections::BTreeMap;
@@ -50,9 +52,9 @@ pub(crate) use leadership::{
 };
 pub(crate) use read::{
     AppliedMark, CountedRange, EventReader, Flow, Folds, HistoryElsewhere, LagCounts, LogArchive,
-    LogCopy, LogPart, PastMemory, ReadEventsError, ReadIndexError, ReadPool, Reservation, Spare,
-    Step, TimeLookup, Work, has_whole_history, in_fold_arena, offset_of_revision, offset_of_time,
-    on_fold_thread, purge_fold_arena,
+    LogCopy, LogPart, PastMemory, Person, ReadEventsError, ReadIndexError, ReadPool, Reservation,
+    Spare, Step, TimeLookup, Work, has_whole_history, in_fold_arena, offset_of_revision,
+    offset_of_time, on_fold_thread, purge_fold_arena,
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;
@@ -67,10 +69,8 @@ pub(crate) use room::{
     evict_sessions,
 };
 pub(crate) use start::{PartitionParts, PartitionStartError};
-pub(crate) use write::{
-    AppendBudget, AppendRoom, ClockRecord, Committed, LogClock, TimeJump, WriteError, WriteResult,
-    time_in_words, wall_clock_ms,
-};
+pub(crate) use time::{ClockRecord, LogClock, TimeJump, time_in_words, wall_clock_ms};
+pub(crate) use write::{AppendBudget, AppendRoom, Committed, WriteError, WriteResult};
 
 use crate::limits;
 use crate::telemetry::{AppendTrace, PartitionMetrics};
@@ -214,11 +214,9 @@ impl Partition {
         write::accept_time(&self.raft, &self.replica, until_ms, others_accept).await
     }
 
-    /// Returns the log's time as it is now, unless this node cannot tell the time.
-    pub(crate) async fn certain_time_ms(&self) -> Result<u64, WriteError> {
-        let present = self.replica.clock().present(|| self.raft.state().voters());
-        present.await.ok_or(WriteError::ClocksUnknown)?;
-        Ok(self.replica.log_time_ms())
+    /// Returns the log's time as it is now, once this node has heard a quorum's clocks.
+    pub(crate) async fn current_time_ms(&self) -> Result<u64, WriteError> {
+        Ok(self.replica.await_stamp(&self.raft).await?.time_ms)
     }
 
     /// Takes a snapshot of the applied state, and returns once it is on disk.

@@ -45,17 +45,18 @@ impl EarlierDefinitions {
     }
 
     /// Replaces the plain answers of the event at `path` with their hashes. The machine may reject
-    /// any earlier definition, so those and the `applied` one have to hash the clue alike.
+    /// any earlier definition, so those and the `applied` one have to hash the clue alike. Returns the number of
+    /// spellings that were added.
     pub(super) fn hash_answers(
         &self,
         changed: &mut v1::AnswersChanged,
         (hunt, applied): (&str, Option<&Hunt>),
         path: &str,
         faults: &mut Faults,
-    ) {
+    ) -> usize {
         let (clue, count) = (&changed.clue, changed.add.len().max(changed.remove.len()));
         if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&count) {
-            return;
+            return 0;
         }
         let applied = applied.and_then(|hunt| hunt.answer_hashing(clue));
         let earlier = self.0.get(&(hunt.to_owned(), clue.clone()));
@@ -64,22 +65,28 @@ impl EarlierDefinitions {
         let (rule, salt) = match (applied, earlier) {
             (None, None) => {
                 let message = format!("there is no clue `{clue}`, whose salt the answers need");
-                return faults.add(clue_path, message);
+                faults.add(clue_path, message);
+                return 0;
             }
             (Some(hashing), None) | (None, Some(Some(hashing))) => hashing,
             (Some(hashing), Some(earlier)) if earlier == Some(hashing) => hashing,
             _ => {
                 let message = "an earlier event of the batch changes how its answers are hashed; send this event in a later batch";
-                return faults.add(clue_path, message);
+                faults.add(clue_path, message);
+                return 0;
             }
         };
+        let mut spelling_count = 0;
         for (field, plain, hashes) in [
             ("add", &mut changed.add, &mut changed.add_hashes),
             ("remove", &mut changed.remove, &mut changed.remove_hashes),
         ] {
             let path = format_args!("{path}.answers_changed.{field}");
-            let hashed = hashes_of(&std::mem::take(plain), Some(rule), salt, path, faults);
+            let plain = std::mem::take(plain);
+            let hashed = hashes_of(&plain, Some(rule), salt, path, faults);
+            spelling_count += hashed.len().saturating_sub(plain.len());
             hashes.extend(hashed.iter().map(|hash| Bytes::copy_from_slice(hash)));
         }
+        spelling_count
     }
 }

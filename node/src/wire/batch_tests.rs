@@ -204,6 +204,7 @@ fn every_ruling() -> Vec<v1::Event> {
         event(
             "",
             Kind::AmendmentBegun(v1::AmendmentBegun {
+                of_file: true,
                 definition: Some(hashed),
             }),
         ),

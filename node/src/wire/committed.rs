@@ -53,6 +53,7 @@ pub(crate) fn encode_committed(
                     display_name,
                     hidden,
                     early_by,
+                    visible: !hidden,
                 })),
                 false,
             )

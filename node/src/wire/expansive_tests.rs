@@ -83,7 +83,7 @@ fn command(
     let view = replica.machine.view();
     let named = match view.level() < LEVEL_INPUT_CHECKS {
         true => batch_command(batch),
-        false => settled_batch_command(batch, view, false),
+        false => settled_batch_command(batch, view, false, 0),
     };
     named.expect("it is legal").command
 }

@@ -5,8 +5,8 @@
 //! another form and must still be found, so an id is left unchanged if it exists exactly as the
 //! client sent it.
 //!
-//! Texts and definitions have size limits. A new hunt whose answers come in plain text gets the
-//! newest rule for comparing answers that the feature level allows.
+//! Texts and definitions have size limits. A new hunt gets the newest rule for comparing answers that
+//! the feature level allows, unless it names one.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,8 +20,9 @@ use huntlog_machine::{
 };
 use huntlog_proto::v1;
 use huntlog_validation::settle::{
-    check_hashed_size, leaves_rule_open, settle_definition, settle_id,
+    check_hashed_size, has_normalised_hashes, rule_of_new_hunt, settle_definition, settle_id,
 };
+use huntlog_validation::{event::check_visibility, limits::SPELLINGS_PER_BATCH_MAX};
 use v1::event::Kind;
 
 use super::answer_hashing::{EarlierDefinitions, definition_in, has_plain_answers};
@@ -42,6 +43,7 @@ pub(crate) fn is_settled(batch: &v1::Batch) -> bool {
                 && limited_text(event).is_none_or(|(_, text, max)| text.len() <= max)
                 && match &event.kind {
                     Some(Kind::HuntCreated(_)) => false,
+                    Some(Kind::PlayerRegistered(it)) => it.early_by.is_none() && !it.visible,
                     Some(Kind::ClueAttempted(attempted)) => is_plain(&attempted.clue),
                     Some(Kind::TreasureClaimed(claimed)) => is_plain(&claimed.treasure),
                     Some(Kind::HintTaken(taken)) => is_plain(&taken.clue) && is_plain(&taken.hint),
@@ -58,7 +60,7 @@ fn is_plain(id: &str) -> bool {
 
 /// Checks a request's batch and encodes it. Its ids and answers are first normalised
 /// ("settled") to the form that the log stores. An id's form depends on which ids exist in
-/// `view`.
+/// `view`. No new hunt may have ended by `now_ms`.
 ///
 /// The machine recognises a retry by the batch's hash. The first attempt may have been applied
 /// at a lower feature level, without normalisation. So the command carries the hash of the
@@ -73,6 +75,7 @@ pub(crate) fn settled_batch_command(
     mut requested: v1::Batch,
     view: &View,
     is_key_used: bool,
+    now_ms: u64,
 ) -> Result<NamedCommand, InvalidRequest> {
     let session = view.session(&requested.session);
     let is_repeated = is_key_used
@@ -80,6 +83,7 @@ pub(crate) fn settled_batch_command(
     let mut settled = requested.clone();
     let mut faults = Faults::default();
     settle_batch_ids(&mut settled, view, &mut faults);
+    check_ends(&settled, now_ms, &mut faults);
     name_rule_for_new_letters(&mut requested);
     name_rule_for_new_letters(&mut settled);
     if is_repeated {
@@ -107,11 +111,46 @@ fn name_rule_for_new_letters(batch: &mut v1::Batch) {
             | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }),
         ) = &mut event.kind
             && let Some(definition) = definition
-            && leaves_rule_open(definition)
+            && definition.answer_rule == 0
+            && definition
+                .clues
+                .iter()
+                .all(|it| it.answer_hashes.is_empty())
             && (definition.clues.iter().flat_map(|clue| &clue.answers))
                 .any(|answer| AnswerRule::UpperCase.normalise(answer).is_empty())
         {
             definition.answer_rule = AnswerRule::CaseFolding.number();
+        }
+    }
+}
+
+/// Refuses a hunt that would finish before anybody can play, and so use up its id. A batch that brings
+/// the play too is an import.
+fn check_ends(batch: &v1::Batch, now_ms: u64, faults: &mut Faults) {
+    let mut played = BTreeSet::new();
+    let events = batch.events.iter().take(limits::BATCH_EVENTS_MAX);
+    for (position, event) in events.enumerate().rev() {
+        let (field, definition) = match &event.kind {
+            Some(Kind::HuntCreated(it)) => ("hunt_created", &it.definition),
+            Some(Kind::DefinitionReplaced(it)) => ("definition_replaced", &it.definition),
+            Some(Kind::ClueAttempted(_) | Kind::TreasureClaimed(_) | Kind::PlayerRegistered(_)) => {
+                played.insert(&event.hunt);
+                continue;
+            }
+            _ => continue,
+        };
+        let ends_at = definition.as_ref().and_then(|it| it.ends_at);
+        let has_passed = |end: &prost_types::Timestamp| {
+            u64::try_from(end.seconds).is_ok_and(|seconds| seconds < now_ms / 1_000)
+        };
+        if let Some(end) = ends_at.filter(has_passed)
+            && !played.contains(&event.hunt)
+        {
+            let path = format_args!("batch.events[{position}].{field}.definition.ends_at");
+            faults.add(
+                path,
+                format!("{end} has passed, so the hunt would finish at once"),
+            );
         }
     }
 }
@@ -127,7 +166,7 @@ fn check_definitions(batch: &Batch) -> Result<(), InvalidRequest> {
                 RulingKind::DefinitionAmended { definition, .. } => {
                     ("definition_amended", definition)
                 }
-                RulingKind::AmendmentBegun(definition) => ("amendment_begun", definition),
+                RulingKind::AmendmentBegun { target, .. } => ("amendment_begun", target),
                 _ => continue,
             },
             _ => continue,
@@ -145,7 +184,7 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
     }
     let mut redefined = BTreeSet::new();
     let has_answers = batch.events.iter().any(has_plain_answers);
-    let newest = AnswerRule::newest(view.level());
+    let mut spelling_count = 0;
     let mut earlier = EarlierDefinitions::default();
     let events = batch.events.iter_mut().take(limits::BATCH_EVENTS_MAX);
     for (position, event) in events.enumerate() {
@@ -164,14 +203,25 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
             .and_then(ruling_field)
             .unwrap_or_default();
         let is_replaced = matches!(event.kind, Some(Kind::DefinitionReplaced(_)));
+        if let Some(Kind::PlayerRegistered(registered)) = &event.kind {
+            check_visibility(registered, &path, faults);
+        }
+        let mut settle = |definition: &mut v1::HuntDefinition,
+                          kept: Option<_>,
+                          field: &str,
+                          faults: &mut Faults| {
+            let path = format!("{path}.{field}.definition");
+            let rule =
+                kept.unwrap_or_else(|| rule_of_new_hunt(definition, view.level(), &path, faults));
+            spelling_count += settle_definition(definition, rule, &path, faults);
+        };
         match &mut event.kind {
             // Only a new hunt is checked. If the id is used, the machine refuses to create
             // it again, or the request is a retry.
             Some(Kind::HuntCreated(created)) if !is_hunt(&event.hunt) => {
                 check_new_id(&event.hunt, is_hunt, format_args!("{path}.hunt"), faults);
                 if let Some(definition) = &mut created.definition {
-                    let path = format!("{path}.hunt_created.definition");
-                    settle_definition(definition, newest, &path, faults);
+                    settle(definition, None, "hunt_created", faults);
                 }
             }
             // Player ids in custom events are not checked: an unregistered id may predate
@@ -209,23 +259,18 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     );
                 }
                 if let Some(definition) = definition {
-                    // A hunt keeps its rule. Only the first rule, which comes with hashes, ends
-                    // when plain answers replace those before any play.
+                    // A hunt keeps its rule. Only the first rule ends when plain answers replace its
+                    // hashes before any play.
+                    let is_renewed = is_replaced && !has_normalised_hashes(definition);
                     let kept = hunt.map(Hunt::answer_rule);
-                    let kept = kept.filter(|it| !(is_replaced && *it == AnswerRule::UpperCase));
-                    let path = format!("{path}.{field}.definition");
-                    settle_definition(definition, kept.unwrap_or(newest), &path, faults);
+                    let kept = kept.filter(|it| !(is_renewed && *it == AnswerRule::UpperCase));
+                    settle(definition, kept, field, faults);
                 }
             }
             Some(Kind::AmendmentBegun(v1::AmendmentBegun {
                 definition: Some(definition),
-            })) => {
-                let (rule, path) = (
-                    hunt.map_or(newest, Hunt::answer_rule),
-                    format!("{path}.amendment_begun.definition"),
-                );
-                settle_definition(definition, rule, &path, faults);
-            }
+                ..
+            })) => settle(definition, hunt.map(Hunt::answer_rule), field, faults),
             Some(kind) if ruling_field(kind).is_some() => {
                 if let Some(clue) = clue_of_ruling(kind) {
                     settle_id(clue, is_clue);
@@ -241,10 +286,15 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     }
                 }
                 if let Kind::AnswersChanged(changed) = kind {
-                    earlier.hash_answers(changed, (&event.hunt, hunt), &path, faults);
+                    spelling_count +=
+                        earlier.hash_answers(changed, (&event.hunt, hunt), &path, faults);
                 }
             }
             _ => {}
+        }
+        if spelling_count > SPELLINGS_PER_BATCH_MAX {
+            let message = "the answers up to here have too many spellings for one batch; split it";
+            return faults.add(&path, message);
         }
         let is_in_vain = hunt.is_some() && matches!(event.kind, Some(Kind::HuntCreated(_)));
         if let Some(definition) = definition_in(event).filter(|_| has_answers && !is_in_vain) {

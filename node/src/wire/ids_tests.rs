@@ -18,7 +18,7 @@ fn batch(sequence: u64, events: Vec<v1::Event>) -> v1::Batch {
 
 fn settle(replica: &Replica, batch: v1::Batch) -> Result<NamedCommand, InvalidRequest> {
     assert!(!is_settled(&batch));
-    settled_batch_command(batch, replica.machine.view(), false)
+    settled_batch_command(batch, replica.machine.view(), false, 0)
 }
 
 fn result_of(replica: &mut Replica, named: &NamedCommand) -> CommandResult {
@@ -411,6 +411,21 @@ fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
     let mut hashed = definition("c");
     hashed.clues[0].answers.clear();
     hashed.clues[0].answer_hashes = vec![vec![7; 32].into()];
+    let refused = settle(
+        &replica_at(13),
+        batch(1, vec![defined("h", hashed.clone())]),
+    );
+    let refused = refused.expect_err("its hashes name no rule").to_string();
+    assert!(refused.contains("definition.answer_rule"), "{refused}");
+    let rehashed = |hunt| {
+        let definition = Some(hashed.clone());
+        let replaced = v1::DefinitionReplaced { definition };
+        event_in(hunt, "", Kind::DefinitionReplaced(replaced))
+    };
+    let with_rule = v1::HuntDefinition {
+        answer_rule: 1,
+        ..hashed.clone()
+    };
     let replaced = |hunt| {
         let definition = Some(definition("c"));
         event_in(
@@ -443,7 +458,9 @@ fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
         (created("new", "c"), Signs),
         (replaced("new"), Signs),
         (amended("new"), Signs),
-        (defined("hashed", hashed), UpperCase),
+        (rehashed("new"), Signs),
+        (defined("hashed", with_rule), UpperCase),
+        (rehashed("hashed"), UpperCase),
         (amended("hashed"), UpperCase),
         (replaced("hashed"), Signs),
     ]
@@ -452,4 +469,26 @@ fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
     {
         assert_eq!(rule_after(&mut replica, event), rule, "step {step}");
     }
+}
+
+#[test]
+fn spellings_are_bounded_in_a_batch_and_do_not_identify_it() {
+    let replica = replica_at(14);
+    let with_codes = |number: usize| {
+        let mut definition = definition("c");
+        definition.answer_rule = AnswerRule::DigitGroups.number();
+        definition.clues[0].answers = (0..60).map(|it| format!("123456{it:02}")).collect();
+        defined(&format!("h{number}"), definition)
+    };
+    let settled = settle(&replica, batch(1, vec![with_codes(0)])).expect("valid");
+    let requested = batch_from_proto(batch(1, vec![with_codes(0)])).expect("valid");
+    let EventKind::HuntCreated(definition) = &requested.events[0].kind else {
+        panic!("{requested:?}");
+    };
+    assert_eq!(definition.clues[0].answer_hashes.len(), 60);
+    assert!(settled.command.bytes().len() > 5 * 60 * 32);
+
+    let many = batch(1, (0..120).map(with_codes).collect());
+    let refused = settle(&replica, many).expect_err("too many").to_string();
+    assert!(refused.contains("split it"), "{refused}");
 }

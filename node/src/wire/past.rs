@@ -203,9 +203,6 @@ pub(crate) fn changed_definition(
     match change {
         None => {}
         Some(Change::Definition(mut whole)) => {
-            if whole.answer_rule == 0 {
-                whole.answer_rule = definition.answer_rule.number();
-            }
             settle_definition(
                 &mut whole,
                 definition.answer_rule,

@@ -512,7 +512,7 @@ impl<'a> Visibility<'a> {
             }
             Kind::HuntCreated(v1::HuntCreated { definition })
             | Kind::DefinitionReplaced(v1::DefinitionReplaced { definition })
-            | Kind::AmendmentBegun(v1::AmendmentBegun { definition })
+            | Kind::AmendmentBegun(v1::AmendmentBegun { definition, .. })
             | Kind::DefinitionAmended(v1::DefinitionAmended { definition, .. }) => {
                 self.redact_definition(definition);
                 if let Some(hunt) = shown.filter(|_| self.public) {

@@ -31,7 +31,7 @@ fn created(hunt: &str, definition: v1::HuntDefinition) -> v1::Event {
 /// Applies this batch alone. Returns the machine, and the events as a reader gets them.
 fn play(batch: v1::Batch) -> Result<(Machine, Page), InvalidRequest> {
     let mut replica = Replica::new(LATEST_LEVEL, 1, &[&batch.session]);
-    let named = settled_batch_command(batch, replica.machine.view(), false)?;
+    let named = settled_batch_command(batch, replica.machine.view(), false, 0)?;
     let (entry, applied) = replica.apply([&named.command]);
     let mut page = Page::default();
     for event in events(&entry, &applied.record).expect("whole") {

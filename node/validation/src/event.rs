@@ -26,7 +26,10 @@ pub fn check_event(mut event: v1::Event) -> Result<(), InvalidRequest> {
     }
     let rule = AnswerRule::newest(LATEST_LEVEL);
     match &mut event.kind {
-        Some(Kind::PlayerRegistered(_)) => faults.new_id(&event.player, "event.player"),
+        Some(Kind::PlayerRegistered(registered)) => {
+            faults.new_id(&event.player, "event.player");
+            check_visibility(registered, "event", &mut faults);
+        }
         Some(
             Kind::HuntCreated(v1::HuntCreated {
                 definition: Some(definition),
@@ -38,7 +41,7 @@ pub fn check_event(mut event: v1::Event) -> Result<(), InvalidRequest> {
                 definition: Some(definition),
                 ..
             }),
-        ) => settle_definition(definition, rule, "event.definition", &mut faults),
+        ) => _ = settle_definition(definition, rule, "event.definition", &mut faults),
         _ => {}
     }
     if matches!(event.kind, Some(Kind::HuntCreated(_))) {
@@ -46,6 +49,22 @@ pub fn check_event(mut event: v1::Event) -> Result<(), InvalidRequest> {
     }
     event_from_proto(event, format_args!("event"), &mut faults);
     faults.finish(())
+}
+
+/// Checks that the registration of a tester says whether the tester competes. One who does can take the
+/// treasures before anybody else may play.
+pub fn check_visibility(registered: &v1::PlayerRegistered, path: &str, faults: &mut Faults) {
+    let is_early = registered
+        .early_by
+        .is_some_and(|it| it != Default::default());
+    let message = match (registered.hidden, registered.visible) {
+        (true, true) => "a player cannot be both `hidden` and `visible`",
+        (false, false) if is_early => {
+            "a player with `early_by` needs `hidden`, or `visible` to compete and take treasures before the start"
+        }
+        _ => return,
+    };
+    faults.add(format_args!("{path}.player_registered"), message);
 }
 
 pub fn check_event_bytes(bytes: usize, path: fmt::Arguments<'_>, faults: &mut Faults) {
@@ -154,6 +173,7 @@ pub fn event_from_proto(
             display_name,
             hidden,
             early_by,
+            visible: _,
         })) => {
             player_use = PlayerUse::Required;
             let early_by_ms = duration_from_proto(

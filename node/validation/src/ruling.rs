@@ -11,6 +11,7 @@ use super::definition::{
     check_answer, definition_from_proto, definition_to_proto, hashes_from_proto,
 };
 use super::faults::Faults;
+use super::spellings::add_spellings;
 use super::time::{
     deadline_of_ms, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
 };
@@ -67,7 +68,7 @@ pub fn clue_of_ruling(kind: &mut Kind) -> Option<&mut String> {
     }
 }
 
-/// Checks the plain answers at `path`, and hashes them. While their clue's `rule` is not known, the
+/// Checks the plain answers at `path`, and hashes them and their spellings. While their clue's `rule` is not known, the
 /// first rule hashes them.
 pub fn hashes_of(
     answers: &[String],
@@ -83,15 +84,17 @@ pub fn hashes_of(
         );
         return Vec::new();
     }
-    let hash = |(position, answer): (usize, &String)| {
+    for (position, answer) in answers.iter().enumerate() {
         let path = format_args!("{path}[{position}]");
         faults.bytes(answer.len(), limits::TYPED_ANSWER_BYTES_MAX, path);
         if let Some(rule) = rule {
             check_answer(answer, rule, path, faults);
         }
-        rule.unwrap_or_default().hash(salt, answer)
-    };
-    answers.iter().enumerate().map(hash).collect()
+    }
+    let rule = rule.unwrap_or_default();
+    let mut spelled = answers.to_vec();
+    add_spellings(&mut spelled, rule, limits::SPELLINGS_PER_ANSWER_MAX);
+    spelled.iter().map(|it| rule.hash(salt, it)).collect()
 }
 
 /// Converts the kind of the event at `path`. Also returns whether the ruling concerns a player.
@@ -247,7 +250,10 @@ pub fn ruling_from_proto(
             (kind, it.reason, true)
         }
         Kind::AmendmentBegun(it) => (
-            RulingKind::AmendmentBegun(whole(it.definition)),
+            RulingKind::AmendmentBegun {
+                target: whole(it.definition),
+                is_of_file: it.of_file,
+            },
             String::new(),
             true,
         ),
@@ -396,9 +402,12 @@ pub fn ruling_to_proto(
         RulingKind::PlayerReassessed { clues, win } => {
             Kind::PlayerReassessed(v1::PlayerReassessed { clues, win })
         }
-        RulingKind::AmendmentBegun(target) => Kind::AmendmentBegun(v1::AmendmentBegun {
-            definition: Some(definition_to_proto(&target)),
-        }),
+        RulingKind::AmendmentBegun { target, is_of_file } => {
+            Kind::AmendmentBegun(v1::AmendmentBegun {
+                definition: Some(definition_to_proto(&target)),
+                of_file: is_of_file,
+            })
+        }
         RulingKind::AmendmentEnded => Kind::AmendmentEnded(v1::AmendmentEnded {}),
         RulingKind::HuntDeleted => Kind::HuntDeleted(v1::HuntDeleted {}),
         RulingKind::HuntReopened { ends_at } => Kind::HuntReopened(v1::HuntReopened {

@@ -177,7 +177,35 @@ definitions! {
     HuntCreated at "hunt_created.definition";
     DefinitionReplaced at "definition_replaced.definition";
     DefinitionAmended at "definition_amended.definition" with reason, started_at;
-    AmendmentBegun at "amendment_begun.definition";
+}
+
+#[derive(Debug, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AmendmentBegun {
+    definition: Definition,
+    #[serde(default, skip_serializing_if = "is_default")]
+    of_file: bool,
+}
+
+impl TryFrom<AmendmentBegun> for proto::AmendmentBegun {
+    type Error = FieldError;
+
+    fn try_from(document: AmendmentBegun) -> Result<Self, FieldError> {
+        let definition = proto::HuntDefinition::try_from(document.definition);
+        Ok(Self {
+            definition: Some(definition.map_err(|it| it.within("amendment_begun.definition"))?),
+            of_file: document.of_file,
+        })
+    }
+}
+
+impl From<proto::AmendmentBegun> for AmendmentBegun {
+    fn from(message: proto::AmendmentBegun) -> Self {
+        Self {
+            definition: (&message.definition.unwrap_or_default()).into(),
+            of_file: message.of_file,
+        }
+    }
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, schemars::JsonSchema)]
@@ -188,6 +216,8 @@ pub(super) struct PlayerRegistered {
     hidden: bool,
     #[serde(skip_serializing_if = "is_default")]
     early_by: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    visible: bool,
 }
 
 impl TryFrom<PlayerRegistered> for proto::PlayerRegistered {
@@ -198,6 +228,7 @@ impl TryFrom<PlayerRegistered> for proto::PlayerRegistered {
             display_name: document.display_name,
             hidden: document.hidden,
             early_by: duration("early_by", document.early_by)?,
+            visible: document.visible,
         })
     }
 }
@@ -208,6 +239,7 @@ impl From<proto::PlayerRegistered> for PlayerRegistered {
             display_name: registered.display_name,
             hidden: registered.hidden,
             early_by: format_duration(registered.early_by),
+            visible: registered.visible,
         }
     }
 }

@@ -285,7 +285,7 @@ pub(crate) enum PlayerCommand {
         #[arg(long, group = "visibility")]
         visible: bool,
         /// Let a tester play this long before the start, such as 48h. Needs --hidden or --visible.
-        #[arg(long, value_parser = parse_duration, value_name = "DURATION", requires = "visibility")]
+        #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
         early_by: Option<Duration>,
     },
     /// Take a player off the scoreboard and out of all statistics.

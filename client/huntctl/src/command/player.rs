@@ -35,7 +35,7 @@ pub(crate) async fn run(
             player,
             name,
             hidden,
-            visible: _,
+            visible,
             early_by,
         } => {
             let early_by = early_by
@@ -46,6 +46,7 @@ pub(crate) async fn run(
                 display_name: name,
                 hidden,
                 early_by,
+                visible,
             };
             event::of_kind(&hunt, &player, Kind::PlayerRegistered(registered))
         }

@@ -6,10 +6,9 @@ from collections.abc import Callable
 from . import _keyed
 from ._cluster import Cluster
 from .errors import Error, NotApplied
-from .reader import AsyncReader
 from .track import shards_of
 from .v1.event_pb2 import Event
-from .v1.event_service_pb2 import Batch, Filter, ReadRequest
+from .v1.event_service_pb2 import Batch
 from .v1.hunt_service_pb2 import GetPlayerRequest, GetPlayerResponse
 
 
@@ -33,20 +32,17 @@ async def erase(
 
 
 async def _check_player(cluster: Cluster, hunts: list[str], player: str) -> None:
-    """Refuses a misspelt id, whose erasure would succeed and erase nobody."""
-    request = GetPlayerRequest(hunt=hunts[0], player=player)
-    try:
-        await cluster.call("HuntService/GetPlayer", request, GetPlayerResponse)
-        return
-    except Error as error:
-        if error.reason != "NOT_FOUND":
-            raise
-    # A custom event can name a player who is not registered.
-    filter, read = Filter(hunts=hunts, players=[player]), ReadRequest(max_events=1)
-    async with await AsyncReader._open(cluster, filter, "earliest", read) as events:
-        if await anext(events, None) is None:
-            message = f"no event of hunt {hunts[0]!r} or its tracks has the player {player!r}"
-            raise NotApplied(message, "NOT_FOUND")
+    """Asks the nodes whether there is anything to erase, in the hunt or in a shard."""
+    for hunt in hunts:
+        request = GetPlayerRequest(hunt=hunt, player=player, search_events=True)
+        try:
+            await cluster.call("HuntService/GetPlayer", request, GetPlayerResponse)
+            return
+        except Error as error:
+            if error.reason != "NOT_FOUND":
+                raise
+    message = f"no event of hunt {hunts[0]!r} or its tracks has the player {player!r}"
+    raise NotApplied(message, "NOT_FOUND")
 
 
 async def _append(cluster: Cluster, hunt: str, events: list[Event]) -> None:

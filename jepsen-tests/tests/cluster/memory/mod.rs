@@ -186,7 +186,12 @@ async fn a_definition_of_empty_clues_is_refused_before_it_is_decoded() {
     let kinds: [fn(Option<v1::HuntDefinition>) -> Kind; 4] = [
         |definition| Kind::HuntCreated(v1::HuntCreated { definition }),
         |definition| Kind::DefinitionReplaced(v1::DefinitionReplaced { definition }),
-        |definition| Kind::AmendmentBegun(v1::AmendmentBegun { definition }),
+        |definition| {
+            Kind::AmendmentBegun(v1::AmendmentBegun {
+                definition,
+                of_file: false,
+            })
+        },
         |definition| {
             Kind::DefinitionAmended(v1::DefinitionAmended {
                 definition,

@@ -24,7 +24,7 @@ async fn a_draft_is_replaced_extended_and_played_with_signed_points_and_exact_an
     let steps = "
         hunt check faulty.toml => 2 line 5: clue `c`: answers[0]
         hunt create d --file faulty.toml => 3 line 5: clue `c`: answers[0]
-        hunt create d --file past.toml => 2 has passed
+        hunt create d --file past.toml => 3 has passed
         hunt create d --file FIRST.TOML
         hunt create d --file FIRST.TOML => 3 exists already
         hunt amend d --yes --file second => quiet
@@ -68,13 +68,16 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
         ("15", "1.5", "15!"),
         ("1/2", "12", "½"),
         ("C++", "C#", "c++"),
-        ("honey bees", "honey", "Honey-Bees"),
+        ("12-24-36", "1-224-36", "122436"),
     ];
     let played = Played::start(1, "").await;
     let clues = cases.iter().enumerate().map(|(clue, (answer, ..))| {
         format!("[[clues]]\nid = 'c{clue}'\nanswers = ['{answer}']\npoints = 1\n")
     });
     played.file("signs.toml", &String::from_iter(clues));
+    let checked = run(&played.cluster, "hunt check signs.toml").await.done();
+    assert_eq!(checked["answers"][4]["accepts"], serde_json::json!(["1/2"]));
+    assert_eq!(checked["answers"][6]["accepts"][2], "122436");
     let steps = "
         hunt create s --file signs.toml
         hunt start s
@@ -110,6 +113,49 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
     )
     .await;
     assert_eq!(board().await, "bob=7 ann=1");
+
+    // An answer goes with all of its spellings.
+    let replaced = "hunt amend s --yes --reject c6=12-24-36 --accept c6=1-224-36";
+    run(&played.cluster, replaced).await.done();
+    assert_eq!(board().await, "bob=6 ann=2");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistyped_file_is_mended_without_overruling_and_drops_no_won_treasure() {
+    let played = Played::start(1, "").await;
+    let text = "clues = [{ id = 'c', answers = ['right'], points = 1 }]\n\
+        treasures = [{ id = 'chest', limit = 2, points = 2 }, { id = 'flag', limit = 1 }]";
+    played.file("good.toml", text);
+    played.file("answer.toml", &text.replace("right", "rihgt"));
+    played.file("chest.toml", &text.replace("chest", "chset"));
+    played.file("flag.toml", &text.replace("flag", "banner"));
+    let steps = "
+        hunt create m --file good.toml
+        hunt start m
+        player register m ann
+        player register m bob
+    ";
+    transcript(&played.cluster, steps).await;
+    let play = vec![
+        event::clue_attempted("m", "ann", "c", "right"),
+        event::clue_attempted("m", "bob", "c", "right"),
+        event::treasure_claimed("m", "bob", "chest"),
+    ];
+    append(&played.client, play).await;
+    let steps = "
+        hunt amend m --yes --file answer.toml
+        hunt amend m --yes --file good.toml
+        hunt amend m --yes --file chest.toml => 3 treasures[chest] (removed): players have won it
+        hunt amend m --yes --file flag.toml
+    ";
+    transcript(&played.cluster, steps).await;
+    let board = run(&played.cluster, "hunt scoreboard m").await.done();
+    assert_eq!(rows_of(&board), "bob=3 ann=1");
+
+    let credits = run(&played.cluster, "event read --hunt m --type clue_credited").await;
+    let credits = credits.documents().into_iter();
+    let ranks = credits.map(|it| it["effects"][0]["clue_solved"]["rank"].clone());
+    assert_eq!(Vec::from_iter(ranks), [1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -144,7 +190,8 @@ async fn new_hunts_get_the_rule_of_signs_and_others_keep_theirs() {
 async fn a_head_start_needs_a_choice_between_hidden_and_visible() {
     let played = Played::start(1, "").await;
     let steps = "
-        player register h cy --early-by 1h => 2 --hidden
+        player register h cy --early-by 1h => 3 needs `hidden`
+        event append {\"hunt\":\"h\",\"player\":\"cy\",\"player_registered\":{\"early_by\":\"1h\"}} => 2 needs `hidden`
         player register h cy --early-by 1h --hidden --visible => 2 cannot be used with
         player register h cy --early-by 1h --visible => quiet
         player register h tester --early-by 1h --hidden => quiet

@@ -1,5 +1,5 @@
-//! Extensions: the fields that commands, definitions, policies and snapshot frames gain from feature
-//! level 14 on.
+//! Extensions: the fields that entries, commands, definitions, policies and snapshot frames gain from
+//! feature level 14 on.
 //!
 //! ```text
 //! extensions = extension...                 in the order of their tags, each at most once
@@ -18,7 +18,10 @@
 //! an erasure has to remove.
 
 use super::{DecodeError, Put, Reader};
-use crate::level::{FIRST_LEVEL, LEVEL_CONDITIONS, LEVEL_LOADS, LEVEL_SUPERSEDED_NONCES};
+use crate::level::{
+    FIRST_LEVEL, LEVEL_AMENDED_FILES, LEVEL_CONDITIONS, LEVEL_DOUBT, LEVEL_LOADS,
+    LEVEL_SUPERSEDED_NONCES,
+};
 
 const MARK: u8 = 255;
 
@@ -80,6 +83,30 @@ pub(crate) const SUPERSEDED_NONCES: Extension = Extension {
     is_valid: |value| !value.is_empty() && value.len() % 8 == 0,
 };
 
+/// The latest time at which an entry can have been stamped, if the time was in doubt (8 bytes).
+pub(crate) const LATEST_TIME: Extension = Extension {
+    tag: 8,
+    record: Record::Entry,
+    level: LEVEL_DOUBT,
+    is_valid: |value| value.len() == 8,
+};
+
+/// In the head frame: the mark of a log whose last stamp was in doubt.
+pub(crate) const TIME_IN_DOUBT: Extension = Extension {
+    tag: 9,
+    record: Record::Frame,
+    level: LEVEL_DOUBT,
+    is_valid: |value| value == [1],
+};
+
+/// In the target of `AmendmentBegun`: the mark of an amendment by a whole definition.
+pub(crate) const OF_FILE: Extension = Extension {
+    tag: 10,
+    record: Record::Definition,
+    level: LEVEL_AMENDED_FILES,
+    is_valid: |value| value == [1],
+};
+
 /// Every extension that this release reads. All kinds of record share one range of tags.
 const KNOWN: &[Extension] = &[
     EVENTS_HASH,
@@ -89,6 +116,9 @@ const KNOWN: &[Extension] = &[
     REJECTED_EVENT,
     LOAD,
     SUPERSEDED_NONCES,
+    LATEST_TIME,
+    TIME_IN_DOUBT,
+    OF_FILE,
     #[cfg(test)]
     examples::OF_COMMAND,
     #[cfg(test)]
@@ -104,6 +134,8 @@ const KNOWN: &[Extension] = &[
 /// The kinds of record that can have extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Record {
+    /// They stand before the entry's version.
+    Entry,
     /// They stand before the command's number.
     Command,
     /// They stand before the answer rule, which can be left out.
@@ -174,10 +206,22 @@ impl Extensions {
     /// When the value is not valid, since no replica could read the record.
     pub fn set(&mut self, extension: Extension, value: &[u8]) {
         assert!((extension.is_valid)(value), "invalid value of an extension");
+        self.replace(extension, Some(value));
+    }
+
+    /// Removes `extension`, and returns whether the record had it.
+    pub(crate) fn remove(&mut self, extension: Extension) -> bool {
+        let had_it = self.get(extension).is_some();
+        self.replace(extension, None);
+        had_it
+    }
+
+    fn replace(&mut self, extension: Extension, value: Option<&[u8]>) {
+        let own = value.map(|value| (extension.tag, value));
         let before = self.values().filter(|(tag, _)| *tag < extension.tag);
         let after = self.values().filter(|(tag, _)| *tag > extension.tag);
-        let mut out = Vec::with_capacity(self.0.len() + value.len() + 3);
-        for (tag, value) in before.chain([(extension.tag, value)]).chain(after) {
+        let mut out = Vec::with_capacity(self.0.len() + value.map_or(0, <[u8]>::len) + 3);
+        for (tag, value) in before.chain(own).chain(after) {
             out.put_raw(&[MARK, tag]);
             out.put_bytes(value);
         }

@@ -88,7 +88,7 @@ impl Hunt {
                 let ruling = ruling.decode().expect("it was validated when it was read");
                 match &ruling.kind {
                     RulingKind::PlayerErased | RulingKind::HuntDeleted => true,
-                    RulingKind::AmendmentBegun(_) => false,
+                    RulingKind::AmendmentBegun { .. } => false,
                     RulingKind::DefinitionAmended { definition, .. } => {
                         xxh3_64(&encoded(definition)) == amending.target_hash
                     }

@@ -42,6 +42,24 @@ impl Hunt {
         }
     }
 
+    /// Lets later solves of `clue` rank directly behind those that an amendment has left.
+    pub(super) fn recount_solves(&mut self, clue: ClueIndex) {
+        let game = self.game_mut();
+        if let Some(ranks) = &mut game.ranks {
+            let (_, solves) = game.clues[clue];
+            ranks.clues[clue] = u32::try_from(solves).unwrap_or(u32::MAX);
+        }
+    }
+
+    /// Does the same for the winners of a treasure.
+    pub(super) fn recount_winners(&mut self, treasure: usize) {
+        let game = self.game_mut();
+        if let Some(ranks) = &mut game.ranks {
+            let winners = game.winners[treasure].len();
+            ranks.treasures[treasure] = u32::try_from(winners).unwrap_or(u32::MAX);
+        }
+    }
+
     /// Appends the effects of taking the solve of `clue` from the player who was `before`.
     pub(super) fn put_revocation(
         &self,

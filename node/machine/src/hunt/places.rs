@@ -13,8 +13,8 @@ use super::{Freeze, Gains, Hunt, LogOrder, Player, PlayerStatus, Rules, register
 use crate::effect::{Effect, put_effect};
 use crate::{Claim, Limits, RejectReason};
 
-/// The last rank that effects have given out. Unlike the statistics, these never go down, so no
-/// rank is given twice.
+/// The last rank that effects have given out. Unlike the statistics, these go down only in an
+/// amendment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ranks {
     pub(crate) clues: Vector<u32>,

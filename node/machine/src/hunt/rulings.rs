@@ -9,6 +9,7 @@ use super::{EntryIndex, Hunt, LastSolve, Position, Solve, UnlockedNames, registe
 use crate::codec::event::EventRef;
 use crate::effect::{Effect, put_effect};
 use crate::erasure::ErasedPlayers;
+use crate::level::LEVEL_AMENDED_FILES;
 use crate::{Limits, Progress, RejectReason, Ruling, RulingKind};
 
 /// Whether the public sees a hunt's present.
@@ -66,6 +67,7 @@ impl Hunt {
             .ok_or(RejectReason::ClueUnknown);
         let mut deduction = Deduction::default();
         let reranks_wins = ruling.of_amendment && names.has_correction_effects();
+        let frees_ranks = ruling.of_amendment && names.level >= LEVEL_AMENDED_FILES;
         let finishers_before = self.game.finishers;
         match ruling.kind {
             RulingKind::AnswersChanged {
@@ -162,6 +164,9 @@ impl Hunt {
             RulingKind::ClueRevoked => {
                 let before = self.game.players.get(event.player).cloned();
                 deduction = self.revoke(event.player, clue)?;
+                if frees_ranks {
+                    self.recount_solves(clue?);
+                }
                 if let Some(before) = before.filter(|_| names.has_correction_effects()) {
                     self.put_revocation(&before, clue?, at, names, effects);
                 }
@@ -222,6 +227,9 @@ impl Hunt {
                 let holder = self.game.players.get(player).zip(index);
                 let is_revoked = holder.is_some_and(|(it, index)| it.treasures.contains(&index));
                 deduction = self.correct_treasure(player, treasure, claim, effects)?;
+                if let Some(index) = index.filter(|_| is_revoked && frees_ranks) {
+                    self.recount_winners(index);
+                }
                 if is_revoked && at.records_amendments {
                     put_effect(effects, &Effect::TreasureRevoked { treasure });
                 }
@@ -244,7 +252,7 @@ impl Hunt {
                     self.reassess(event.player, clues, win, at, names, effects)?;
                 }
             }
-            RulingKind::AmendmentBegun(ref target) => self.begin_amendment(target, at)?,
+            RulingKind::AmendmentBegun { ref target, .. } => self.begin_amendment(target, at)?,
             RulingKind::AmendmentEnded => self.end_amendment()?,
         }
         if reranks_wins && self.game.finishers != finishers_before {

@@ -19,6 +19,8 @@ pub struct Question {
     pub overrules: bool,
     /// The numbers of the changed outcomes to keep.
     pub listed: Range<u64>,
+    /// The feature level that the amendment's events may need.
+    pub level: u32,
 }
 
 /// The way in which the organiser has given the change.

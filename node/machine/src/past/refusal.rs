@@ -10,6 +10,8 @@ use crate::hunt::has_bit;
 use crate::limits::REFUSAL_PLAYERS_NAMED_MAX;
 use crate::{Hunt, HuntDefinition, Timestamp};
 
+const OVERRULE: &str = "if you mean that, give --overrule (`overrule` in the API)";
+
 /// Returns whether `definition` admits everybody whom `real` has admitted.
 pub(super) fn admits_all(real: &Hunt, definition: &HuntDefinition) -> bool {
     let (old, new) = (real.rules.definition.max_players, definition.max_players);
@@ -49,6 +51,11 @@ impl Comparison {
             format!(", and the change takes results from {players}")
         });
 
+        for clue in steered_clues(&self.real, self.target.hunt()) {
+            refusals.push(format!(
+                "clues[{clue}] (removed): it has a release or grants, which no undo could restore; {OVERRULE}"
+            ));
+        }
         for key in &keys {
             // Only the hashes of earlier answers are known, so they cannot be hashed in another way.
             let is_rehashed = key.clue_of_answer().is_some_and(|clue| {
@@ -68,9 +75,7 @@ impl Comparison {
                 continue;
             };
             let path = key.path(wanted);
-            refusals.push(format!(
-                "{path}: {why}{loss}; if you mean that, give --overrule (`overrule` in the API)"
-            ));
+            refusals.push(format!("{path}: {why}{loss}; {OVERRULE}"));
         }
         refusals.dedup();
         refusals
@@ -119,9 +124,11 @@ fn impossible(
         real.state < Finished && target.rules.definition.freeze_at.is_some_and(has_passed);
     let solved = real.clue_stats().filter(|it| has_started && it.solves > 0);
     let solved_keys = BTreeSet::from_iter(solved.map(|it| format!("clues[{}] (removed)", it.clue)));
-    let removed = steered_clues(real, target).map(|id| format!("clues[{id}] (removed)"));
+    let won = real.treasure_stats(0).filter(|it| it.winner_count > 0);
+    let won_keys =
+        BTreeSet::from_iter(won.map(|it| format!("treasures[{}] (removed)", it.treasure)));
     let added = steered_clues(target, real).map(|id| format!("clues[{id}] (added)"));
-    let [steered_removed, steered_added]: [BTreeSet<_>; 2] = [removed.collect(), added.collect()];
+    let steered_added = BTreeSet::from_iter(added);
 
     let reason = |key: &str| {
         Some(match key {
@@ -134,8 +141,8 @@ fn impossible(
             }
             // An id that is mistyped in the file would otherwise revoke every solve.
             _ if solved_keys.contains(key) => "players have solved it; give it 0 points instead",
-            _ if steered_removed.contains(key) => {
-                "no undo could restore its release or its grants; give it 0 points instead"
+            _ if has_started && won_keys.contains(key) => {
+                "players have won it; give it 0 points instead"
             }
             _ if steered_added.contains(key) => {
                 "its removal has lost a release or grants; add it under another id"

@@ -76,6 +76,7 @@ pub(super) struct Unfinished {
     pub(super) before: Arc<HuntDefinition>,
     /// `None` below feature level 13. Such an amendment is taken to end with its entry.
     target: Option<HuntDefinition>,
+    is_of_file: bool,
     /// The settings that its events have named so far.
     named: BTreeSet<(String, Setting)>,
 }
@@ -124,7 +125,8 @@ pub(super) struct Survey {
 
     /// The definition that the question asks for.
     wanted: HuntDefinition,
-    /// The keys that a correction has changed from their wanted value to another.
+    /// The keys that a correction has changed from their wanted value to another. A file is no such
+    /// correction, since the next file is usually that one with a mistake mended.
     pub(super) corrected: BTreeSet<Key>,
     /// The clues whose answers a correction has changed.
     pub(super) with_corrected_answers: BTreeSet<String>,
@@ -165,34 +167,51 @@ impl Survey {
     }
 
     /// Notes a change from `before` to the recorded definition. Returns that, and the changed keys.
-    fn see_change(&mut self, before: &HuntDefinition) -> (HuntDefinition, Vec<Key>) {
+    fn see_change(
+        &mut self,
+        before: &HuntDefinition,
+        is_of_file: bool,
+    ) -> (HuntDefinition, Vec<Key>) {
         let after = self.recorded.hunt().definition();
         let keys = before.changed_keys(&after);
-        let unwanted = BTreeSet::from_iter(before.changed_keys(&self.wanted));
-        let corrected = keys.iter().filter(|key| !unwanted.contains(key));
-        self.corrected.extend(corrected.cloned());
-        let clues = keys.iter().filter_map(Key::clue_of_answer);
-        self.with_corrected_answers.extend(clues.map(str::to_owned));
+        if is_of_file {
+            // This file has already overruled the corrections of the keys that it has made as wanted.
+            let unwanted = BTreeSet::from_iter(after.changed_keys(&self.wanted));
+            self.corrected.retain(|key| unwanted.contains(key));
+        } else {
+            let unwanted = BTreeSet::from_iter(before.changed_keys(&self.wanted));
+            let corrected = keys.iter().filter(|key| !unwanted.contains(key));
+            self.corrected.extend(corrected.cloned());
+            let clues = keys.iter().filter_map(Key::clue_of_answer);
+            self.with_corrected_answers.extend(clues.map(str::to_owned));
+        }
         self.see_answers(before);
         self.timeline_changes += 1;
         (after, keys)
     }
 
-    fn begin_amendment(&mut self, target: Option<HuntDefinition>) {
+    fn begin_amendment(&mut self, target: Option<HuntDefinition>, is_of_file: bool) {
         self.timeline_changes += 1;
         self.unfinished = Some(Unfinished {
             before: self.recorded.hunt().definition().into(),
             target,
+            is_of_file,
             named: BTreeSet::new(),
         });
     }
 
     /// Adds the unfinished amendment to the timeline, as far as it has changed the definition.
     fn end_amendment(&mut self, offset: u64) {
-        let Some(Unfinished { before, named, .. }) = self.unfinished.take() else {
+        let Some(Unfinished {
+            before,
+            named,
+            is_of_file,
+            ..
+        }) = self.unfinished.take()
+        else {
             return;
         };
-        let (after, _) = self.see_change(&before);
+        let (after, _) = self.see_change(&before, is_of_file);
         let named = named.iter().map(|it| Key::of_setting(&it.0, it.1));
         (self.timeline).note_amendment([before, after.into()], &named.collect(), offset);
         self.state_bytes += 2 * self.recorded.hunt().size_bytes();
@@ -215,10 +234,12 @@ impl Survey {
 
     fn see_amendment(&mut self, ruling: &Ruling, player: &str, at: Position) {
         match &ruling.kind {
-            RulingKind::AmendmentBegun(target) => self.begin_amendment(Some((**target).clone())),
+            RulingKind::AmendmentBegun { target, is_of_file } => {
+                self.begin_amendment(Some((**target).clone()), *is_of_file);
+            }
             RulingKind::AmendmentEnded => self.end_amendment(at.offset),
             kind if changes_definition(kind) && self.unfinished.is_none() => {
-                self.begin_amendment(None);
+                self.begin_amendment(None, false);
             }
             _ => {}
         }
@@ -236,7 +257,7 @@ impl Survey {
         self.end_amendment(at.offset - 1);
         let before = self.recorded.hunt().definition();
         self.recorded.follow(ruling, at, limits);
-        let (after, keys) = self.see_change(&before);
+        let (after, keys) = self.see_change(&before, false);
         match ruling.kind {
             RulingKind::DefinitionReplaced(_) => {
                 self.replaced_offset = Some(at.offset);

@@ -170,7 +170,7 @@ impl Recorded {
     /// Returns whether `ruling`, which has not been followed yet, is a part of an amendment. Below feature
     /// level 13 there is only its mark to go by.
     pub(super) fn is_of_amendment(&self, ruling: &Ruling, at: Position) -> bool {
-        matches!(ruling.kind, RulingKind::AmendmentBegun(_))
+        matches!(ruling.kind, RulingKind::AmendmentBegun { .. })
             || ruling.of_amendment && (self.is_amending || !at.records_amendments)
     }
 
@@ -185,7 +185,7 @@ impl Recorded {
             | RulingKind::DefinitionAmended { definition, .. } => {
                 RulingKind::DefinitionReplaced(definition.clone())
             }
-            RulingKind::AmendmentBegun(_) => return self.is_amending = true,
+            RulingKind::AmendmentBegun { .. } => return self.is_amending = true,
             RulingKind::AmendmentEnded => return self.is_amending = false,
             _ => return,
         };

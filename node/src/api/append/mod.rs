@@ -23,7 +23,7 @@ use crate::admission::CountedAppend;
 use crate::auth::Caller;
 use crate::errors::{ApiError, Resource};
 use crate::limits;
-use crate::partition::{Committed, Expansion, Partition, WriteError, WriteResult};
+use crate::partition::{Committed, Expansion, Partition, WriteError, WriteResult, wall_clock_ms};
 use crate::routing::NodeContext;
 use crate::telemetry::{AppendTrace, Method, ProposalResult};
 use crate::transport::ConnectionInfo;
@@ -208,7 +208,12 @@ fn batch_to_propose(
             let is_key_used = terms.is_key_used(&machine);
             let view = machine.view().clone();
             drop(machine);
-            settled_batch_command(batch, &view, is_key_used)
+            // Either of the two can be ahead of the true time.
+            let now_ms = partition
+                .replica()
+                .log_time_ms()
+                .min(wall_clock_ms().unsigned_abs());
+            settled_batch_command(batch, &view, is_key_used, now_ms)
         }
     };
     // Normalising can take longer than an election timeout.

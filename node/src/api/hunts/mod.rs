@@ -9,6 +9,7 @@ mod scoreboard_history;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
+use huntlog_machine::{Hunt, composed};
 use huntlog_proto::v1;
 use huntlog_proto::v1::hunt_service_server::HuntService;
 use huntlog_raft::PartitionId;
@@ -17,6 +18,7 @@ use tonic::{Request, Response, Status};
 use super::read::respond;
 use crate::errors::{ApiError, Operation};
 use crate::limits;
+use crate::partition::Person;
 use crate::routing::{Call, NodeContext};
 use crate::transport::handlers;
 use crate::wire::{
@@ -95,15 +97,42 @@ impl HuntApi {
         let partition = self.admit(&request.hunt, request.partition, call)?;
         let (id, at, consistency) = (&request.hunt, request.at, request.consistency);
         let seen = past::see(&self.context, partition, id, at, consistency, false, call).await?;
-        let player =
-            find_player(&seen.hunt, &request.player).ok_or_else(|| ApiError::PlayerUnknown {
-                hunt: request.hunt.clone(),
-                player: request.player.clone(),
-            })?;
+        let player = find_player(&seen.hunt, &request.player);
+        let is_found = player.is_some()
+            || request.search_events
+                && self
+                    .may_have_events(partition, &seen.hunt, request, call)
+                    .await?;
+        if !is_found {
+            let (hunt, player) = (request.hunt.clone(), request.player.clone());
+            return Err(ApiError::PlayerUnknown { hunt, player }.into());
+        }
         Ok(v1::GetPlayerResponse {
-            player: Some(player_to_proto(player, &seen.present, seen.time_ms)),
+            player: player.map(|it| player_to_proto(it, &seen.present, seen.time_ms)),
             as_of: Some(seen.as_of),
         })
+    }
+
+    /// Searches the log for an event with the id that `request` names, for half of the call's time.
+    async fn may_have_events(
+        &self,
+        partition: PartitionId,
+        hunt: &Hunt,
+        request: &v1::GetPlayerRequest,
+        call: &Call,
+    ) -> Result<bool, ApiError> {
+        let person = Person {
+            hunt: hunt.id().to_owned(),
+            ids: [
+                request.player.clone(),
+                composed(&request.player).into_owned(),
+            ],
+        };
+        let now = tokio::time::Instant::now();
+        let deadline = now + call.deadline.saturating_duration_since(now) / 2;
+        let partition = self.context.to_read(partition)?;
+        let pool = self.context.read_pool();
+        Ok(partition.may_have_events_of(&person, pool, deadline).await)
     }
 
     /// Returns the hunt that a page shows. A later page that names the revision of its list as its moment

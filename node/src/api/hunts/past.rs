@@ -105,13 +105,13 @@ pub(super) async fn see(
     })
 }
 
-/// Returns the log's time as it is now. Only a stale read may use a time that is in doubt.
+/// Returns the log's time as it is now. Only a stale read does without the other nodes' clocks.
 async fn time_of_read(
     partition: &Partition,
     consistency: Option<v1::Consistency>,
 ) -> Result<u64, ApiError> {
     match consistency_from_proto(consistency) {
-        ReadLevel::Linearizable => Ok(partition.certain_time_ms().await?),
+        ReadLevel::Linearizable => Ok(partition.current_time_ms().await?),
         _ => Ok(partition.replica().log_time_ms()),
     }
 }
@@ -166,7 +166,7 @@ pub(super) async fn what_if(
 
 /// Returns the number of hunts that a what-if replays. Its errors are left to the what-if itself.
 pub(super) fn worlds_of(request: &v1::WhatIfRequest, hunt: &Hunt, partition: &Partition) -> u64 {
-    match question_of(request, hunt) {
+    match question_of(request, hunt, partition) {
         Ok(question) if !question.needs_replay(hunt, partition.replica().log_time_ms()) => 0,
         _ => 2,
     }
@@ -182,7 +182,7 @@ pub(super) fn compare(
     let moment = at_from_proto(request.at)?.map(|at| at.moment);
     let point = moment.map_or(Ok(past.present()), |moment| past.locate(moment))?;
     let fold = past.fold_to(point)?;
-    let asked = question_of(request, fold.hunt())?;
+    let asked = question_of(request, fold.hunt(), partition)?;
     let end = if moment.is_some() {
         point
     } else {
@@ -213,7 +213,11 @@ pub(super) fn compare(
     }
 }
 
-fn question_of(request: &v1::WhatIfRequest, hunt: &Hunt) -> Result<past::Question, ApiError> {
+fn question_of(
+    request: &v1::WhatIfRequest,
+    hunt: &Hunt,
+    partition: &Partition,
+) -> Result<past::Question, ApiError> {
     let (definition, named) = changed_definition(hunt, request.change.clone())?;
     let form = match &request.change {
         Some(Change::Definition(_)) => Form::File,
@@ -226,6 +230,7 @@ fn question_of(request: &v1::WhatIfRequest, hunt: &Hunt) -> Result<past::Questio
         named,
         overrules: request.overrule,
         listed: listed_outcomes(request)?,
+        level: partition.level(),
     })
 }
 

@@ -21,6 +21,7 @@ use super::redefinition::Redefinition;
 use super::refusal::named;
 use super::{Form, PastError};
 use crate::hunt::{Player, Position};
+use crate::level::LEVEL_AMENDED_FILES;
 use crate::limits::AMENDMENT_ENTRY_BYTES_MAX;
 use crate::{Claim, Event, EventKind, Hunt, HuntState, Ruling, RulingKind, Timestamp};
 pub use caveats::Caveat;
@@ -158,8 +159,12 @@ impl<'a> Trial<'a> {
         if !self.amendment.refusals.is_empty() && !planted!(AmendmentInPart) {
             return;
         }
-        let target = Box::new(comparison.question.definition.clone());
-        self.rule("", "", None, RulingKind::AmendmentBegun(target));
+        let question = &comparison.question;
+        let begun = RulingKind::AmendmentBegun {
+            target: Box::new(question.definition.clone()),
+            is_of_file: question.form == Form::File && question.level >= LEVEL_AMENDED_FILES,
+        };
+        self.rule("", "", None, begun);
         self.restate_settings();
         let head = self.amendment.event_count;
         self.correct();

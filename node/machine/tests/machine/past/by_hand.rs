@@ -89,18 +89,18 @@ fn a_definition_by_hand_counts_only_for_later_play() {
 }
 
 #[test]
-fn a_clue_with_a_release_or_a_grant_cannot_be_removed() {
+fn a_clue_with_a_release_or_a_grant_is_removed_only_on_purpose() {
     let grant = ruling("p", "e", RulingKind::AttemptsGranted { extra: 1 });
     for by_hand in [ruling("", "e", RulingKind::ClueReleased), grant] {
         let mut game = started();
         game.append(0, vec![by_hand]);
         let mut changed = definition();
         changed.clues.pop();
-        let refusals = amend(&mut game, &changed, &[]).amendment.refusals;
-        assert!(
-            refusals[0].starts_with("clues[e] (removed)"),
-            "{refusals:?}"
-        );
+        let refused = refusals(&game, Form::File, &changed, &[]);
+        assert!(refused[0].starts_with("clues[e] (removed)"), "{refused:?}");
+        assert!(refused[0].contains("--overrule"), "{refused:?}");
+        amend(&mut game, &changed, &[]);
+        assert!(!game.hunt().has_clue("e"));
     }
 }
 
@@ -170,6 +170,37 @@ fn a_file_that_reverts_a_correction_is_refused() {
     let refused = refusals(&game, Form::File, &stale, &[]);
     assert!(refused[0].starts_with("ends_at: ") && refused[1].starts_with("title: "));
     assert_eq!(refusals(&game, Form::Options, &stale, &[]), [""; 0]);
+}
+
+#[test]
+fn a_file_may_revert_an_earlier_file_but_no_option() {
+    let amend_by_file = |game: &mut Game, wanted: &HuntDefinition| {
+        let asked = Question {
+            form: Form::File,
+            ..question(game.hunt(), wanted, &[])
+        };
+        let mut past = Shelf::of(&game.replica).past(HUNT);
+        let what_if = past.what_if(past.present(), game.hunt(), &asked).unwrap();
+        game.append(0, what_if.amendment.events);
+    };
+    let mut game = started();
+    game.append(0, vec![attempt(HUNT, "p", "a", "a")]);
+    let mistyped = with_answers(&["aa"]);
+    amend_by_file(&mut game, &mistyped);
+    assert_eq!(points_of(&game, "p"), 0);
+    assert_eq!(refusals(&game, Form::File, &definition(), &[]), [""; 0]);
+    amend_by_file(&mut game, &definition());
+
+    // A later file does not make the file from before an option current again.
+    amend(&mut game, &with_answers(&["a", "x"]), &[]);
+    amend_by_file(&mut game, &with_answers(&["a", "x", "y"]));
+    let refused = refusals(&game, Form::File, &definition(), &[]);
+    assert!(refused[0].contains("reverts"), "{refused:?}");
+
+    // Once a file has overruled the option, its own mistakes are free to mend.
+    amend_by_file(&mut game, &definition());
+    amend_by_file(&mut game, &with_answers(&["x"]));
+    assert_eq!(refusals(&game, Form::File, &definition(), &[]), [""; 0]);
 }
 
 #[test]

@@ -132,7 +132,15 @@ fn an_amendment_has_its_target_first_and_its_end_last() {
     let (game, changed) = solved();
     let events = what_if(&game.replica, HUNT, &changed, &[]).amendment.events;
     assert_eq!(events[0].kind, {
-        let mut begun = ruling("", "", RulingKind::AmendmentBegun(changed.into())).kind;
+        let mut begun = ruling(
+            "",
+            "",
+            RulingKind::AmendmentBegun {
+                target: changed.into(),
+                is_of_file: false,
+            },
+        )
+        .kind;
         if let EventKind::Ruling(ruling) = &mut begun {
             ruling.of_amendment = true;
         }

@@ -38,6 +38,7 @@ pub(super) fn question(
         named: BTreeSet::from_iter(named.iter().map(|it| (it.0.to_owned(), it.1))),
         overrules: true,
         listed: 0..1_000,
+        level: LATEST_LEVEL,
     }
 }
 

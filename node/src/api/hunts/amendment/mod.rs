@@ -258,7 +258,7 @@ fn takes_reason(kind: &RulingKind) -> bool {
         RulingKind::AnswersChanged { .. }
             | RulingKind::ClueChanged { .. }
             | RulingKind::PlayerReassessed { .. }
-            | RulingKind::AmendmentBegun(_)
+            | RulingKind::AmendmentBegun { .. }
             | RulingKind::AmendmentEnded
     )
 }

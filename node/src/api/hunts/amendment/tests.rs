@@ -144,7 +144,13 @@ async fn an_unfinished_amendment_is_reported_and_hidden_from_the_public() {
         .definition();
     target.clues[0].points = 7;
     let events = [
-        ("", RulingKind::AmendmentBegun(target.into())),
+        (
+            "",
+            RulingKind::AmendmentBegun {
+                target: target.into(),
+                is_of_file: false,
+            },
+        ),
         ("ada", RulingKind::PointsAdjusted { delta: 2 }),
     ];
     let events = events.map(|(player, kind)| huntlog_machine::Event {

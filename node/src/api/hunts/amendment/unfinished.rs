@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use huntlog_machine::LOWEST_SERVED_LEVEL;
 use huntlog_machine::past::{Form, PastError, Question, replay_bytes};
 use huntlog_raft::blocking::DropAside;
 use tokio::time::sleep;
@@ -90,6 +91,7 @@ pub(super) async fn finish(
                 named: Default::default(),
                 overrules: false,
                 listed: 0..0,
+                level: LOWEST_SERVED_LEVEL,
             };
             let mut comparison = past.begin_comparison(end, &real, &question)?;
             past.advance_comparison(&mut comparison, end, &real)?;
@@ -125,7 +127,7 @@ pub(super) async fn or_move_leadership<T>(
     if let Err(ApiError::Past(PastError::NotKept { .. })) = replayed
         && let Some(missing) = partition.earliest_offset().await?.checked_sub(1)
         && let HistoryElsewhere::At { id, .. } = partition.history_elsewhere(missing)
-        && !partition.lead().drained_nodes().contains(&id)
+        && partition.lead().is_fit_successor(id)
         && partition.lead().transfer(&[id].into()).await.is_ok()
     {
         return Err(WriteError::NoLeader.into());

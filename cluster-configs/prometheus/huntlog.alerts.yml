@@ -94,12 +94,12 @@ groups:
           runbook: cluster-configs/operating/runbooks.md#dns_failing
       - alert: HuntlogTimeUnknown
         expr: 'huntlog_health{code="time_unknown"} == 1'
-        for: 1m
+        for: 90s
         labels:
           severity: critical
         annotations:
-          summary: "A node cannot tell the time, and reaches no node that can"
-          description: "It refuses writes if it leads, and linearizable reads of hunts. Compare each clock with a trusted source and correct it, or start the voters that are down. After a boot, the wait ends by itself within a minute."
+          summary: "The time is in doubt, because most clocks have jumped, booted or differ"
+          description: "Events get the earliest possible time. Play is refused in hunts that may have started, ended, frozen or released a clue by the latest. Compare each clock with a trusted source and correct it, or start the voters that are down. If the clocks are right, wait for up to three minutes, or run `huntctl cluster accept-time --until TIME`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#time_unknown
       - alert: HuntlogClockStep
@@ -109,7 +109,7 @@ groups:
           severity: warning
         annotations:
           summary: "A node's clock has jumped"
-          description: "The node ignores the jump for three minutes. If most clocks stay at the new time, the log follows them, and a jump forward cannot be undone. Correct the clock at once if it is wrong. If it is right, wait, or run `huntctl cluster accept-time --until TIME`."
+          description: "The node does not believe the jump for three minutes. If most clocks stay at the new time, the log follows them, and a jump forward cannot be undone. Correct the clock at once if it is wrong. If it is right, wait, or run `huntctl cluster accept-time --until TIME`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#clock_step
       - alert: HuntlogClockSkew
@@ -129,7 +129,7 @@ groups:
           severity: critical
         annotations:
           summary: "The clocks are too far ahead of the log's time"
-          description: "Every write is refused, because the jump would end hunts and cannot be undone. Fix the clocks. If they are correct, accept their time with `huntctl cluster accept-time --until TIME`."
+          description: "The log keeps its old time, because the jump would end hunts and cannot be undone. Play is refused in hunts that the jump would start or end. Fix the clocks. If they are correct, accept their time with `huntctl cluster accept-time --until TIME`."
           value: "{{ $value | humanize }}"
           runbook: cluster-configs/operating/runbooks.md#time_jump
       - alert: HuntlogLogTimeAhead

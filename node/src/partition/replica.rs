@@ -395,7 +395,7 @@ impl Replica {
             );
         }
         let latest_ms = stamp.latest_ms.filter(|_| self.level() >= LEVEL_DOUBT);
-        EntryBuilder::new(stamp.time_ms, self.digest_check()).with_latest_ms(latest_ms)
+        EntryBuilder::with_latest_time(stamp.time_ms, latest_ms, self.digest_check())
     }
 
     async fn wait_mark(

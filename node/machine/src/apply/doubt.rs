@@ -61,11 +61,8 @@ impl Machine {
                 let hunt = event.hunt.to_owned();
                 return InDoubt::Wait { hunt };
             }
-            if kind.is_play() {
-                continue;
-            }
             copies.apply(&event);
-            if kind != EventType::PlayerRegistered {
+            if !kind.is_play() && kind != EventType::PlayerRegistered {
                 verdict = InDoubt::ProceedLast;
             }
         }

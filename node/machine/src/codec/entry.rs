@@ -1,7 +1,7 @@
 //! A log entry: the leader's time stamp, and the commands that the leader gathered.
 //!
 //! ```text
-//! entry     = extensions version:u8 stamp_ms check hunts:[str] directory:[item] command...
+//! entry     = version:u8 stamp_ms extensions check hunts:[str] directory:[item] command...
 //! check     = 0 | 1 index digest:16
 //! item      = command-length hunts:[hunt-index]
 //! ```
@@ -45,9 +45,25 @@ impl EntryBuilder {
     /// leader's state machine.
     #[must_use]
     pub fn new(stamp_ms: u64, check: Option<DigestCheck>) -> Self {
+        Self::with_latest_time(stamp_ms, None, check)
+    }
+
+    /// Starts an entry with the latest time at which it can have been stamped, if the time is in doubt.
+    /// Its stamp is then the earliest.
+    #[must_use]
+    pub fn with_latest_time(
+        stamp_ms: u64,
+        latest_ms: Option<u64>,
+        check: Option<DigestCheck>,
+    ) -> Self {
         let mut head = Vec::with_capacity(64);
         head.put_u8(VERSION);
         head.put_varint(stamp_ms);
+        if let Some(latest_ms) = latest_ms {
+            let mut extensions = Extensions::default();
+            extensions.set(LATEST_TIME, &latest_ms.to_le_bytes());
+            extensions.put(&mut head);
+        }
         head.put_u8(check.is_some().into());
         if let Some(check) = check {
             head.put_varint(check.index);
@@ -62,21 +78,6 @@ impl EntryBuilder {
             commands_bytes: 0,
             events: 0,
         }
-    }
-
-    /// Returns this entry with the latest time at which it can have been stamped, if the time is in
-    /// doubt. Its stamp is then the earliest.
-    #[must_use]
-    pub fn with_latest_ms(mut self, latest_ms: Option<u64>) -> Self {
-        if let Some(latest_ms) = latest_ms {
-            let mut extensions = Extensions::default();
-            extensions.set(LATEST_TIME, &latest_ms.to_le_bytes());
-            let mut head = Vec::new();
-            extensions.put(&mut head);
-            head.append(&mut self.head);
-            self.head = head;
-        }
-        self
     }
 
     /// Adds a command.
@@ -173,7 +174,6 @@ impl<'a> EntryRef<'a> {
     /// When the bytes are damaged or of a later release.
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let extensions = ExtensionsRef::borrow(&mut reader, Record::Entry)?;
         let version = reader.u8("entry")?;
         if version != VERSION {
             return Err(DecodeError::UnknownVersion {
@@ -183,6 +183,7 @@ impl<'a> EntryRef<'a> {
             });
         }
         let stamp_ms = reader.varint("stamp")?;
+        let extensions = ExtensionsRef::borrow(&mut reader, Record::Entry)?;
         let check = reader.option("digest check", |reader| {
             Ok(DigestCheck {
                 index: reader.varint("digest index")?,

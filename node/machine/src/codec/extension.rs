@@ -134,7 +134,7 @@ const KNOWN: &[Extension] = &[
 /// The kinds of record that can have extensions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// They stand before the entry's version.
+    /// They stand before the flag of the digest check.
     Entry,
     /// They stand before the command's number.
     Command,

@@ -154,7 +154,7 @@ pub(crate) fn blank_entry<'v>(
     }
     let mut results = RecordRef::decode(record)?.results;
     let mut builder =
-        EntryBuilder::new(entry.stamp_ms(), entry.check()).with_latest_ms(entry.latest_ms());
+        EntryBuilder::with_latest_time(entry.stamp_ms(), entry.latest_ms(), entry.check());
     let mut has_changed = false;
     for command in entry.commands() {
         let (result, mut indexes, mut own) = (results.next()?, command.hunts, Vec::new());

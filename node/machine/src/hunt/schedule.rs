@@ -8,6 +8,9 @@ use crate::codec::event::{EventRef, KindRef};
 use crate::workflow::{self, Clock};
 use crate::{EventType, HuntState, Timestamp};
 
+/// The time by which a doubt at the start may bring timed clues forward.
+const START_DOUBT_MAX_MS: u64 = 60_000;
+
 /// The part of a hunt's state that concerns its start, its end, and clues unlocked for everybody.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Schedule {
@@ -117,7 +120,8 @@ impl Hunt {
         let kind = event.kind.event_type();
         if kind == EventType::HuntStarted {
             // Timed clues count from the start's stamp, so an early one would release them early.
-            return self.state < HuntState::Running && !self.rules.timed().is_empty();
+            let is_wide = times_ms.end() - times_ms.start() > START_DOUBT_MAX_MS;
+            return is_wide && self.state < HuntState::Running && !self.rules.timed().is_empty();
         }
         if !kind.is_play() || self.state >= HuntState::Finished {
             return false;

@@ -132,16 +132,13 @@ fn a_start_by_hand_waits_only_if_clues_count_from_it() {
         let timed = definition(|it| it.clues[1].unlock_after_ms = after_ms);
         let leader = Leader::after(vec![create("h", timed)]);
         assert_eq!(leader.waits(start(), [NOW_MS, 90_000]), after_ms.is_some());
+        assert!(!leader.waits(start(), [NOW_MS, 70_000]));
     }
 }
 
 #[test]
 fn a_doubt_needs_level_14_and_lasts_until_the_next_certain_stamp() {
-    let entry = |latest_ms| {
-        EntryBuilder::new(NOW_MS, None)
-            .with_latest_ms(latest_ms)
-            .finish()
-    };
+    let entry = |latest_ms| EntryBuilder::with_latest_time(NOW_MS, latest_ms, None).finish();
     let doubtful = entry(Some(90_000));
     assert_eq!(
         EntryRef::decode(&doubtful).unwrap().latest_ms(),

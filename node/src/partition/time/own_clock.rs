@@ -132,6 +132,8 @@ impl OwnClock {
         let offset_ms = now.offset_ms();
         let until_uptime_ms = match self.alternatives.first() {
             Some(first) if planted!(StepInheritsWait) => first.until_uptime_ms,
+            // After a boot a step is expected, and the clock before it was not believed either.
+            _ if self.outage.is_some() => now.uptime_ms + whole_ms(BOOT_CLOCK_DELAY),
             _ => now.uptime_ms + STEP_DELAY_MS,
         };
         self.alternatives.push(Alternative {
@@ -162,7 +164,9 @@ impl OwnClock {
             true => offset_ms,
             false => self.believed_ms,
         };
-        let highest_ms = self.alternative_offsets().fold(offset_ms, i64::max);
+        // It may also have been stepped back, so that the last reading is not yet an alternative.
+        let shown_ms = offset_ms.max(self.shown_ms);
+        let highest_ms = self.alternative_offsets().fold(shown_ms, i64::max);
         let latest_ms = match planted!(StepIgnored) {
             true => earliest_ms,
             false => highest_ms.max(earliest_ms),
@@ -256,6 +260,8 @@ mod tests {
     fn a_wrong_step_back_does_not_hide_a_step_forward() {
         let mut clock = running();
         read(&mut clock, 0, DAY_MS);
+        let before_it_is_observed = clock.offsets(at(5, -DAY_MS));
+        assert_eq!(before_it_is_observed.latest_ms, BOOT_MS + DAY_MS);
         assert_eq!(read(&mut clock, 5, -DAY_MS), [0, DAY_MS]);
     }
 
@@ -312,7 +318,7 @@ mod tests {
         assert!(latest_ms > 399 * DAY_MS);
         read(&mut clock, 30, 0);
         assert_eq!(read(&mut clock, 60, 0), [-620_000, 0]);
-        assert_eq!(read(&mut clock, 210, 0), [0, 0]);
+        assert_eq!(read(&mut clock, 90, 0), [0, 0]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! 1. Letters, digits and marks stay, in one case, without accents, and with the digits of every script
 //!    in ASCII; `²` becomes `^2`, and `1½` becomes `1 1/2`.
-//! 2. A dash or a point stays where it begins a number.
+//! 2. A dash or a point stays where it begins a number, and a dash also before one or two letters.
 //! 3. A sign stays where it belongs to a number or to one or two letters: see [`Gap::keeps`].
 //! 4. All else is dropped, but leaves a point between two digits if it has a point or is a lone comma,
 //!    and otherwise a space.
@@ -161,7 +161,10 @@ struct Gap<'a> {
 impl Gap<'_> {
     fn push_to(self, form: &mut String) {
         let (text, has_point) = self.strip_beginning('.', self.text);
-        let (text, has_minus) = self.strip_beginning('-', text.trim_end_matches(is_currency));
+        // The minus of `-$5` and `-√2` stands before another sign.
+        let is_prefix = |sign| is_currency(sign) || sign == '√';
+        let (text, prefix) = text.split_at(text.trim_end_matches(is_prefix).len());
+        let (text, has_minus) = self.strip_beginning('-', text);
         let length = form.len();
         form.extend(text.chars().filter(|sign| self.keeps(*sign)));
 
@@ -174,16 +177,20 @@ impl Gap<'_> {
         if has_minus {
             form.push('-');
         }
+        form.extend(prefix.chars().filter(|sign| self.keeps(*sign)));
         if has_point {
             form.push_str("0.");
         }
     }
 
-    /// Takes `sign` from the end of `text` if it begins the number after the gap. It does not in `1-5`,
+    /// Takes `sign` from the end of `text` if it begins what follows the gap. It does not in `1-5`,
     /// `No.5`, `1 - 5` or `...5`.
     fn strip_beginning(self, sign: char, text: &str) -> (&str, bool) {
         // At the start of an answer, a minus may stand apart.
-        let may_stand_apart = sign == '-' && self.before == Side::Edge;
+        let may_stand_apart =
+            sign == '-' && (self.before, self.after) == (Side::Edge, Side::Number);
+        let negates_letters =
+            sign == '-' && self.after == Side::Letters && self.before != Side::Word;
         let end = if may_stand_apart {
             text.trim_end()
         } else {
@@ -191,7 +198,7 @@ impl Gap<'_> {
         };
         match end.strip_suffix(sign) {
             Some(rest)
-                if self.after == Side::Number
+                if (self.after == Side::Number || negates_letters)
                     && (self.before == Side::Edge || !rest.is_empty())
                     && !rest.ends_with(sign) =>
             {
@@ -210,8 +217,7 @@ impl Gap<'_> {
             '#' | '♭' => before == Side::Letters,
             '-' => (before, after) == (Side::Letters, Side::Edge) && self.text.starts_with('-'),
             '*' => (before, after) == (Side::Number, Side::Number),
-            '/' => is_between_operands && (before == Side::Number || after == Side::Number),
-            '=' | '^' => is_between_operands,
+            '/' | '=' | '^' => is_between_operands,
             // These are the chess pieces and the suits.
             '♔'..='♦' => before != Side::Word && after != Side::Word,
             '|' | '~' | '←'..='⇿' | '⟰'..='⟿' => false,
@@ -236,7 +242,7 @@ mod tests {
     /// Each row has a normal form, and answers that have it.
     #[rustfmt::skip]
     const FORMS: &[(&str, &[&str])] = &[
-        ("5", &["5", "5.", "+5", "= 5", "#5", "5#", "$5", "5 €", "5°", "...5", "５", "5️⃣", "*5*", "5 👍", "5 =)", "5 :-)", "-> 5", "٥", "۵", "५"]),
+        ("5", &["5", "5.", "+5", "= 5", "#5", "5#", "$5", "5 €", "5°", "...5", "５", "5️⃣", "*5*", "5 👍", "5 =)", "5 :-)", "5 -", "-> 5", "٥", "۵", "५"]),
         ("-5", &["-5", "−5", "–5", "－５", "- 5", "-5.", "(-5)", "-$5", "➖5"]),
         ("12", &["12"]),
         ("1 2", &["1 2", "1-2", "1 – 2", "1:2", "1, 2", "(1; 2)", "1→2", "1ー2", "1º2", "1'2"]),
@@ -267,7 +273,11 @@ mod tests {
         ("C++", &["C++", "c + +", "C➕➕"]),
         ("AB-", &["AB-", "ab−!"]),
         ("A♠", &["A♠", "a ♠️", "A♤"]),
-        ("ACDC", &["AC/DC", "ac-dc"]),
+        ("-I", &["-i", "−i"]),
+        ("-√2", &["-√2"]),
+        ("Y=-X", &["y=-x", "y = -x"]),
+        ("V=D/T", &["v=d/t"]),
+        ("GOTO", &["go-to", "go - to", "go: to"]),
         ("SEVEN", &["Seven!", "-seven-", "Seven! :-)", "seven ❤️", "seven ♥", "«seven»", "-> seven =)", "<seven>"]),
         ("CTRLALTDEL", &["Ctrl+Alt+Del", "ctrl > alt > del", "ctrl & alt / del"]),
         ("STRASSE", &["STRAẞE", "straße"]),

@@ -9,7 +9,7 @@ use huntlog_proto::v1::{self, event::Kind};
 
 use super::definition::definition_from_proto;
 use super::faults::Faults;
-use super::ruling::hashes_of;
+use super::ruling::{hashes_of, hashes_to_remove};
 
 pub(crate) fn has_plain_answers(event: &v1::Event) -> bool {
     matches!(&event.kind, Some(Kind::AnswersChanged(changed))
@@ -58,6 +58,7 @@ impl EarlierDefinitions {
         if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&count) {
             return 0;
         }
+        let applied_hunt = applied;
         let applied = applied.and_then(|hunt| hunt.answer_hashing(clue));
         let earlier = self.0.get(&(hunt.to_owned(), clue.clone()));
         let earlier = earlier.map(|known| known.as_ref().map(|(rule, salt)| (*rule, &salt[..])));
@@ -76,15 +77,21 @@ impl EarlierDefinitions {
                 return 0;
             }
         };
+        // The answers of a definition in this batch are not at hand, so all count as right.
+        let is_right = |hash: &_| {
+            earlier.is_some() || applied_hunt.is_some_and(|hunt| hunt.has_answer(clue, hash))
+        };
+        let add_path = format_args!("{path}.answers_changed.add");
+        let add = hashes_of(&changed.add, Some(rule), salt, add_path, faults);
+        let remove_path = format_args!("{path}.answers_changed.remove");
+        let remove = hashes_to_remove(&changed.remove, (rule, salt), is_right, remove_path, faults);
+
         let mut spelling_count = 0;
-        for (field, plain, hashes) in [
-            ("add", &mut changed.add, &mut changed.add_hashes),
-            ("remove", &mut changed.remove, &mut changed.remove_hashes),
+        for (hashed, plain, hashes) in [
+            (add, &mut changed.add, &mut changed.add_hashes),
+            (remove, &mut changed.remove, &mut changed.remove_hashes),
         ] {
-            let path = format_args!("{path}.answers_changed.{field}");
-            let plain = std::mem::take(plain);
-            let hashed = hashes_of(&plain, Some(rule), salt, path, faults);
-            spelling_count += hashed.len().saturating_sub(plain.len());
+            spelling_count += hashed.len().saturating_sub(std::mem::take(plain).len());
             hashes.extend(hashed.iter().map(|hash| Bytes::copy_from_slice(hash)));
         }
         spelling_count

@@ -259,11 +259,13 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
                     );
                 }
                 if let Some(definition) = definition {
-                    // A hunt keeps its rule. Only the first rule ends when plain answers replace its
-                    // hashes before any play.
-                    let is_renewed = is_replaced && !has_normalised_hashes(definition);
-                    let kept = hunt.map(Hunt::answer_rule);
-                    let kept = kept.filter(|it| !(is_renewed && *it == AnswerRule::UpperCase));
+                    // A hunt keeps its rule, except that plain answers end the first one before any
+                    // play. Hashes that name no rule may be of the first, so they fit no other hunt.
+                    let has_hashes = has_normalised_hashes(definition);
+                    let kept = hunt.map(Hunt::answer_rule).filter(|rule| match rule {
+                        AnswerRule::UpperCase => has_hashes || !is_replaced,
+                        _ => !has_hashes,
+                    });
                     settle(definition, kept, field, faults);
                 }
             }

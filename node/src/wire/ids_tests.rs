@@ -458,7 +458,6 @@ fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
         (created("new", "c"), Signs),
         (replaced("new"), Signs),
         (amended("new"), Signs),
-        (rehashed("new"), Signs),
         (defined("hashed", with_rule), UpperCase),
         (rehashed("hashed"), UpperCase),
         (amended("hashed"), UpperCase),
@@ -469,6 +468,7 @@ fn a_new_hunt_gets_the_newest_rule_of_its_level_and_keeps_it() {
     {
         assert_eq!(rule_after(&mut replica, event), rule, "step {step}");
     }
+    assert!(settle(&replica, batch(99, vec![rehashed("new")])).is_err());
 }
 
 #[test]

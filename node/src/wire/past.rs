@@ -14,7 +14,7 @@ use prost::Message as _;
 
 use super::definition::definition_from_proto;
 use super::faults::{Faults, InvalidRequest};
-use super::ruling::{hashes_of, ruling_to_proto};
+use super::ruling::{hashes_of, hashes_to_remove, ruling_to_proto};
 use super::time::{
     duration_from_proto, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
 };
@@ -268,20 +268,18 @@ fn apply_changes(
             );
             continue;
         };
-        let mut hashes = |field: &str, answers| {
-            hashes_of(
-                answers,
-                Some(clue.answer_rule(definition.answer_rule)),
-                &clue.answer_salt,
-                format_args!("{path}.{field}"),
-                faults,
-            )
-        };
-        let (add, remove) = (
-            hashes("add_answers", &change.add_answers),
-            hashes("remove_answers", &change.remove_answers),
-        );
+        let rule = clue.answer_rule(definition.answer_rule);
+        let salt = &clue.answer_salt[..];
         let mut answers: BTreeSet<_> = clue.answer_hashes.drain(..).collect();
+        let add_path = format_args!("{path}.add_answers");
+        let add = hashes_of(&change.add_answers, Some(rule), salt, add_path, faults);
+        let remove = hashes_to_remove(
+            &change.remove_answers,
+            (rule, salt),
+            |hash| answers.contains(hash),
+            format_args!("{path}.remove_answers"),
+            faults,
+        );
         // An answer that is gone already is no fault, so that an amendment can be repeated.
         answers.retain(|hash| !remove.contains(hash));
         answers.extend(&add);

@@ -11,7 +11,7 @@ use super::definition::{
     check_answer, definition_from_proto, definition_to_proto, hashes_from_proto,
 };
 use super::faults::Faults;
-use super::spellings::add_spellings;
+use super::spellings::{add_spellings, spellings};
 use super::time::{
     deadline_of_ms, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
 };
@@ -95,6 +95,32 @@ pub fn hashes_of(
     let mut spelled = answers.to_vec();
     add_spellings(&mut spelled, rule, limits::SPELLINGS_PER_ANSWER_MAX);
     spelled.iter().map(|it| rule.hash(salt, it)).collect()
+}
+
+/// Does the same as [`hashes_of`] for answers that are to become wrong. `is_right` knows the clue's hashes.
+///
+/// A right answer goes with its spellings. One that is only another's spelling goes alone: `1030` is a
+/// spelling of `10:30`, and `10 30` one of `1030`. It is told by its first spelling, which is not right.
+pub fn hashes_to_remove(
+    answers: &[String],
+    (rule, salt): (AnswerRule, &[u8]),
+    is_right: impl Fn(&[u8; 32]) -> bool,
+    path: fmt::Arguments<'_>,
+    faults: &mut Faults,
+) -> Vec<[u8; 32]> {
+    let mut hashes = hashes_of(answers, Some(rule), salt, path, faults);
+    hashes.truncate(answers.len());
+    for position in 0..hashes.len() {
+        let others = spellings(&answers[position], rule);
+        let others = others.iter().map(|it| rule.hash(salt, it));
+        match is_right(&hashes[position]) {
+            true => hashes.extend(others.take_while(&is_right)),
+            // An amendment applies an earlier removal to the past in this way.
+            false => hashes.extend(others.filter(|it| !is_right(it))),
+        }
+    }
+    hashes.truncate(CHANGED_ANSWERS_PER_CLUE_MAX);
+    hashes
 }
 
 /// Converts the kind of the event at `path`. Also returns whether the ruling concerns a player.
@@ -414,5 +440,32 @@ pub fn ruling_to_proto(
             ends_at: Some(timestamp_to_proto(ends_at)),
             reason,
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_removed_with_its_spellings_and_a_spelling_alone() {
+        let rule = AnswerRule::DigitGroups;
+        let faults = &mut Faults::default();
+        let right = hashes_of(
+            &["10:30".to_owned()],
+            Some(rule),
+            b"",
+            format_args!(""),
+            faults,
+        );
+        let mut left_after = |answer: &str| {
+            let is_right = |hash: &_| right.contains(hash);
+            let answers = [answer.to_owned()];
+            let gone = hashes_to_remove(&answers, (rule, b""), is_right, format_args!(""), faults);
+            right.iter().filter(|hash| !gone.contains(hash)).count()
+        };
+        assert_eq!(left_after("10:30"), 0);
+        assert_eq!(left_after("1030"), right.len() - 1);
+        assert_eq!(left_after("10/30/99"), right.len());
     }
 }

@@ -157,7 +157,7 @@ pub(crate) enum HuntCommand {
         #[arg(long)]
         file: PathBuf,
     },
-    /// Check a definition without a cluster, and list its errors.
+    /// Check a definition without a cluster, and list its errors, or what its answers accept.
     Check {
         /// The definition, in TOML or JSON; - is standard input.
         file: PathBuf,

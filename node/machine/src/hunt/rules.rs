@@ -330,17 +330,20 @@ impl Rules {
     }
 
     /// Returns whether an attempt at a clue is a right answer. `logged` is its normal form in the log.
-    pub(crate) fn is_right(&self, clue: ClueIndex, answer: &str, logged: &str) -> bool {
-        let (answers, clue) = (&self.answers[clue], &self.definition.clues[clue]);
+    pub(crate) fn is_right(&self, index: ClueIndex, answer: &str, logged: &str) -> bool {
+        let (answers, clue) = (&self.answers[index], &self.definition.clues[index]);
         let rule = clue.answer_rule(self.definition.answer_rule);
         let salted = match &answers.long_salt {
             Some(salted) => Sha256::clone(salted),
             None => hash_salt(&clue.answer_salt),
         };
         let hash = hash_normalised(salted, &rule.of_attempt(answer, logged));
-        let found = answers
-            .hashes
-            .find(&hash, |place| &clue.answer_hashes[place]);
+        self.has_answer(index, &hash)
+    }
+
+    pub(crate) fn has_answer(&self, clue: ClueIndex, hash: &[u8; 32]) -> bool {
+        let hashes = &self.definition.clues[clue].answer_hashes;
+        let found = self.answers[clue].hashes.find(hash, |place| &hashes[place]);
         found.is_some()
     }
 

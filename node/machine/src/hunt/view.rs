@@ -146,6 +146,13 @@ impl Hunt {
         self.rules.definition.answer_rule
     }
 
+    /// Returns whether `hash` is that of a right answer of `clue`.
+    #[must_use]
+    pub fn has_answer(&self, clue: &str, hash: &[u8; 32]) -> bool {
+        let index = self.rules.clue(clue);
+        index.is_some_and(|index| self.rules.has_answer(index, hash))
+    }
+
     /// Returns the estimated memory of the hunt without its frozen copy, as if it shared nothing. Looks
     /// at every player.
     #[must_use]

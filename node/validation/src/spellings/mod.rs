@@ -38,6 +38,12 @@ pub fn spellings(answer: &str, rule: AnswerRule) -> Vec<String> {
     }
     let folded = digit_groups::fold(answer);
     let mut all = numbers::spellings(&folded);
+    // France writes `10h30`.
+    let is_digit = |character: char| character.is_ascii_digit();
+    let with_colon = replace_between(&folded, is_digit, "H", ":", is_digit);
+    if with_colon != folded {
+        all.extend(numbers::spellings(&with_colon));
+    }
     all.extend(with_plain_letters(answer));
     all.extend(with_other_signs(&folded));
 
@@ -127,12 +133,20 @@ fn with_other_signs(folded: &str) -> Vec<String> {
             is_digit,
         ));
     }
-    // People write an order with or without `>`.
+    if !folded.contains('=') {
+        all.push(replace_between(
+            folded,
+            char::is_alphabetic,
+            "/",
+            " ",
+            char::is_alphabetic,
+        ));
+    }
+    // People write an order with or without signs, which count between short items.
     let items = folded.split([' ', ',', '>']).filter(|it| !it.is_empty());
     let items = Vec::from_iter(items);
-    let is_short = |item: &&str| item.len() <= 2 && item.chars().all(char::is_alphanumeric);
-    if items.len() >= 3 && items.iter().all(is_short) {
-        all.extend([items.join(" "), items.join(">")]);
+    if items.len() >= 3 && items.iter().all(|it| it.chars().all(char::is_alphanumeric)) {
+        all.extend([" ", ">", "/"].map(|separator| items.join(separator)));
     }
     all
 }

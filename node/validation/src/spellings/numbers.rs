@@ -17,6 +17,8 @@ struct Run<'a> {
     groups: Vec<&'a str>,
     /// The text before each group but the first.
     gaps: Vec<&'a str>,
+    /// Whether a point follows, as in the date `24.12.`.
+    has_final_point: bool,
 }
 
 /// Returns the spellings of a folded answer. Those that change all of its runs alike come first.
@@ -56,6 +58,7 @@ fn runs_of(folded: &str) -> Vec<Run<'_>> {
         match runs.last_mut() {
             Some(run) if separator_of(gap).is_some() => {
                 run.bytes.end = end;
+                run.has_final_point = folded[end..].starts_with('.');
                 run.gaps.push(gap);
                 run.groups.push(&folded[start..end]);
             }
@@ -63,6 +66,7 @@ fn runs_of(folded: &str) -> Vec<Run<'_>> {
                 bytes: start..end,
                 groups: vec![&folded[start..end]],
                 gaps: Vec::new(),
+                has_final_point: false,
             }),
         }
     }
@@ -87,6 +91,8 @@ impl Run<'_> {
         }
         match (&self.groups[..], &separators[..]) {
             ([digits], _) => [number(digits, None), code(digits)].concat(),
+            (_, ["."]) if self.has_final_point && self.is_day() => self.day(),
+            ([one, other], ["/"]) if one.len() + other.len() == 4 && self.is_day() => self.day(),
             ([whole, fraction], ["."]) => self.decimal(whole, fraction),
             // This is a fraction, unless it is long enough for a date or for `24/7`.
             ([one, other], ["/"]) if one.len() + other.len() > 2 => vec![self.groups.join(" ")],
@@ -119,6 +125,19 @@ impl Run<'_> {
             && !thousands[0].starts_with('0')
             && thousands[1..].iter().all(|group| group.len() == 3);
         (is_separator && is_grouped).then(|| (thousands.concat(), fraction))
+    }
+
+    /// Whether the run can be a day and a month, in either order.
+    fn is_day(&self) -> bool {
+        let numbers = self
+            .groups
+            .iter()
+            .map(|group| group.parse::<u8>().unwrap_or(0));
+        numbers.clone().all(|it| (1..=31).contains(&it)) && numbers.min() <= Some(12)
+    }
+
+    fn day(&self) -> Vec<String> {
+        [".", "/", " "].map(|it| self.groups.join(it)).into()
     }
 
     fn decimal(&self, whole: &str, fraction: &str) -> Vec<String> {
@@ -176,8 +195,11 @@ impl Run<'_> {
         separators.extend((is_time && self.groups.len() == 2).then_some("H"));
 
         // The parts of a date, and the hour of a time, may have a leading zero or not.
-        let is_date = matches!(self.lengths()[..], [4, 1 | 2, 1 | 2] | [1 | 2, 1 | 2, 4]);
-        let padded_count = if is_date { 3 } else { usize::from(is_time) };
+        let padded_count = match self.lengths()[..] {
+            [4, 1 | 2, 1 | 2] | [1 | 2, 1 | 2, 4] => 3,
+            [1 | 2, 1 | 2, 2] if ["/", "."].contains(&self.gaps[0]) => 2,
+            _ => usize::from(is_time),
+        };
         let rows = [None, Some(1), Some(2)].map(|width| {
             let groups = self.groups.iter().enumerate();
             Vec::from_iter(groups.map(|(position, group)| match width {

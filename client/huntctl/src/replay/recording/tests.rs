@@ -273,7 +273,11 @@ fn teams_that_look_the_same_get_different_ids() {
 
 #[test]
 fn a_puzzle_is_exact_if_either_default_rule_would_change_a_verdict() {
-    for (wrong, right, is_exact) in [("-5", "5", true), (".5", "0.5", true), ("6", "5", false)] {
+    for (wrong, right, is_exact) in [
+        ("1 2", "12", true),
+        ("1030", "10:30", true),
+        ("-5", "5", false),
+    ] {
         let rows = [format!("t,p,{wrong},N"), format!("t,p,{right},Y")];
         let recording = parse_rows(&[&rows[0], &rows[1]], "").expect("valid");
         assert_eq!(recording.puzzles[0].is_exact, is_exact, "{wrong}");
@@ -437,7 +441,7 @@ fn exact_matching_is_inferred_from_a_puzzles_verdicts() {
         ("5", "6", false),
         ("5", "5", false),
         ("東京", "?", false),
-        ("5", "-5", true),
+        ("5", "5.", true),
         ("flag{a}", "FLAG{A}", true),
         ("?!", "x", true),
     ] {

@@ -1,6 +1,5 @@
 //! The file of a hunt's definition, and its validation.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use huntlog_client::Reason;
@@ -125,29 +124,29 @@ impl DefinitionFile {
         Some(self.describe(field, &message))
     }
 
-    /// Returns what each right answer with digits or signs accepts.
+    /// Returns what each right answer with digits, signs or other spellings accepts.
     pub(crate) fn accepted(&self) -> Vec<Accepted> {
         let definition = self.definition();
         let rule = AnswerRule::from_number(definition.answer_rule);
         let rule = rule.unwrap_or(AnswerRule::newest(LATEST_LEVEL));
-        let mut spelled = definition.clone();
-        spelled.answer_rule = rule.number();
-        spellings::add_to_definition(&mut spelled);
+        let shares = spellings::shares(definition, rule);
 
         let mut all = Vec::new();
-        for (clue, spelled) in definition.clues.iter().zip(&spelled.clues) {
+        for (clue, share) in definition.clues.iter().zip(shares) {
             if clue.r#match() == proto::AnswerMatch::Exact {
                 continue;
             }
-            // A very large definition does not get all spellings.
-            let right = BTreeSet::from_iter(spelled.answers.iter().map(|it| rule.normalise(it)));
-            for answer in clue.answers.iter().filter(|it| has_digits_or_signs(it)) {
-                let texts = [vec![answer.clone()], spellings::spellings(answer, rule)].concat();
-                let forms = texts.iter().map(|text| rule.normalise(text));
+            for answer in &clue.answers {
+                let mut texts = spellings::spellings(answer, rule);
+                texts.truncate(share);
+                if texts.is_empty() && !has_digits_or_signs(answer) {
+                    continue;
+                }
+                texts.insert(0, answer.clone());
                 all.push(Accepted {
                     clue: clue.id.clone(),
                     answer: answer.clone(),
-                    accepts: forms.filter(|form| right.contains(form)).collect(),
+                    accepts: texts.iter().map(|text| rule.normalise(text)).collect(),
                 });
             }
         }

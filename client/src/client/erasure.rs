@@ -107,7 +107,8 @@ impl Client {
             }
         }
         Err(not_found(format!(
-            "no event of hunt {hunt:?} or its tracks has the player {player:?}"
+            "no event of hunt {hunt:?} or its tracks has the player {player:?}, or there is no such hunt; \
+             a compaction removes the texts that were sent to a missing hunt"
         )))
     }
 

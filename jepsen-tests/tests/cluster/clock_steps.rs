@@ -129,6 +129,11 @@ async fn brief_and_accepted_steps(nodes: u64) {
         until_reported(&cluster, "clock_step", true).await;
         set_clocks(&cluster, &ids, 0);
         until_reported(&cluster, "clock_step", false).await;
+        let key = format!("after-{step}");
+        until(&cluster, "the end of the doubt", async || {
+            guess(&cluster, "today", &key).await.ok()
+        })
+        .await;
     }
 
     for node in cluster.nodes_mut() {

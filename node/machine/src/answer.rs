@@ -12,7 +12,7 @@ use crate::id::is_ignorable;
 use crate::level::{FIRST_LEVEL, LEVEL_CASE_FOLDING, LEVEL_DIGIT_GROUPS, LEVEL_RANKS, LEVEL_SIGNS};
 use crate::limits::FOLDED_ANSWER_BYTES_MAX;
 use crate::signs::{keep_signs, mark_exponents};
-use crate::unicode_17;
+use crate::{spelled, unicode_17};
 
 /// A rule for comparing answers.
 ///
@@ -103,6 +103,14 @@ impl AnswerRule {
     #[must_use]
     pub fn hash(self, salt: &[u8], answer: &str) -> [u8; 32] {
         hash_normalised(hash_salt(salt), &self.normalise(answer))
+    }
+
+    /// Returns the bytes of a hash in which a right attempt equals a stored answer.
+    pub(crate) fn compared(self, hash: &[u8; 32]) -> &[u8] {
+        match self {
+            Self::DigitGroups => spelled::form_part(hash),
+            _ => hash,
+        }
     }
 
     /// Returns the normal form of an attempt under this rule. `logged` is the form stored in

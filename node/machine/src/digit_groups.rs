@@ -24,6 +24,7 @@ pub(crate) fn normalise(answer: &str) -> String {
     let mut form = String::with_capacity(folded.len());
     let mut rest = folded.as_str();
     let mut before = Side::Edge;
+    let is_in_equation = folded.contains('=');
     loop {
         let (text, from_token) = rest.split_at(rest.find(is_alphanumeric).unwrap_or(rest.len()));
         let (token, after) = first_token(from_token);
@@ -31,6 +32,7 @@ pub(crate) fn normalise(answer: &str) -> String {
             before,
             text,
             after,
+            is_in_equation,
         };
         if (before, after) != (Side::Edge, Side::Edge) {
             gap.push_to(&mut form);
@@ -74,6 +76,7 @@ fn keep_apart(answer: &str) -> String {
             '¼'..='¾' | '⅐'..='⅞' => marked.extend([' ', character]),
             // Spanish and Japanese keyboards have these letters where others have `°` and `-`.
             'º' | 'ー' if is_digit(previous) => marked.push(' '),
+            'ー' if previous == ' ' => marked.push('-'),
             _ => marked.push(character),
         }
         previous = character;
@@ -89,6 +92,8 @@ fn to_ascii(character: char) -> char {
         '⁄' | '∕' | '÷' | '➗' => '/',
         '·' | '。' | '٫' => '.',
         '、' | '،' => ',',
+        // Unicode counts these apostrophes as letters.
+        'ʼ' | 'ʻ' => '\'',
         '×' | '✕' | '✖' | '∗' => '*',
         '➕' => '+',
         '♯' => '#',
@@ -156,6 +161,7 @@ struct Gap<'a> {
     before: Side,
     text: &'a str,
     after: Side,
+    is_in_equation: bool,
 }
 
 impl Gap<'_> {
@@ -217,6 +223,8 @@ impl Gap<'_> {
             '#' | '♭' => before == Side::Letters,
             '-' => (before, after) == (Side::Letters, Side::Edge) && self.text.starts_with('-'),
             '*' => (before, after) == (Side::Number, Side::Number),
+            // `v=d/t` is a formula, and `AC/DC` is not.
+            '/' if (before, after) == (Side::Letters, Side::Letters) => self.is_in_equation,
             '/' | '=' | '^' => is_between_operands,
             // These are the chess pieces and the suits.
             '♔'..='♦' => before != Side::Word && after != Side::Word,
@@ -243,7 +251,7 @@ mod tests {
     #[rustfmt::skip]
     const FORMS: &[(&str, &[&str])] = &[
         ("5", &["5", "5.", "+5", "= 5", "#5", "5#", "$5", "5 €", "5°", "...5", "５", "5️⃣", "*5*", "5 👍", "5 =)", "5 :-)", "5 -", "-> 5", "٥", "۵", "५"]),
-        ("-5", &["-5", "−5", "–5", "－５", "- 5", "-5.", "(-5)", "-$5", "➖5"]),
+        ("-5", &["-5", "−5", "–5", "－５", "- 5", "-5.", "(-5)", "-$5", "➖5", "ー5"]),
         ("12", &["12"]),
         ("1 2", &["1 2", "1-2", "1 – 2", "1:2", "1, 2", "(1; 2)", "1→2", "1ー2", "1º2", "1'2"]),
         ("1.2", &["1.2", "1,2", "1. 2", "１．２", "1。2", "1·2", "١٫٢"]),
@@ -277,6 +285,8 @@ mod tests {
         ("-√2", &["-√2"]),
         ("Y=-X", &["y=-x", "y = -x"]),
         ("V=D/T", &["v=d/t"]),
+        ("ACDC", &["AC/DC", "ac dc"]),
+        ("HAWAII", &["Hawai'i", "Hawaiʻi", "Hawaiʼi", "Hawai’i"]),
         ("GOTO", &["go-to", "go - to", "go: to"]),
         ("SEVEN", &["Seven!", "-seven-", "Seven! :-)", "seven ❤️", "seven ♥", "«seven»", "-> seven =)", "<seven>"]),
         ("CTRLALTDEL", &["Ctrl+Alt+Del", "ctrl > alt > del", "ctrl & alt / del"]),
@@ -319,6 +329,6 @@ mod tests {
             .map(|it| format!("{it}1{it}234{it}a{it}bcd {it}5{it}"));
         let forms = String::from_iter(answers.map(|it| DigitGroups.normalise(&it)));
         let hash = xxhash_rust::xxh3::xxh3_64(forms.as_bytes());
-        assert_eq!(hash, 0, "{hash:#x}");
+        assert_eq!(hash, 0x8f0c_fc9d_3298_7ba3, "{hash:#x}");
     }
 }

@@ -74,6 +74,7 @@ mod ruling;
 mod sessions;
 mod signs;
 mod snapshot;
+pub mod spelled;
 mod topics;
 mod unicode_17;
 mod view;

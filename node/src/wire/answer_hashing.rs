@@ -1,6 +1,6 @@
 //! The hashing of the plain answers in `answers_changed`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use huntlog_machine::limits::CHANGED_ANSWERS_PER_CLUE_MAX;
@@ -25,10 +25,16 @@ pub(crate) fn definition_in(event: &v1::Event) -> Option<&v1::HuntDefinition> {
     }
 }
 
-/// The rule and the salt of each clue in a batch's definitions so far, by hunt and clue. `None` if
-/// two of these definitions disagree.
+/// The clues of a batch's definitions so far, by hunt and clue.
 #[derive(Default)]
-pub(super) struct EarlierDefinitions(BTreeMap<(String, String), Option<(AnswerRule, Bytes)>>);
+pub(super) struct EarlierDefinitions(BTreeMap<(String, String), EarlierClue>);
+
+struct EarlierClue {
+    /// The rule and the salt; `None` if two of the definitions disagree.
+    hashing: Option<(AnswerRule, Bytes)>,
+    /// The hashes that any of them has.
+    hashes: BTreeSet<[u8; 32]>,
+}
 
 impl EarlierDefinitions {
     pub(super) fn note(&mut self, hunt: &str, definition: v1::HuntDefinition) {
@@ -38,9 +44,14 @@ impl EarlierDefinitions {
         for clue in definition.clues {
             let hashing = Some((clue.answer_rule(definition.answer_rule), clue.answer_salt));
             let known = self.0.entry((hunt.to_owned(), clue.id));
-            known
-                .or_insert(hashing.clone())
-                .take_if(|known| Some(&*known) != hashing.as_ref());
+            let known = known.or_insert_with(|| EarlierClue {
+                hashing: hashing.clone(),
+                hashes: BTreeSet::new(),
+            });
+            if known.hashing != hashing {
+                known.hashing = None;
+            }
+            known.hashes.extend(clue.answer_hashes);
         }
     }
 
@@ -58,10 +69,13 @@ impl EarlierDefinitions {
         if !(1..=CHANGED_ANSWERS_PER_CLUE_MAX).contains(&count) {
             return 0;
         }
-        let applied_hunt = applied;
-        let applied = applied.and_then(|hunt| hunt.answer_hashing(clue));
         let earlier = self.0.get(&(hunt.to_owned(), clue.clone()));
-        let earlier = earlier.map(|known| known.as_ref().map(|(rule, salt)| (*rule, &salt[..])));
+        let of_hunt = applied.into_iter().flat_map(|it| it.answer_hashes(clue));
+        let of_batch = earlier.into_iter().flat_map(|it| &it.hashes);
+        let right = BTreeSet::from_iter(of_hunt.chain(of_batch).copied());
+
+        let applied = applied.and_then(|hunt| hunt.answer_hashing(clue));
+        let earlier = earlier.map(|it| it.hashing.as_ref().map(|(rule, salt)| (*rule, &salt[..])));
         let clue_path = format_args!("{path}.answers_changed.clue");
         let (rule, salt) = match (applied, earlier) {
             (None, None) => {
@@ -77,14 +91,10 @@ impl EarlierDefinitions {
                 return 0;
             }
         };
-        // The answers of a definition in this batch are not at hand, so all count as right.
-        let is_right = |hash: &_| {
-            earlier.is_some() || applied_hunt.is_some_and(|hunt| hunt.has_answer(clue, hash))
-        };
         let add_path = format_args!("{path}.answers_changed.add");
         let add = hashes_of(&changed.add, Some(rule), salt, add_path, faults);
         let remove_path = format_args!("{path}.answers_changed.remove");
-        let remove = hashes_to_remove(&changed.remove, (rule, salt), is_right, remove_path, faults);
+        let remove = hashes_to_remove(&changed.remove, (rule, salt), &right, remove_path, faults);
 
         let mut spelling_count = 0;
         for (hashed, plain, hashes) in [

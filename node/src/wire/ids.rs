@@ -22,6 +22,7 @@ use huntlog_proto::v1;
 use huntlog_validation::settle::{
     check_hashed_size, has_normalised_hashes, rule_of_new_hunt, settle_definition, settle_id,
 };
+use huntlog_validation::spellings;
 use huntlog_validation::{event::check_visibility, limits::SPELLINGS_PER_BATCH_MAX};
 use v1::event::Kind;
 
@@ -213,7 +214,8 @@ fn settle_batch_ids(batch: &mut v1::Batch, view: &View, faults: &mut Faults) {
             let path = format!("{path}.{field}.definition");
             let rule =
                 kept.unwrap_or_else(|| rule_of_new_hunt(definition, view.level(), &path, faults));
-            spelling_count += settle_definition(definition, rule, &path, faults);
+            settle_definition(definition, rule, &path, faults);
+            spelling_count += spellings::add_to_definition(&event.hunt, definition);
         };
         match &mut event.kind {
             // Only a new hunt is checked. If the id is used, the machine refuses to create

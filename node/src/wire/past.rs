@@ -10,6 +10,7 @@ use huntlog_machine::{Event, EventKind, Hunt, HuntDefinition, Setting, composed}
 use huntlog_proto::v1::{self, what_if_request::Change};
 use huntlog_raft::PartitionId;
 use huntlog_validation::settle::settle_definition;
+use huntlog_validation::spellings;
 use prost::Message as _;
 
 use super::definition::definition_from_proto;
@@ -220,6 +221,7 @@ pub(crate) fn changed_definition(
                     .map(|(_, salt)| salt.to_vec().into())
                     .unwrap_or_default();
             }
+            spellings::add_to_definition(hunt.id(), &mut whole);
             definition =
                 definition_from_proto(hunt.id(), whole, format_args!("definition"), &mut faults);
         }
@@ -276,7 +278,7 @@ fn apply_changes(
         let remove = hashes_to_remove(
             &change.remove_answers,
             (rule, salt),
-            |hash| answers.contains(hash),
+            &answers,
             format_args!("{path}.remove_answers"),
             faults,
         );

@@ -41,7 +41,7 @@ pub fn check_event(mut event: v1::Event) -> Result<(), InvalidRequest> {
                 definition: Some(definition),
                 ..
             }),
-        ) => _ = settle_definition(definition, rule, "event.definition", &mut faults),
+        ) => settle_definition(definition, rule, "event.definition", &mut faults),
         _ => {}
     }
     if matches!(event.kind, Some(Kind::HuntCreated(_))) {

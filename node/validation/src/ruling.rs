@@ -1,17 +1,18 @@
 //! The conversion of the organisers' rulings to and from protobuf messages.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
 use huntlog_machine::limits::{CHANGED_ANSWERS_PER_CLUE_MAX, CLUES_MAX, HINTS_PER_CLUE_MAX};
-use huntlog_machine::{AnswerRule, Claim, Progress, Ruling, RulingKind, Timestamp};
+use huntlog_machine::{AnswerRule, Claim, Progress, Ruling, RulingKind, Timestamp, spelled};
 use huntlog_proto::v1::{self, event::Kind};
 
 use super::definition::{
     check_answer, definition_from_proto, definition_to_proto, hashes_from_proto,
 };
 use super::faults::Faults;
-use super::spellings::{add_spellings, spellings};
+use super::spellings;
 use super::time::{
     deadline_of_ms, floor_ms, timestamp_from_proto, timestamp_of_ms, timestamp_to_proto,
 };
@@ -92,35 +93,37 @@ pub fn hashes_of(
         }
     }
     let rule = rule.unwrap_or_default();
-    let mut spelled = answers.to_vec();
-    add_spellings(&mut spelled, rule, limits::SPELLINGS_PER_ANSWER_MAX);
-    spelled.iter().map(|it| rule.hash(salt, it)).collect()
+    let share = spellings::share_in_clue(answers, answers.len(), rule);
+    let own = answers.iter().map(|it| rule.hash(salt, it));
+    own.chain(spellings::hashes(answers, rule, salt, share))
+        .collect()
 }
 
-/// Does the same as [`hashes_of`] for answers that are to become wrong. `is_right` knows the clue's hashes.
+/// Does the same as [`hashes_of`] for answers that are to become wrong, in a clue with the `right` hashes.
 ///
-/// A right answer goes with its spellings. One that is only another's spelling goes alone: `1030` is a
-/// spelling of `10:30`, and `10 30` one of `1030`. It is told by its first spelling, which is not right.
+/// An answer goes with its own spellings, and no longer counts as a spelling of another one.
 pub fn hashes_to_remove(
     answers: &[String],
     (rule, salt): (AnswerRule, &[u8]),
-    is_right: impl Fn(&[u8; 32]) -> bool,
+    right: &BTreeSet<[u8; 32]>,
     path: fmt::Arguments<'_>,
     faults: &mut Faults,
 ) -> Vec<[u8; 32]> {
-    let mut hashes = hashes_of(answers, Some(rule), salt, path, faults);
-    hashes.truncate(answers.len());
-    for position in 0..hashes.len() {
-        let others = spellings(&answers[position], rule);
-        let others = others.iter().map(|it| rule.hash(salt, it));
-        match is_right(&hashes[position]) {
-            true => hashes.extend(others.take_while(&is_right)),
-            // An amendment applies an earlier removal to the past in this way.
-            false => hashes.extend(others.filter(|it| !is_right(it))),
-        }
+    let named = hashes_of(answers, Some(rule), salt, path, faults);
+    if rule != AnswerRule::DigitGroups {
+        return named;
     }
-    hashes.truncate(CHANGED_ANSWERS_PER_CLUE_MAX);
-    hashes
+    // Another release may have stored other spellings than this one would.
+    let own = &named[..answers.len().min(named.len())];
+    let forms = BTreeSet::from_iter(own.iter().map(spelled::form_part));
+    let owners = BTreeSet::from_iter(own.iter().map(spelled::answer_part));
+    let stored = right.iter().filter(|hash| {
+        forms.contains(spelled::form_part(hash)) || owners.contains(spelled::answer_part(hash))
+    });
+    // Hashes that are gone are named too, so that an amendment can apply their removal to the past.
+    let gone = named.iter().filter(|hash| !right.contains(*hash));
+    let all = stored.chain(gone).copied();
+    all.take(CHANGED_ANSWERS_PER_CLUE_MAX).collect()
 }
 
 /// Converts the kind of the event at `path`. Also returns whether the ruling concerns a player.
@@ -447,25 +450,38 @@ pub fn ruling_to_proto(
 mod tests {
     use super::*;
 
+    /// Returns which of `typed` solve a clue with these `answers`, once `removed` is removed.
+    fn solving<'a>(answers: &[&str], removed: &str, typed: &[&'a str]) -> Vec<&'a str> {
+        let (rule, path) = (AnswerRule::DigitGroups, format_args!(""));
+        let faults = &mut Faults::default();
+        let answers = Vec::from_iter(answers.iter().map(ToString::to_string));
+        let mut right = BTreeSet::from_iter(hashes_of(&answers, Some(rule), b"", path, faults));
+        let gone = hashes_to_remove(&[removed.to_owned()], (rule, b""), &right, path, faults);
+        right.retain(|hash| !gone.contains(hash));
+
+        let forms = BTreeSet::from_iter(right.iter().map(spelled::form_part));
+        let solves = |text: &&str| forms.contains(spelled::form_part(&rule.hash(b"", text)));
+        typed.iter().copied().filter(solves).collect()
+    }
+
     #[test]
     fn an_answer_is_removed_with_its_spellings_and_a_spelling_alone() {
-        let rule = AnswerRule::DigitGroups;
-        let faults = &mut Faults::default();
-        let right = hashes_of(
-            &["10:30".to_owned()],
-            Some(rule),
-            b"",
-            format_args!(""),
-            faults,
+        let typed = ["10:30", "1030", "10.30"];
+        assert_eq!(solving(&["10:30"], "10:30", &typed), [""; 0]);
+        assert_eq!(solving(&["10:30"], "1030", &typed), ["10:30", "10.30"]);
+        assert_eq!(solving(&["10:30"], "10/30/99", &typed), typed);
+    }
+
+    #[test]
+    fn the_removal_of_an_answer_leaves_another_that_is_its_spelling() {
+        let typed = ["10h30", "10.30", "1030", "1,030"];
+        assert_eq!(
+            solving(&["1030", "10h30"], "10h30", &typed),
+            ["1030", "1,030"]
         );
-        let mut left_after = |answer: &str| {
-            let is_right = |hash: &_| right.contains(hash);
-            let answers = [answer.to_owned()];
-            let gone = hashes_to_remove(&answers, (rule, b""), is_right, format_args!(""), faults);
-            right.iter().filter(|hash| !gone.contains(hash)).count()
-        };
-        assert_eq!(left_after("10:30"), 0);
-        assert_eq!(left_after("1030"), right.len() - 1);
-        assert_eq!(left_after("10/30/99"), right.len());
+        let typed = ["Müller", "Mueller"];
+        assert_eq!(solving(&typed, "Müller", &typed), ["Mueller"]);
+        let typed = ["12-24-36", "122436"];
+        assert_eq!(solving(&["122436"], "12-24-36", &typed), ["122436"]);
     }
 }

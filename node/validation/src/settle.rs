@@ -19,6 +19,7 @@ pub fn check_definition(mut definition: v1::HuntDefinition) -> Result<(), Invali
     let (mut faults, path) = (Faults::default(), "definition");
     let rule = rule_of_new_hunt(&definition, LATEST_LEVEL, path, &mut faults);
     settle_definition(&mut definition, rule, path, &mut faults);
+    spellings::add_to_definition("", &mut definition);
     let definition = definition_from_proto("", definition, format_args!("{path}"), &mut faults);
     check_hashed_size(&definition, path, &mut faults);
     faults.finish(())
@@ -47,7 +48,7 @@ pub fn rule_of_new_hunt(
     faults: &mut Faults,
 ) -> AnswerRule {
     if definition.answer_rule == 0 && has_normalised_hashes(definition) {
-        let message = "a definition with `answer_hashes` has to name the rule that they were made with; before release 0.16.0 that was 1";
+        let message = "a definition with `answer_hashes` has to name the rule that they were made with: 5 for new hashes, or 1 for those that release 0.15.0 took without a rule";
         faults.add(format_args!("{path}.answer_rule"), message);
     }
     AnswerRule::newest(level)
@@ -61,13 +62,12 @@ pub fn has_normalised_hashes(definition: &v1::HuntDefinition) -> bool {
 }
 
 /// Checks the ids and texts of a definition, composes its ids, and gives it `rule` if it names none.
-/// Then adds the spellings of its answers, and returns their number.
 pub fn settle_definition(
     definition: &mut v1::HuntDefinition,
     rule: AnswerRule,
     path: &str,
     faults: &mut Faults,
-) -> usize {
+) {
     check_texts(definition, path, faults);
     let mut new = |id: &mut String, path: fmt::Arguments<'_>| {
         settle_id(id, |_| false);
@@ -100,7 +100,6 @@ pub fn settle_definition(
     if definition.answer_rule == 0 {
         definition.answer_rule = rule.number();
     }
-    spellings::add_to_definition(definition)
 }
 
 fn check_texts(definition: &v1::HuntDefinition, path: &str, faults: &mut Faults) {

@@ -204,11 +204,11 @@ fn name_sessions(recording: &Recording, arguments: &ReplayArguments) -> Vec<Stri
 /// and given each clue a salt.
 fn hashed_bytes(mut definition: proto::HuntDefinition) -> usize {
     definition.answer_rule = AnswerRule::newest(LATEST_LEVEL).number();
-    spellings::add_to_definition(&mut definition);
+    spellings::add_to_definition("", &mut definition);
     for clue in &mut definition.clues {
-        clue.answer_hashes = vec![Bytes::from_static(&[0; 32]); clue.answers.len()];
+        let hashes = clue.answers.drain(..).map(|_| Bytes::from_static(&[0; 32]));
+        clue.answer_hashes.extend(hashes);
         clue.answer_salt = Bytes::from_static(&[0; 16]);
-        clue.answers.clear();
     }
     definition.encoded_len()
 }

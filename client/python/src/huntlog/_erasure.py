@@ -41,7 +41,10 @@ async def _check_player(cluster: Cluster, hunts: list[str], player: str) -> None
         except Error as error:
             if error.reason != "NOT_FOUND":
                 raise
-    message = f"no event of hunt {hunts[0]!r} or its tracks has the player {player!r}"
+    message = (
+        f"no event of hunt {hunts[0]!r} or its tracks has the player {player!r}, or there is no "
+        "such hunt; a compaction removes the texts that were sent to a missing hunt"
+    )
     raise NotApplied(message, "NOT_FOUND")
 
 

@@ -114,10 +114,17 @@ async fn signs_count_in_a_new_hunt_and_in_its_corrections() {
     .await;
     assert_eq!(board().await, "bob=7 ann=1");
 
-    // An answer goes with all of its spellings.
-    let replaced = "hunt amend s --yes --reject c6=12-24-36 --accept c6=1-224-36";
-    run(&played.cluster, replaced).await.done();
-    assert_eq!(board().await, "bob=6 ann=2");
+    // An answer goes with its spellings, except those that another answer is or has.
+    for (change, rows) in [
+        ("--reject c6=12-24-36 --accept c6=1-224-36", "bob=7 ann=2"),
+        ("--reject c6=1-224-36 --accept c6=other", "bob=6 ann=1"),
+        ("--accept c2=3:14", "bob=6 ann=1"),
+        ("--reject c2=3:14", "bob=6 ann=1"),
+    ] {
+        let words = format!("hunt amend s --yes {change}");
+        run(&played.cluster, &words).await.done();
+        assert_eq!(board().await, rows, "{change}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,9 +8,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use huntlog_backup::known_digest;
-use huntlog_client::proto::ReadLogRequest;
 use huntlog_client::proto::admin_service_client::AdminServiceClient;
+use huntlog_client::proto::event::Kind;
 use huntlog_client::proto::read_log_response::Part;
+use huntlog_client::proto::{CommittedEvent, ReadLogRequest};
 use huntlog_jepsen::{Cluster, NodeSpec};
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -169,6 +170,20 @@ pub(crate) async fn assert_fixture_content(cluster: &Cluster, version: u32) {
     has_digest([0; 16]).await.expect_err("digests are compared");
 }
 
+/// The fixtures' hashes are of responses in which the first answer rule is 0.
+fn leave_out_first_rule(committed: &mut CommittedEvent) {
+    let kind = committed.event.as_mut().and_then(|it| it.kind.as_mut());
+    let definition = match kind {
+        Some(Kind::HuntCreated(it)) => it.definition.as_mut(),
+        Some(Kind::DefinitionReplaced(it)) => it.definition.as_mut(),
+        Some(Kind::DefinitionAmended(it)) => it.definition.as_mut(),
+        _ => None,
+    };
+    if let Some(definition) = definition.filter(|it| it.answer_rule == 1) {
+        definition.answer_rule = 0;
+    }
+}
+
 /// Summarises the data of the cluster's only node.
 pub(crate) async fn content(cluster: &Cluster) -> Value {
     let status = cluster.status(1).await.expect("it answers");
@@ -177,7 +192,8 @@ pub(crate) async fn content(cluster: &Cluster) -> Value {
     let read = each_event(cluster, 1, 0, 0..partition.end_offset, |it| events.push(it));
     read.await.expect("read");
     let mut hash = Sha256::new();
-    for event in &events {
+    for event in &mut events {
+        leave_out_first_rule(event);
         hash.update(event.encode_length_delimited_to_vec());
     }
     json!({

@@ -12,6 +12,7 @@ use imbl::OrdMap;
 use crate::answer::{hash_normalised, hash_salt};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::limits::KEPT_ANSWERS_MAX;
+use crate::spelled;
 use crate::{AnswerRule, Clue, HuntDefinition};
 
 #[derive(Debug, Clone, Default)]
@@ -78,7 +79,11 @@ impl ErasedPlayers {
     pub(super) fn keeps(&self, player: &str, clue: &str, answer: &str, logged: &str) -> bool {
         self.answers.get(clue).into_iter().flatten().any(|it| {
             let hash = hash_normalised(hash_salt(&it.salt), &it.rule.of_attempt(answer, logged));
-            (it.hashes.get(&hash)).is_some_and(|noted| *noted <= self.offsets[player])
+            let candidates = it.hashes.range(spelled::joined(&hash, &[0; 32])..);
+            candidates
+                .take_while(|(stored, _)| spelled::form_part(stored) == spelled::form_part(&hash))
+                .filter(|(stored, _)| it.rule.compared(stored) == it.rule.compared(&hash))
+                .any(|(_, noted)| *noted <= self.offsets[player])
         })
     }
 

@@ -338,13 +338,8 @@ impl Rules {
             None => hash_salt(&clue.answer_salt),
         };
         let hash = hash_normalised(salted, &rule.of_attempt(answer, logged));
-        self.has_answer(index, &hash)
-    }
-
-    pub(crate) fn has_answer(&self, clue: ClueIndex, hash: &[u8; 32]) -> bool {
-        let hashes = &self.definition.clues[clue].answer_hashes;
-        let found = self.answers[clue].hashes.find(hash, |place| &hashes[place]);
-        found.is_some()
+        let stored = |place: usize| rule.compared(&clue.answer_hashes[place]);
+        answers.hashes.find(rule.compared(&hash), stored).is_some()
     }
 
     /// Changes the right answers of a clue. An answer in both lists is added.

@@ -146,11 +146,12 @@ impl Hunt {
         self.rules.definition.answer_rule
     }
 
-    /// Returns whether `hash` is that of a right answer of `clue`.
+    /// Returns the hashes of the right answers of `clue`; none if the hunt lacks that clue.
     #[must_use]
-    pub fn has_answer(&self, clue: &str, hash: &[u8; 32]) -> bool {
+    pub fn answer_hashes(&self, clue: &str) -> &[[u8; 32]] {
+        let clues = &self.rules.definition.clues;
         let index = self.rules.clue(clue);
-        index.is_some_and(|index| self.rules.has_answer(index, hash))
+        index.map_or(&[], |index| &clues[index].answer_hashes)
     }
 
     /// Returns the estimated memory of the hunt without its frozen copy, as if it shared nothing. Looks

@@ -10,6 +10,7 @@ use super::timeline::{Recorded, Timeline, changes_definition};
 use super::{Archive, Change, Form, Past, PastError, Point, Question, Visitor};
 use crate::definition::Key;
 use crate::hunt::Position;
+use crate::spelled;
 use crate::{
     DecodeError, Effect, EventType, Hunt, HuntDefinition, KindRef, Limits, Ruling, RulingKind,
     Setting, Timestamp,
@@ -159,11 +160,26 @@ impl Survey {
         next.is_some_and(|(_, ended_at)| ended_at.due_ms() <= change.time_ms)
     }
 
+    /// An answer counts as seen with all of its spellings, once the hunt has accepted one of them.
     fn see_answers(&mut self, definition: &HuntDefinition) {
-        self.unseen.retain(|(id, hash)| {
-            let mut clues = definition.clues.iter();
-            !clues.any(|clue| clue.id == *id && clue.answer_hashes.contains(hash))
-        });
+        if self.unseen.is_empty() {
+            return;
+        }
+        for clue in &definition.clues {
+            let forms = BTreeSet::from_iter(clue.answer_hashes.iter().map(spelled::form_part));
+            let of_clue = (clue.id.clone(), [0; 32])..=(clue.id.clone(), [u8::MAX; 32]);
+            let named = Vec::from_iter(self.unseen.range(of_clue).map(|(_, hash)| *hash));
+            let accepted = named
+                .iter()
+                .filter(|hash| forms.contains(spelled::form_part(hash)));
+            let seen = BTreeSet::from_iter(accepted.map(spelled::answer_part));
+            for hash in named
+                .iter()
+                .filter(|hash| seen.contains(spelled::answer_part(hash)))
+            {
+                self.unseen.remove(&(clue.id.clone(), *hash));
+            }
+        }
     }
 
     /// Notes a change from `before` to the recorded definition. Returns that, and the changed keys.

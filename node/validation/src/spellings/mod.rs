@@ -8,8 +8,9 @@ mod numbers;
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use huntlog_machine::limits::CHANGED_ANSWERS_PER_CLUE_MAX;
-use huntlog_machine::{AnswerRule, digit_groups};
+use huntlog_machine::{AnswerRule, derived_salt, digit_groups, spelled};
 use huntlog_proto::v1;
 
 use crate::limits;
@@ -62,46 +63,70 @@ fn may_vary(answer: &str, rule: AnswerRule) -> bool {
     rule == AnswerRule::DigitGroups && answer.len() <= limits::SPELLED_ANSWER_BYTES_MAX && !is_words
 }
 
-/// Adds the spellings of a clue's `answers` to them, at most `each_max` for each. They never make the list
-/// longer than a change of answers can be.
-pub fn add_spellings(answers: &mut Vec<String>, rule: AnswerRule, each_max: usize) {
+/// Returns how many spellings each of a clue's `answers` gets, if it has `given` hashes without them. They
+/// never make the clue's list longer than a change of answers can be.
+pub(crate) fn share_in_clue(answers: &[String], given: usize, rule: AnswerRule) -> usize {
     let varying = answers.iter().filter(|it| may_vary(it, rule)).count();
-    let room = CHANGED_ANSWERS_PER_CLUE_MAX.saturating_sub(answers.len());
-    let each_max = each_max.min(room / varying.max(1));
-    if each_max == 0 {
-        return;
-    }
-    let mut forms = BTreeSet::from_iter(answers.iter().map(|it| rule.normalise(it)));
-    for position in 0..answers.len() {
-        let others = spellings(&answers[position], rule)
-            .into_iter()
-            .take(each_max);
-        answers.extend(others.filter(|it| forms.insert(rule.normalise(it))));
-    }
+    let room = CHANGED_ANSWERS_PER_CLUE_MAX.saturating_sub(given);
+    room.checked_div(varying).unwrap_or(0)
 }
 
-/// Adds the spellings of all answers of a definition, and returns their number. The answers of a very
-/// large definition get fewer each, so that it stays within its limit on size.
-pub fn add_to_definition(definition: &mut v1::HuntDefinition) -> usize {
-    let Some(rule) = AnswerRule::from_number(definition.answer_rule) else {
-        return 0;
-    };
-    let count = |definition: &v1::HuntDefinition| -> usize {
-        let clues = definition.clues.iter();
-        clues
-            .map(|it| it.answers.len() + it.answer_hashes.len())
-            .sum()
-    };
-    let given = count(definition);
+/// Returns for each clue how many spellings each of its answers gets. Those of a very large definition get
+/// fewer, so that it stays within its limit on size.
+#[must_use]
+pub fn shares(definition: &v1::HuntDefinition, rule: AnswerRule) -> Vec<usize> {
+    let count = |clue: &v1::Clue| clue.answers.len() + clue.answer_hashes.len();
+    let given = definition.clues.iter().map(count).sum();
     let all = definition.clues.iter().flat_map(|clue| &clue.answers);
     let varying = all.filter(|it| may_vary(it, rule)).count();
     let each_max = limits::SPELLED_DEFINITION_ANSWERS_MAX.saturating_sub(given) / varying.max(1);
-    for clue in &mut definition.clues {
-        if clue.r#match() != v1::AnswerMatch::Exact {
-            add_spellings(&mut clue.answers, rule, each_max);
-        }
+    let share = |clue: &v1::Clue| match clue.r#match() {
+        v1::AnswerMatch::Exact => 0,
+        _ => share_in_clue(&clue.answers, count(clue), rule).min(each_max),
+    };
+    definition.clues.iter().map(share).collect()
+}
+
+/// Returns the hashes of at most `each_max` spellings of each of `answers`.
+pub(crate) fn hashes(
+    answers: &[String],
+    rule: AnswerRule,
+    salt: &[u8],
+    each_max: usize,
+) -> BTreeSet<[u8; 32]> {
+    let mut all = BTreeSet::new();
+    if each_max == 0 {
+        return all;
     }
-    count(definition) - given
+    for answer in answers {
+        let own = rule.hash(salt, answer);
+        let others = spellings(answer, rule).into_iter().take(each_max);
+        all.extend(others.map(|other| spelled::joined(&rule.hash(salt, &other), &own)));
+    }
+    all
+}
+
+/// Adds the hashes of all spellings to a settled definition of `hunt`, and returns their number.
+pub fn add_to_definition(hunt: &str, definition: &mut v1::HuntDefinition) -> usize {
+    let Some(rule) = AnswerRule::from_number(definition.answer_rule) else {
+        return 0;
+    };
+    let shares = shares(definition, rule);
+    let mut count = 0;
+    for (clue, share) in definition.clues.iter_mut().zip(shares) {
+        // A long salt is refused, and hashing with it would take long.
+        if share == 0 || clue.answer_salt.len() > limits::ANSWER_SALT_BYTES_MAX {
+            continue;
+        }
+        if clue.answer_salt.is_empty() && clue.answer_hashes.is_empty() {
+            clue.answer_salt = Bytes::copy_from_slice(&derived_salt(hunt, &clue.id));
+        }
+        let added = hashes(&clue.answers, rule, &clue.answer_salt, share);
+        count += added.len();
+        let added = added.iter().map(|hash| Bytes::copy_from_slice(hash));
+        clue.answer_hashes.extend(added);
+    }
+    count
 }
 
 fn with_plain_letters(answer: &str) -> [String; 2] {
@@ -133,19 +158,12 @@ fn with_other_signs(folded: &str) -> Vec<String> {
             is_digit,
         ));
     }
-    if !folded.contains('=') {
-        all.push(replace_between(
-            folded,
-            char::is_alphabetic,
-            "/",
-            " ",
-            char::is_alphabetic,
-        ));
-    }
     // People write an order with or without signs, which count between short items.
     let items = folded.split([' ', ',', '>']).filter(|it| !it.is_empty());
     let items = Vec::from_iter(items);
-    if items.len() >= 3 && items.iter().all(|it| it.chars().all(char::is_alphanumeric)) {
+    let is_square = |item: &&str| item.starts_with(char::is_alphabetic) && item.ends_with(is_digit);
+    let is_order = items.len() >= 3 || items.iter().all(is_square);
+    if is_order && items.iter().all(|it| it.chars().all(char::is_alphanumeric)) {
         all.extend([" ", ">", "/"].map(|separator| items.join(separator)));
     }
     all

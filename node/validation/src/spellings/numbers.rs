@@ -148,6 +148,13 @@ impl Run<'_> {
         if self.gaps == [","] || may_be_time {
             all.push(self.groups.join(" "));
         }
+        // A price is written as `3.50` and as `3.5`.
+        match fraction.as_bytes() {
+            [_] => all.push(format!("{whole}.{fraction}0")),
+            b"00" => all.push(whole.to_owned()),
+            [_, b'0'] => all.push(format!("{whole}.{}", &fraction[..1])),
+            _ => {}
+        }
         all
     }
 

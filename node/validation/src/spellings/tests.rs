@@ -3,8 +3,7 @@ use super::*;
 const RULE: AnswerRule = AnswerRule::DigitGroups;
 
 fn solves(right: &str, typed: &str) -> bool {
-    let mut answers = vec![right.to_owned()];
-    add_spellings(&mut answers, RULE, usize::MAX);
+    let answers = [vec![right.to_owned()], spellings(right, RULE)].concat();
     let form = RULE.normalise(typed);
     answers.iter().any(|it| RULE.normalise(it) == form)
 }
@@ -145,8 +144,18 @@ fn a_large_definition_gets_fewer_spellings_and_is_not_refused_for_them() {
             ..v1::HuntDefinition::default()
         };
         assert!(crate::settle::check_definition(definition.clone()).is_ok());
-        let added = add_to_definition(&mut definition);
+        let added = add_to_definition("h", &mut definition);
         assert_eq!(added > 0, has_spellings);
         assert!(clue_count * answer_count + added <= limits::SPELLED_DEFINITION_ANSWERS_MAX);
     }
+}
+
+#[test]
+fn prices_and_squares_have_their_usual_spellings() {
+    assert_rows(&[
+        ("3.50", &["3.5", "3,5"], &["35", "3.05"]),
+        ("0.5", &["0.50", ".50"], &["0.05", "50"]),
+        ("12.00", &["12"], &["1200"]),
+        ("A1 B2", &["a1/b2", "a1-b2", "a1 > b2"], &["b2/a1"]),
+    ]);
 }

@@ -171,6 +171,10 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::LogTimeStandsStill => of_kind(WorldKind::Plain, Some(Fault::ClockJump)),
         KnownBug::StampWithoutClocks
         | KnownBug::ClockStepTrusted
+        | KnownBug::StepIgnored
+        | KnownBug::StepInheritsWait
+        | KnownBug::PlayIgnoresDoubt
+        | KnownBug::DoubtExpiresEarly
         | KnownBug::WatermarkOverrulesSegments
         | KnownBug::FutureStampsPin
         | KnownBug::RetentionTrustsClock => of_kind(WorldKind::Timed, None),

@@ -518,7 +518,9 @@ fn the_random_amendments_have_every_key_and_every_kind_of_correction() {
             "clues[f] (removed)",
             "freeze_at",
             "max_players",
-            "starts_at"
+            "starts_at",
+            "treasures[gold] (removed)",
+            "treasures[silver] (removed)"
         ]
     );
 }

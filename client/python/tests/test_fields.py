@@ -18,6 +18,7 @@ UNUSED = {
     # For exports, which huntctl makes.
     "GetScoreboardRequest.view_revision",
     "ListPlayersRequest.view_revision",
+    "GetPlayerRequest.search_events",  # An erasure sets it.
     "Batch.acks",  # A worker sets it.
     # A reader sets these when it reconnects.
     "ReadRequest.passed_freezes",

@@ -443,13 +443,13 @@ def test_unknown_hunt_is_named_and_signs_nobody_out(site, owls, monkeypatch):
 
 def test_unreachable_cluster_offers_the_same_form_again(site, owls, monkeypatch):
     form = owls.form(answer='"><b>')
-    owls.post("/guess", form)
     with huntlog.Client(free_addresses(1), timeout=0.05) as dead, monkeypatch.context() as patch:
         patch.setattr(site, "client", dead)
         assert [owls.http.get(path).status_code for path in ("/", "/scoreboard")] == [503, 503]
         page = owls.post("/guess", form, 503)
     assert "cannot be reached" in page and "<b>" not in page
-    assert "is wrong" in owls.post("/guess", hidden_fields(page))
+    for _ in range(2):
+        assert "is wrong" in owls.post("/guess", hidden_fields(page))
     assert attempts(site) == 1
 
 

@@ -158,6 +158,7 @@ long() {
             find_with_test I48 former-peers-ignored only_a_former_peer_stops
             find_with_test I48 removed-first-node-forgotten a_removed_first_node_is_stopped
             find_with_test I10 refusal-hides-unknown a_refused_repeat_leaves
+            find_with_test I50 doubt-expires-early an_entry_in_doubt_ages
             ;;
         seeds)
             scripts/soak 1000 "$seed" 2 | tee "$scratch/seeds"

@@ -36,8 +36,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
     require_bugs()?;
     let mut bugs = arguments.bugs.clone();
     if bugs.is_empty() {
-        // No simulated world has enough moves, threads, lost disks, unary appends or evictions for these.
-        // The part `bugs` proves them with tests.
+        // No simulated world has enough moves, threads, lost disks, unary appends, hours or evictions for
+        // these. The part `bugs` proves them with tests.
         let is_simulated = |bug: &KnownBug| {
             !matches!(
                 bug,
@@ -46,6 +46,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<Ending, Failure> {
                     | KnownBug::FormerPeersIgnored
                     | KnownBug::RemovedFirstNodeForgotten
                     | KnownBug::RefusalHidesUnknown
+                    | KnownBug::DoubtExpiresEarly
                     | KnownBug::IndexChunkOffByOne
             )
         };
@@ -174,7 +175,6 @@ fn world_of(bug: KnownBug) -> SeedRun {
         | KnownBug::StepIgnored
         | KnownBug::StepInheritsWait
         | KnownBug::PlayIgnoresDoubt
-        | KnownBug::DoubtExpiresEarly
         | KnownBug::WatermarkOverrulesSegments
         | KnownBug::FutureStampsPin
         | KnownBug::RetentionTrustsClock => of_kind(WorldKind::Timed, None),

@@ -247,7 +247,7 @@ impl Episodes {
         }
         self.let_corrections_last();
         self.await_player();
-        // Retention by age waits for an hour after a jump.
+        // The next episode begins long after every wait of this one has ended.
         skip_time(HOUR);
     }
 

@@ -107,3 +107,60 @@ impl Stamps {
         Ok(end)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::Bytes;
+    use huntlog_machine::EntryBuilder;
+    use huntlog_storage::{ClosedSegment, LogEntry, LogId, NodeId, Options, SimFiles, SimIndex};
+
+    use super::super::policy::Retention;
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    /// Returns whether a segment expires by `now_ms`, if it was stamped at 0 and ends with a blank entry.
+    fn expires(latest_ms: Option<u64>, now_ms: u64) -> bool {
+        let options = Options {
+            reserve_bytes: 0,
+            ..Options::default()
+        };
+        let opened = Storage::open_simulated(&SimFiles::new(1), &SimIndex::new(), options);
+        let (storage, _) = opened.expect("opened");
+        let log = storage.partition(PartitionId(0));
+        let stamped = EntryBuilder::with_latest_time(0, latest_ms, None).finish();
+        for (index, payload) in [(0, stamped), (1, Bytes::new())] {
+            let id = LogId {
+                term: 1,
+                node_id: NodeId(1),
+                index,
+            };
+            log.append(vec![LogEntry { id, payload }], Box::new(drop));
+            log.save_committed(Some(id));
+            while storage.step() {}
+        }
+
+        let segment = ClosedSegment {
+            number: 0,
+            bytes: 100,
+            last_index: Some(1),
+        };
+        let retention = Retention {
+            max_age: Some(Duration::from_hours(2)),
+            max_bytes: None,
+        };
+        let latest_of = |index| read_latest_time(&log, 0..=index);
+        let due = retention.due_by_age(&[segment], now_ms, |_| Some(0), latest_of);
+        due.last.is_some()
+    }
+
+    #[test]
+    fn an_entry_in_doubt_ages_from_its_latest_time() {
+        let latest_ms = Some(24 * HOUR_MS);
+        assert!(!expires(latest_ms, 26 * HOUR_MS), "I50: it expires early");
+        assert!(expires(latest_ms, 26 * HOUR_MS + 1));
+        assert!(expires(None, 2 * HOUR_MS + 1));
+    }
+}

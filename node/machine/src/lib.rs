@@ -15,7 +15,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `event`, `ruling`, `definition`, `answer`, `signs` | the input from clients |
+//! | `event`, `ruling`, `definition`, `answer`, `signs`, `digit_groups`, `spelled` | the input from clients |
 //! | `codec` | the encodings of entries and commands, and the extensions of stored records |
 //! | `workflow` | the states of a hunt and their transitions, as one table |
 //! | `hunt` | one hunt: rules, players, scoreboard, unlocked clues |

@@ -56,6 +56,8 @@ pub(super) struct Panic {
 
 /// The beginning of the message that a node logs when it truncates its log.
 pub(super) const LOG_IS_CUT: &str = "cutting off entries of a leader";
+/// A full follower has caught up by a snapshot, and so lacks the earlier events.
+pub(super) const OFFER_IS_TAKEN: &str = "a peer has taken the offered snapshot";
 /// The beginning of the message that a node logs when it does not wait for its leader's lease.
 pub(super) const PORT_IS_CLOSED: &str = "a quorum finds the leader's port closed";
 

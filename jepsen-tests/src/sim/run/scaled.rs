@@ -20,6 +20,7 @@ use crate::sim::nemesis::heal_after;
 use crate::sim::node::{NO_TIMED_SNAPSHOTS, Profile, Setup};
 use crate::sim::random::Random;
 use crate::sim::request_faults::Mischief;
+use crate::sim::trace::OFFER_IS_TAKEN;
 use crate::sim::world::World;
 
 /// The time limit for all moves. Healing, removals and balancing can follow each other.
@@ -235,7 +236,9 @@ impl Stages {
                 let seen = self.world.common().seen.lock();
                 seen.placement.as_ref().map(|it| it.state())
             };
-            let may_add = self.world.setup.can_block_moves() && added < REPLICAS;
+            // A node that lacks events cannot take the place of one that has them (I34).
+            let lacks_events = self.world.trace.seen(OFFER_IS_TAKEN) > 0;
+            let may_add = (self.world.setup.can_block_moves() || lacks_events) && added < REPLICAS;
             if state.is_some_and(|state| state != PlacementState::Blocked) {
                 blocked_since = now;
             } else if may_add && state.is_some() && now >= blocked_since + BLOCKED_FOR {

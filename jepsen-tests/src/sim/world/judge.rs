@@ -13,7 +13,7 @@ use crate::sim::invariants::{
 };
 use crate::sim::node::Counted;
 use crate::sim::request_faults::RequestFaultInjector;
-use crate::sim::trace::{LOG_IS_CUT, PORT_IS_CLOSED};
+use crate::sim::trace::{LOG_IS_CUT, OFFER_IS_TAKEN, PORT_IS_CLOSED};
 
 /// The interval between checks of the disks, and of the nodes' metrics against their limits.
 pub(super) const JUDGE: Duration = Duration::from_millis(2_500);
@@ -210,7 +210,7 @@ impl World {
         coverage.requests_repeated = done.repeated;
         coverage.requests_delayed = done.delayed;
         coverage.requests_lost = done.lost;
-        coverage.offers_taken = self.trace.seen("a peer has taken the offered snapshot");
+        coverage.offers_taken = self.trace.seen(OFFER_IS_TAKEN);
         coverage.messages_split = MESSAGES_SPLIT.total() as u64;
         coverage.log_truncated = self.trace.seen(LOG_IS_CUT);
         coverage.segments_lost = net.lost;

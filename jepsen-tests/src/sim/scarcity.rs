@@ -59,7 +59,7 @@ impl Resource {
 pub(super) struct Scarcity {
     pub(super) resource: Resource,
     pub(super) level: Shortage,
-    /// Whether the memory in use is just below the next level, and not at the start of its own.
+    /// Whether the memory in use is just below the next level, and not in the middle of its own.
     pub(super) is_near_next: bool,
 }
 
@@ -82,11 +82,12 @@ impl Scarcity {
 
     fn used_memory_bytes(self) -> u64 {
         let line = |level: Shortage| level.used_memory_bytes(MEMORY_BYTES);
-        if !self.is_near_next {
-            return line(self.level) + LAST_BYTES;
-        }
         let end_bytes = self.next_level().map_or(heap_bytes(MEMORY_BYTES), line);
-        end_bytes - LAST_BYTES
+        if self.is_near_next {
+            return end_bytes - LAST_BYTES;
+        }
+        // A node subtracts the few MiB that it lends to indexes and to the past, which this figure lacks.
+        line(self.level).midpoint(end_bytes)
     }
 
     fn next_level(self) -> Option<Shortage> {

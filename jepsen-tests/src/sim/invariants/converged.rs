@@ -18,12 +18,22 @@ pub(in crate::sim) struct Standing {
     pub(in crate::sim) serves: BTreeSet<u32>,
 }
 
+/// How the nodes' histories can differ, by the simulation's own knowledge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::sim) enum Histories {
+    Whole,
+    /// A full follower has caught up by a snapshot, and lacks the earlier events.
+    Skipped,
+    /// The nodes delete old events, each by its own retention.
+    Retained,
+}
+
 /// Checks the placement that partition 0's leader reports. The error says what is still missing.
 pub(in crate::sim) fn converged(
     placement: &GetPlacementResponse,
     layout: &Layout,
     live: &BTreeMap<u64, Standing>,
-    has_retention: bool,
+    histories: Histories,
 ) -> Result<(), String> {
     if placement.partitions.len() != layout.total() as usize {
         return Err(format!(
@@ -55,6 +65,12 @@ pub(in crate::sim) fn converged(
     let reasons = placement.partitions.iter().map(|it| &it.blocked);
     let reasons = Vec::from_iter(reasons.filter(|it| !it.is_empty()));
     let is_for_history = !reasons.is_empty() && reasons.iter().all(|it| it.contains("history"));
+    let has_retention = histories == Histories::Retained;
+    // A node that lacks events cannot take the place of one that has them (I34), and the operator is told.
+    let is_reported =
+        |warning: &String| warning.contains("unevenly") && warning.contains("history");
+    let may_be_uneven =
+        histories == Histories::Skipped && placement.warnings.iter().any(is_reported);
     match placement.state() {
         // History comes before zones and even shares.
         PlacementState::Done if has_retention => Ok(()),
@@ -62,6 +78,9 @@ pub(in crate::sim) fn converged(
         PlacementState::Done => {
             dedicated(placement, layout, live)?;
             spread(placement, live)?;
+            if may_be_uneven {
+                return Ok(());
+            }
             even(placement, layout, live)
         }
         state => Err(format!("its state is {state:?}: {reasons:?}")),
@@ -142,6 +161,15 @@ mod tests {
     /// Judges these voters on live nodes from 1 on, each with one letter of `zones`. The nodes of
     /// zone `p` are dedicated to a pool.
     fn judge(zones: &str, voters: &[[u64; 3]]) -> Result<(), String> {
+        judge_warned(zones, voters, Histories::Whole, &[])
+    }
+
+    fn judge_warned(
+        zones: &str,
+        voters: &[[u64; 3]],
+        histories: Histories,
+        warnings: &[&str],
+    ) -> Result<(), String> {
         let partitions = (0..)
             .zip(voters)
             .map(|(partition, ids)| PartitionPlacement {
@@ -153,6 +181,7 @@ mod tests {
         let placement = GetPlacementResponse {
             partitions: partitions.collect(),
             state: PlacementState::Done.into(),
+            warnings: warnings.iter().map(|it| (*it).to_owned()).collect(),
             ..GetPlacementResponse::default()
         };
         let live = (1..).zip(zones.chars()).map(|(id, zone)| {
@@ -169,7 +198,7 @@ mod tests {
                 },
             )
         });
-        converged(&placement, &Layout::new(2), &live.collect(), false)
+        converged(&placement, &Layout::new(2), &live.collect(), histories)
     }
 
     #[test]
@@ -180,6 +209,17 @@ mod tests {
         assert!(fault("aaa", &[[1, 2, 3], [2, 3, 4]]).contains("not in place"));
         assert!(fault("aabc", &[[1, 2, 3], [2, 3, 4]]).contains("too few zones"));
         assert!(fault("aaaa", &[[1, 2, 3], [1, 2, 3]]).contains("two replicas more"));
+    }
+
+    #[test]
+    fn uneven_shares_need_a_skipped_history_and_a_warning() {
+        let warning = "the replicas stay unevenly spread, since the history of node 4 begins later";
+        let judge = |histories, warnings: &[&str]| {
+            judge_warned("aaaa", &[[1, 2, 3], [1, 2, 3]], histories, warnings)
+        };
+        assert_eq!(judge(Histories::Skipped, &[warning]), Ok(()));
+        assert!(judge(Histories::Skipped, &[]).is_err());
+        assert!(judge(Histories::Whole, &[warning]).is_err());
     }
 
     #[test]

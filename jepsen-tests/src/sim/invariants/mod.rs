@@ -32,7 +32,7 @@ mod steps_ignored;
 mod true_stamps;
 
 pub(super) use bounded::{bounded, streams_bounded};
-pub(super) use converged::{Standing, converged};
+pub(super) use converged::{Histories, Standing, converged};
 pub(super) use damage_reported::{Explained, Known, damage_reported};
 pub(super) use deletions::{Deletions, times_of};
 pub(super) use durable::{Held, durable};

@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 use super::{RECOVERY, Stages};
 use crate::sim::clients::{Filler, Order, Phase, Program as _, Subscriber, SubscriberDisk};
 use crate::sim::faults::Fault;
-use crate::sim::invariants::{REPLICAS, Standing, converged, no_early_healing, unpinned};
+use crate::sim::invariants::{
+    Histories, REPLICAS, Standing, converged, no_early_healing, unpinned,
+};
 use crate::sim::kind::WorldKind;
 use crate::sim::nemesis::heal_after;
 use crate::sim::node::{NO_TIMED_SNAPSHOTS, Profile, Setup};
@@ -106,6 +108,16 @@ fn draw_profiles(setup: &mut Setup, nodes: u64, random: &mut Random) {
     }
 }
 
+fn histories(world: &World) -> Histories {
+    if world.setup.retention_bytes.is_some() {
+        Histories::Retained
+    } else if world.trace.seen(OFFER_IS_TAKEN) > 0 {
+        Histories::Skipped
+    } else {
+        Histories::Whole
+    }
+}
+
 /// Judges the placement as it is now (I28).
 fn judge_placement(world: &World) -> Result<(), String> {
     let standing = |id: u64| {
@@ -121,8 +133,7 @@ fn judge_placement(world: &World) -> Result<(), String> {
     }
     let seen = world.common().seen.lock();
     let placement = seen.placement.as_ref().ok_or("no placement is reported")?;
-    let has_retention = world.setup.retention_bytes.is_some();
-    converged(placement, &world.setup.layout, &live, has_retention)?;
+    converged(placement, &world.setup.layout, &live, histories(world))?;
     match world.now >= world.moves.changed_at + REST {
         true => Ok(()),
         false => Err("the members keep changing".to_owned()),
@@ -237,7 +248,7 @@ impl Stages {
                 seen.placement.as_ref().map(|it| it.state())
             };
             // A node that lacks events cannot take the place of one that has them (I34).
-            let lacks_events = self.world.trace.seen(OFFER_IS_TAKEN) > 0;
+            let lacks_events = histories(&self.world) == Histories::Skipped;
             let may_add = (self.world.setup.can_block_moves() || lacks_events) && added < REPLICAS;
             if state.is_some_and(|state| state != PlacementState::Blocked) {
                 blocked_since = now;

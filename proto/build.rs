@@ -42,6 +42,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".huntlog.v1.AppendRequest", "crate::encoded::EncodedAppend")
         .extern_path(".huntlog.v1.ReadResponse", "crate::encoded::Page")
         .extern_path(".huntlog.v1.SubscribeResponse", "crate::encoded::Page")
+        .extern_path(".huntlog.v1.ReadAllResponse", "crate::encoded::Page")
+        .extern_path(".huntlog.v1.SubscribeAllResponse", "crate::encoded::Page")
         .extern_path(".huntlog.v1.WorkResponse", "crate::encoded::WorkPage")
         .extern_path(".huntlog.v1", "crate::v1")
         .compile_fds(services_with_events(descriptors))?;

@@ -25,8 +25,6 @@ macro_rules! calls {
 }
 
 calls! {
-    /// Creates a group, unless it exists with this policy.
-    write(Idempotent) create_group(CreateGroupRequest) -> Written<v1::CreateGroupResponse>;
     /// Replaces a group's policy. The filter and the ordering have to stay.
     write(Idempotent) update_group(UpdateGroupRequest) -> Written<v1::UpdateGroupResponse>;
     /// Deletes a group, if it exists.
@@ -42,6 +40,22 @@ calls! {
 }
 
 impl Client {
+    /// Creates a group, unless it exists with this policy.
+    ///
+    /// # Errors
+    /// Refused, or no response in time.
+    pub async fn create_group(
+        &self,
+        request: v1::CreateGroupRequest,
+    ) -> Result<Written<v1::CreateGroupResponse>, CallError> {
+        if let Some(policy) = &request.policy {
+            let checked = self.cluster.check_nodes_understand(policy).await;
+            checked.map_err(CallError::Refused)?;
+        }
+        self.write(Repeat::Idempotent, request, rpc!(groups.create_group))
+            .await
+    }
+
     /// Pauses, resumes or resets a group, or deals with a key or with parked events. A request
     /// without an id gets one, so that its retries take effect once.
     ///

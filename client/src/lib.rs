@@ -80,7 +80,7 @@ pub use huntlog_ids::{Layout, Pool};
 pub use huntlog_proto::v1 as proto;
 pub use options::{ClientOptions, SessionOptions};
 pub use read::{
-    InvalidCursor, LogStream, Reader, Skipped, Start, StartAll, Subscription, SubscriptionAll,
+    LogStream, Reader, ReaderAll, Skipped, Start, StartAll, Subscription, SubscriptionAll,
     VectorCursor,
 };
 pub use routing::{layout_of, narrow_filter_in, partition_of};

@@ -72,7 +72,7 @@ impl Client {
                 message.frames.into_iter().try_for_each(&mut receive)
             };
             let replay = opening.await?;
-            match self.read_all(client.partition(), replay, receive).await {
+            match self.read_replay(client.partition(), replay, receive).await {
                 Ok(()) => return Ok(()),
                 // The caller has paused, for example behind a pager. No node is at fault.
                 Err(refusal) if refusal.reason == v1::ErrorReason::Stalled => {}
@@ -123,7 +123,7 @@ impl Client {
                 observe(&last);
                 ControlFlow::Continue(())
             };
-            let refusal = match self.read_all(partition, replay, receive).await {
+            let refusal = match self.read_replay(partition, replay, receive).await {
                 Ok(()) if last.what_if.is_some() => {
                     return Ok(Written {
                         response: last,
@@ -145,7 +145,7 @@ impl Client {
 
     /// Reads a replay without a deadline, since it can wait long for its turn. The keepalive alone
     /// would miss a hung or dead node behind a proxy that answers pings.
-    async fn read_all<M>(
+    async fn read_replay<M>(
         &self,
         partition: u32,
         (mut stream, address): Replay<M>,

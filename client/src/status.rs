@@ -54,6 +54,8 @@ pub(crate) fn handling(refusal: &Refusal) -> Handling {
         return handling_by_code(refusal);
     };
     match reason {
+        // The node is the right one, and the request has a cursor of another cluster.
+        Known::WrongCluster if refusal.metadata.contains_key("field") => Handling::Invalid,
         Known::NoLeader
         | Known::Draining
         | Known::Starting

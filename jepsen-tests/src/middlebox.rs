@@ -13,7 +13,7 @@ use h2::{Ping, PingPong, RecvStream, SendStream, client, server};
 use http::{Request, Response};
 use huntlog_proto::peer::install_snapshot_request::Part;
 use huntlog_proto::peer::peer_service_server::SERVICE_NAME;
-use huntlog_proto::peer::{BeatsRequest, Header, InstallSnapshotRequest, ReadIndexRequest};
+use huntlog_proto::peer::{BeatsRequest, Header, InstallSnapshotRequest};
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
@@ -21,6 +21,15 @@ use tonic::Status;
 
 use crate::changes::{Effect, says_not_applied};
 use crate::history::{Change, Op, Recorder};
+
+/// The fields with which a peer's requests about one partition begin.
+#[derive(Message)]
+struct PartitionRequest {
+    #[prost(message, optional, tag = "1")]
+    header: Option<Header>,
+    #[prost(uint32, tag = "2")]
+    partition: u32,
+}
 
 /// The largest body that is held in memory, in bytes.
 const KEPT_BYTES_MAX: usize = 16 << 20;
@@ -148,8 +157,7 @@ impl Middlebox {
             }
             "AppendStream" | "AppendEntries" | "Vote" | "PreVote" | "TransferLeader"
             | "ReadIndex" | "CompareDigest" => {
-                // All these requests begin with the two fields of a `ReadIndexRequest`.
-                let request = ReadIndexRequest::decode(message).ok()?;
+                let request = PartitionRequest::decode(message).ok()?;
                 envelope.note_header(request.header.as_ref());
                 envelope.partition = Some(request.partition);
             }
@@ -343,7 +351,9 @@ fn is_stream(path: &str) -> bool {
         "/GetScoreboardHistory",
         "/InstallSnapshot",
         "/Read",
+        "/ReadAll",
         "/Subscribe",
+        "/SubscribeAll",
         "/Watch",
         "/WatchCluster",
         "/Beats",

@@ -57,6 +57,28 @@ pub(crate) const FILTER_VALUES_MAX: usize = 1024;
 pub(crate) const READ_LAST_MAX: u32 = 10_000;
 /// Number of offsets that the search for the newest events reads first. Each further window is twice as wide.
 pub(crate) const LAST_WINDOW_OFFSETS_MIN: u64 = 1_024;
+/// Size of the entries after which such a search counts as long, and waits for its turn.
+pub(crate) const SHORT_SEARCH_BYTES_MAX: usize = 2 * MIB;
+/// Number of offsets from which on a survey counts as long, and waits for the others of its filter.
+pub(crate) const LONG_SURVEY_OFFSETS_MIN: u64 = 16_384;
+/// Maximum number of long searches that run at once. More would share the pool until all time out.
+pub(crate) const LONG_SEARCHES_MAX: usize = 4;
+/// Maximum number of offsets that are surveyed at once for the places of players' events.
+pub(crate) const SURVEY_OFFSETS_MAX: u64 = 65_536;
+/// Number of each player's newest events whose places a node remembers.
+pub(crate) const PLACES_PER_PLAYER: usize = 24;
+/// Maximum size of those places on a node.
+pub(crate) const PLAYER_PLACES_BYTES_MAX: usize = 128 * MIB;
+/// Maximum number of partitions in which one read searches for the newest events at once.
+pub(crate) const PARTITIONS_SEARCHED_MAX: usize = 4;
+/// Number of passed freezes that a cursor lists for a partition. It summarises the older ones.
+pub(crate) const CURSOR_FREEZES_MAX: usize = 8;
+/// Time after which a reader that waits for the log to reach a time asks the leader again.
+pub(crate) const TICK_REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for which a resumed subscription waits for all partitions, before it begins with some.
+pub(crate) const PARTITIONS_AWAITED: Duration = Duration::from_millis(500);
+/// Time for which it then goes on without a partition that has failed.
+pub(crate) const PARTITION_MISSED_MAX: Duration = Duration::from_secs(2);
 /// Number of items on a page when the request names no size.
 pub(crate) const PAGE_ITEMS_DEFAULT: usize = 100;
 /// Maximum number of items on a page. A request for more is refused.

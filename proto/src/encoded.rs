@@ -24,8 +24,8 @@ pub use generated::{event_service_client, event_service_server, group_service_se
 
 /// A page of events, which is a [`v1::ReadResponse`] on the wire: a nested message is encoded
 /// like a `bytes` field, so the events can stay encoded. A page without `end_offset` and
-/// `staleness` is also a [`v1::SubscribeResponse`]. The events are written last; decoders
-/// accept any order of fields.
+/// `staleness` is also a [`v1::SubscribeResponse`]. With a cursor, it is a [`v1::ReadAllResponse`] or a
+/// [`v1::SubscribeAllResponse`]. The events are written last; decoders accept any order of fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Page {
     /// The fields other than the events.
@@ -56,6 +56,21 @@ pub struct PageHead {
     /// The revision of a read's only hunt, in the page that reaches the end of the log.
     #[prost(uint64, optional, tag = "7")]
     pub revision: Option<u64>,
+    /// The cursor after the page. This field and the later ones are set only for a reader of all partitions.
+    #[prost(string, tag = "8")]
+    pub cursor: String,
+    /// The cursor after each of the page's other events.
+    #[prost(message, optional, tag = "9")]
+    pub event_cursor: Option<v1::CursorPattern>,
+    /// Whether the read is complete with this page.
+    #[prost(bool, tag = "10")]
+    pub at_end: bool,
+    /// The events that a start at the earliest has left out.
+    #[prost(message, repeated, tag = "11")]
+    pub skipped: Vec<v1::Skipped>,
+    /// Whether a partition is not being followed yet.
+    #[prost(bool, tag = "12")]
+    pub delayed: bool,
 }
 
 /// Encoded [`v1::CommittedEvent`]s, each as a field of a page, with tag and length.
@@ -77,6 +92,28 @@ impl Events {
     /// When one is malformed.
     pub fn decode(&self) -> Result<Vec<v1::CommittedEvent>, DecodeError> {
         Ok(v1::ReadResponse::decode(&self.0[..])?.events)
+    }
+
+    /// Returns the offset of the first event, without decoding the others.
+    #[must_use]
+    pub fn first_offset(&self) -> Option<u64> {
+        let mut bytes = &self.0[..];
+        encoding::decode_key(&mut bytes).ok()?;
+        let first = v1::CommittedEvent::decode_length_delimited(bytes).ok()?;
+        Some(first.offset)
+    }
+
+    /// Returns the number of events.
+    #[must_use]
+    pub fn count(&self) -> u64 {
+        let mut rest = &self.0[..];
+        let skip_one = || {
+            encoding::decode_key(&mut rest).ok()?;
+            let length = usize::try_from(encoding::decode_varint(&mut rest).ok()?).ok()?;
+            rest = rest.get(length..)?;
+            Some(())
+        };
+        std::iter::from_fn(skip_one).count() as u64
     }
 
     /// Returns the size of the encoded events, in bytes.
@@ -174,6 +211,10 @@ mod tests {
         let page = Page::decode(&response.encode_to_vec()[..]).expect("it is one");
         let wire = page.encode_to_vec();
         assert_eq!(wire.len(), page.encoded_len());
+        assert_eq!(
+            (page.events.count(), page.events.first_offset()),
+            (4, Some(0))
+        );
         assert_eq!(v1::ReadResponse::decode(&wire[..]), Ok(response));
         assert_eq!(Page::decode(&wire[..]), Ok(page));
     }
@@ -193,6 +234,38 @@ mod tests {
         }
         let wire = page.encode_to_vec();
         assert_eq!(v1::SubscribeResponse::decode(&wire[..]), Ok(response));
+    }
+
+    #[test]
+    fn a_page_with_a_cursor_is_a_response_for_all_partitions_on_the_wire() {
+        let read = v1::ReadAllResponse {
+            partition: 1,
+            events: events(),
+            end_offset: 3,
+            staleness: Some(v1::Staleness::default()),
+            revision: Some(4),
+            cursor: "0:0,1:3".to_owned(),
+            event_cursor: Some(v1::CursorPattern::default()),
+            at_end: true,
+            skipped: vec![v1::Skipped::default()],
+        };
+        let wire = Page::decode(&read.encode_to_vec()[..])
+            .expect("it is one")
+            .encode_to_vec();
+        assert_eq!(v1::ReadAllResponse::decode(&wire[..]), Ok(read.clone()));
+
+        let followed = v1::SubscribeAllResponse {
+            partition: 1,
+            events: read.events,
+            cursor: read.cursor,
+            event_cursor: read.event_cursor,
+            skipped: read.skipped,
+            delayed: true,
+        };
+        let wire = Page::decode(&followed.encode_to_vec()[..])
+            .expect("it is one")
+            .encode_to_vec();
+        assert_eq!(v1::SubscribeAllResponse::decode(&wire[..]), Ok(followed));
     }
 
     /// Lengths that are encoded in one, two and three bytes.

@@ -45,6 +45,23 @@ impl v1::ErrorReason {
     }
 }
 
+impl v1::CursorPattern {
+    /// Returns the cursor after the event at `offset`, which is not the last of its page.
+    #[must_use]
+    pub fn after(&self, offset: u64) -> String {
+        format!("{}{}{}", self.head, offset + 1, self.tail)
+    }
+}
+
+/// The start of a reader at the first event, which fails if deleted events can match.
+pub const BEGINNING: &str = "beginning";
+
+/// The start of a reader at the first event that can be read.
+pub const EARLIEST: &str = "earliest";
+
+/// The start of a reader at the end of the log.
+pub const LATEST: &str = "latest";
+
 /// The header that carries a cluster id. In an answer it names the node's own cluster. In a
 /// request it names the intended cluster, and nodes of any other cluster refuse the request.
 pub const CLUSTER_ID_HEADER: &str = "huntlog-cluster-id";

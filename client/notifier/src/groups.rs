@@ -166,7 +166,7 @@ async fn create(
 }
 
 async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
-    for hunt in hunts {
+    for hunt in hunts.iter().filter(|hunt| !hunt.ends_with('*')) {
         let request = proto::GetScoreboardRequest {
             hunt: hunt.clone(),
             page_size: 1,

@@ -55,6 +55,8 @@ pub(crate) const SCOREBOARD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const FROZEN_POLL_INTERVAL: Duration = Duration::from_secs(3);
 /// The rows that can be paged and searched: as many as a node puts into one response.
 pub(crate) const LISTED_ROWS_MAX: u32 = 10_000;
+/// The players whose ids are read with one call: as many as a node allows.
+pub(crate) const PLAYERS_PAGE_SIZE: u32 = 1_000;
 /// The rows that are shown above and below a linked row.
 pub(crate) const NEIGHBOURS: usize = 3;
 /// The least time between two reads of a hunt's history.

@@ -15,7 +15,6 @@ pub(crate) fn lacks_kind(kind: EventType) -> bool {
             | EventType::ProgressCorrected
             | EventType::AmendmentBegun
             | EventType::AmendmentEnded
-            | EventType::PlayerVisibilityChanged
     )
 }
 
@@ -52,14 +51,24 @@ pub(crate) fn is_notice(committed: &proto::CommittedEvent) -> bool {
     )
 }
 
-/// Removes from a notice what a public chat's line must not have. `public` is the hunt's definition
-/// in the public view, which lacks the locked clues.
-pub(crate) fn redact_notice(notice: &mut proto::CommittedEvent, public: &proto::HuntDefinition) {
+/// Whether the event hides or shows a player. A chat's line about it would repeat the hidden name.
+pub(crate) fn changes_visibility(committed: &proto::CommittedEvent) -> bool {
+    let kind = committed.event.as_ref().and_then(|it| it.kind.as_ref());
+    matches!(kind, Some(Kind::PlayerVisibilityChanged(_)))
+}
+
+/// Returns what a public chat may post of a notice. `public` is the hunt's definition in the public
+/// view, which lacks the locked clues.
+pub(crate) fn redact_notice(
+    mut notice: proto::CommittedEvent,
+    public: &proto::HuntDefinition,
+) -> Option<proto::CommittedEvent> {
     let is_locked = |clue: &str| public.clues.iter().all(|it| it.id != clue);
     match notice.event.as_mut().and_then(|it| it.kind.as_mut()) {
-        Some(Kind::Announced(it)) if is_locked(&it.clue) => it.clue.clear(),
+        Some(Kind::Announced(it)) if !it.clue.is_empty() && is_locked(&it.clue) => return None,
         Some(Kind::HuntRescheduled(it)) => it.reason.clear(),
         Some(Kind::HuntReopened(it)) => it.reason.clear(),
         _ => {}
     }
+    Some(notice)
 }

@@ -74,6 +74,8 @@ impl Client {
         let is_conditional = conditions != Conditions::default();
         let mut batch = conditions.into_batch(events);
         check_batch_bytes(batch.encoded_len())?;
+        let checked = self.cluster.check_nodes_understand(&batch).await;
+        checked.map_err(AppendError::unsent)?;
         batch.idempotency_key = key.to_owned();
         batch.set_idempotency_window(self.key_window);
         if is_conditional {

@@ -1,6 +1,5 @@
-//! The calls for backups, and for cursors that outlive a restore.
+//! The calls for backups.
 
-use futures::future::join_all;
 use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::{self, ErrorReason};
 use tonic::metadata::AsciiMetadataValue;
@@ -9,7 +8,7 @@ use tonic::{Code, Response, Status};
 use super::Client;
 use crate::cluster::{MEMBERS_PARTITION, Repeat};
 use crate::error::CallError;
-use crate::read::{LogStream, VectorCursor};
+use crate::read::LogStream;
 use crate::status::{own_refusal, refusal_of_status};
 
 impl Client {
@@ -23,17 +22,13 @@ impl Client {
         Ok(self.cluster.id().unwrap_or_default().to_owned())
     }
 
-    /// Checks that this cluster has the events before `cursor`. A cursor without a cluster id
-    /// cannot be checked, and passes.
+    /// Returns whether this is the cluster `named`, or was restored from it.
     ///
     /// # Errors
-    /// HISTORY_FORKED if a restore has cut a partition before the cursor's offset; WRONG_CLUSTER
-    /// if the cursor belongs to an unrelated cluster; no response in time.
-    pub async fn check_cursor(&self, cursor: &VectorCursor) -> Result<(), CallError> {
-        let named = cursor.cluster_id().filter(|_| !planted!(CursorIdIgnored));
-        let Some(named) = named else { return Ok(()) };
+    /// No response in time.
+    pub async fn continues_cluster(&self, named: &str) -> Result<bool, CallError> {
         if named == self.cluster_id().await? {
-            return Ok(());
+            return Ok(true);
         }
         let header = AsciiMetadataValue::try_from(named).map_err(|_| {
             let message = format!("{named:?} is not the id of a cluster");
@@ -63,43 +58,7 @@ impl Client {
         let refusal = self
             .ask(Repeat::Read, v1::GetStatusRequest {}, &ask)
             .await?;
-        if refusal.cut(0).is_none() {
-            return Err(CallError::Refused(refusal.into()));
-        }
-
-        // With placement, a node reports only the cuts of its own replicas.
-        let mut refusals = vec![refusal];
-        let mut offsets = (0..).zip(cursor.offsets());
-        if offsets
-            .clone()
-            .any(|(id, offset)| *offset > 0 && refusals[0].cut(id).is_none())
-        {
-            let limit = self.cluster.options.connect_timeout;
-            // Each node is asked only once.
-            let addresses = self.cluster.addresses();
-            join_all(
-                addresses
-                    .iter()
-                    .map(|address| self.cluster.refresh_name(address, self.timeout())),
-            )
-            .await;
-            let asked = addresses.into_iter().map(|address| {
-                let attempt = self.cluster.attempt(&address, limit);
-                let request = attempt.request(v1::GetStatusRequest {});
-                tokio::time::timeout(limit, ask(attempt, request))
-            });
-            let responses = join_all(asked).await.into_iter().flatten().flatten();
-            refusals.extend(responses.map(Response::into_inner));
-        }
-        // A pool that the restore has left out has no cut.
-        let lost = offsets.find_map(|(id, offset)| {
-            let refusal = refusals
-                .iter()
-                .find(|it| it.cut(id).is_some())
-                .unwrap_or(&refusals[0]);
-            (*offset > refusal.cut(id).map_or(0, |cut| cut.offset)).then_some(refusal)
-        });
-        lost.map_or(Ok(()), |it| Err(CallError::Refused(it.clone().into())))
+        Ok(refusal.reason == ErrorReason::HistoryForked)
     }
 
     /// Opens a stream of the responding node's log, for a backup.

@@ -18,7 +18,7 @@ use crate::append::{self, Buffer, Commands, KeyedStreams, Producer};
 use crate::cluster::{Attempt, Cluster, Repeat};
 use crate::error::{CallError, ConfigError};
 use crate::options::{ClientOptions, SessionOptions};
-use crate::read::{Pages, Reader, Start, StartAll, Subscription, SubscriptionAll};
+use crate::read::{Pages, Reader, ReaderAll, Start, StartAll, Subscription, SubscriptionAll};
 
 pub use erasure::ErasureError;
 
@@ -251,22 +251,42 @@ impl Client {
         Subscription::new(self.pages(), start, filter)
     }
 
+    /// Reads the history of all partitions, one after the other. If a node fails, the read continues at
+    /// another.
+    #[must_use]
+    pub fn read_all(&self, mut request: v1::ReadAllRequest) -> ReaderAll {
+        self.fill_consistency(&mut request.consistency);
+        ReaderAll::new(self.pages(), request)
+    }
+
     /// Follows the logs of all partitions. Each counts as a subscription in a quota. Partitions that
-    /// are added later, or were added after the cursor was taken, are followed from offset 0.
+    /// are added later, or were added after the cursor was taken, are followed from their beginning.
     ///
     /// # Errors
-    /// INVALID if the cursor lacks an original partition, or has more parts than the cluster has
-    /// partitions; no response in time, which [`StartAll::End`] needs from every partition; those
-    /// of [`Self::check_cursor`].
+    /// As [`ReaderAll::next_page`].
     pub async fn subscribe_all(
         &self,
         from: StartAll,
         filter: Option<v1::Filter>,
     ) -> Result<SubscriptionAll, CallError> {
-        if let StartAll::Cursor(cursor) = &from {
-            self.check_cursor(cursor).await?;
-        }
-        SubscriptionAll::start(&self.cluster, from, filter).await
+        let request = v1::SubscribeAllRequest {
+            filter,
+            ..from.into_request()
+        };
+        self.subscribe_all_with(request).await
+    }
+
+    /// Follows the logs as [`Self::subscribe_all`] does, with any field of the request.
+    ///
+    /// # Errors
+    /// As [`ReaderAll::next_page`].
+    pub async fn subscribe_all_with(
+        &self,
+        mut request: v1::SubscribeAllRequest,
+    ) -> Result<SubscriptionAll, CallError> {
+        self.fill_consistency(&mut request.consistency);
+        self.cluster.note_covers_pools();
+        SubscriptionAll::start(self.pages(), request).await
     }
 
     pub(crate) fn cluster(&self) -> &Arc<Cluster> {

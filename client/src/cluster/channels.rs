@@ -147,27 +147,15 @@ impl Cluster {
     }
 
     pub(crate) fn attempt(&self, address: &Arc<str>, timeout: Duration) -> Attempt {
-        self.attempt_over(
-            &self.channels,
-            limits::STREAM_WINDOW_BYTES,
-            address,
-            timeout,
-        )
+        self.attempt_over(&self.channels, address, timeout)
     }
 
     /// Moves `attempt` to a connection of its own, so that no other call queues behind its response.
     pub(crate) fn apart(&self, attempt: &Attempt) -> Attempt {
-        let (channels, window_bytes) = (Channels::default(), limits::STREAM_WINDOW_BYTES);
-        self.attempt_over(&channels, window_bytes, &attempt.address, attempt.timeout)
+        self.attempt_over(&Channels::default(), &attempt.address, attempt.timeout)
     }
 
-    pub(crate) fn attempt_over(
-        &self,
-        channels: &Channels,
-        stream_window_bytes: u32,
-        address: &Arc<str>,
-        timeout: Duration,
-    ) -> Attempt {
+    fn attempt_over(&self, channels: &Channels, address: &Arc<str>, timeout: Duration) -> Attempt {
         let mut channels = channels.lock().unwrap_or_else(PoisonError::into_inner);
         let generation = self.generation(address);
         if channels
@@ -181,8 +169,7 @@ impl Cluster {
         let (channel, activity, _) = channels
             .entry(Arc::clone(address))
             .or_insert_with(|| {
-                let mut way = self.way(address);
-                way.endpoint = way.endpoint.initial_stream_window_size(stream_window_bytes);
+                let way = self.way(address);
                 let activity = Arc::default();
                 (
                     way.connect_lazy(Arc::clone(&activity)),

@@ -188,6 +188,7 @@ impl Cluster {
             self.learn_partitions(count);
         }
         self.learn_pools(&status.pools);
+        self.learn_level(status);
         self.is_placed
             .fetch_or(status.placement_replicas > 0, Ordering::Relaxed);
         self.learn_leaders(address, status);

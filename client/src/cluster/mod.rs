@@ -7,6 +7,7 @@ mod leaders;
 mod locations;
 mod members;
 mod pools;
+mod releases;
 mod responses;
 mod suspects;
 
@@ -24,8 +25,10 @@ use crate::error::ConfigError;
 use crate::limits;
 use crate::options::ClientOptions;
 pub(crate) use calls::Repeat;
-pub(crate) use channels::{Attempt, Channels};
+pub(crate) use channels::Attempt;
+use channels::Channels;
 use directory::Directory;
+pub(crate) use releases::Needs;
 pub(crate) use responses::LEADER_HEADER;
 pub(crate) use suspects::LeaderQuery;
 
@@ -50,9 +53,11 @@ pub(crate) struct Cluster {
     /// Locked before `directory`.
     suspects: Mutex<suspects::Suspects>,
     /// One channel for each node, shared by all calls except the append streams.
-    pub(crate) channels: Arc<Channels>,
+    channels: Channels,
     /// The number of original partitions, from the first member that reports it.
     partitions: OnceLock<u32>,
+    /// The highest feature level that a node has reported.
+    level: AtomicU32,
     /// The longest list of pools that a node has reported.
     layout: watch::Sender<Layout>,
     /// The number of partitions in `layout`, which appends read without a lock.
@@ -99,10 +104,11 @@ impl Cluster {
             this: Weak::clone(this),
             suspects: Mutex::default(),
             directory: Mutex::new(Directory::new(addresses, options.follow_leader)),
-            channels: Arc::default(),
+            channels: Channels::default(),
             partitions: OnceLock::new(),
             layout: watch::Sender::new(Layout::new(1)),
             total_partitions: AtomicU32::new(1),
+            level: AtomicU32::new(0),
             plain_names: Mutex::default(),
             is_placed: AtomicBool::new(false),
             covers_pools: AtomicBool::new(false),

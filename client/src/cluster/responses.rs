@@ -9,6 +9,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Code, Status};
 
 use super::Cluster;
+use super::releases::UPGRADE_ADVICE;
 use crate::error::{Reason, Refusal};
 use crate::status::{is_transient, refusal_of_status, transport_refusal};
 
@@ -63,7 +64,10 @@ impl Cluster {
     /// Converts a failed call's status to a refusal. If the node belongs to another cluster,
     /// returns a WRONG_CLUSTER refusal instead.
     pub(crate) fn refusal_of(&self, address: &str, status: &Status) -> Refusal {
-        let refusal = self.retry_if_lagging(refusal_of_status(status));
+        let mut refusal = self.retry_if_lagging(refusal_of_status(status));
+        if refusal.code == Code::Unimplemented {
+            refusal.message = format!("{address} lacks this call: {UPGRADE_ADVICE}");
+        }
         // The node's cluster has replaced this client's.
         if refusal.reason == ErrorReason::HistoryForked {
             return refusal;

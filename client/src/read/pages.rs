@@ -8,13 +8,13 @@ use huntlog_ids::pool_named_by;
 use huntlog_proto::keepalive::Activity;
 use huntlog_proto::{FILTERED_HEADER, v1};
 use tokio::time::Instant;
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Response, Status, Streaming};
 
 use crate::backoff::Backoff;
-use crate::cluster::{Attempt, Channels, Cluster};
+use crate::cluster::{Attempt, Cluster, Needs};
 use crate::error::{CallError, Refusal};
 use crate::limits;
-use crate::status::{is_transient, transport_refusal};
+use crate::status::{is_transient, own_refusal, transport_refusal};
 
 #[derive(Debug)]
 pub(crate) enum Page<M> {
@@ -44,9 +44,6 @@ async fn in_time<T>(
 #[derive(Debug)]
 pub(crate) struct Pages<M> {
     cluster: Arc<Cluster>,
-    pub(super) channels: Arc<Channels>,
-    /// The HTTP/2 window of each stream on `channels`.
-    pub(super) window_bytes: u32,
     partition: u32,
     /// Whether `partition` is final, so that no filter changes it.
     pinned: bool,
@@ -63,14 +60,14 @@ pub(crate) struct Pages<M> {
     pub(super) may_skip: bool,
     /// The time between two messages that is no sign of a failure.
     pub(super) message_interval: Duration,
+    /// The time since which every message has lacked a partition. The time-out counts from then.
+    delayed_since: Option<Duration>,
 }
 
 impl<M> Pages<M> {
     pub(crate) fn new(cluster: Arc<Cluster>, partition: u32, pinned: bool) -> Self {
         Self {
             address: cluster.target(partition),
-            channels: Arc::clone(&cluster.channels),
-            window_bytes: limits::STREAM_WINDOW_BYTES,
             partition,
             pinned,
             located_among: 0,
@@ -81,6 +78,7 @@ impl<M> Pages<M> {
             filtered: false,
             may_skip: false,
             message_interval: Duration::ZERO,
+            delayed_since: None,
         }
     }
 
@@ -109,6 +107,16 @@ impl<M> Pages<M> {
             cluster.partitions(cluster.options.timeout).await?;
         }
         let total = cluster.total();
+        if !self.pinned && total > 1 && hunts.iter().any(|hunt| hunt.ends_with('*')) {
+            let message =
+                "the hunts of a prefix can be in any partition: use `read_all` or `subscribe_all`";
+            let refusal = own_refusal(
+                Code::InvalidArgument,
+                v1::ErrorReason::SpansPartitions,
+                message,
+            );
+            return Err(CallError::Refused(refusal.into()));
+        }
         if !self.pinned {
             let advice = "offsets belong to one partition: read each partition separately, or subscribe to all";
             let common = cluster
@@ -118,6 +126,38 @@ impl<M> Pages<M> {
         }
         self.located_among = total;
         Ok(self.partition)
+    }
+
+    /// Makes a reader of all partitions try the nodes of the filter's first hunt, which need not relay it.
+    pub(crate) async fn prefer_home_of(
+        &mut self,
+        filter: Option<&v1::Filter>,
+    ) -> Result<(), CallError> {
+        if let Some(hunt) = filter
+            .and_then(|it| it.hunts.first())
+            .filter(|_| self.stream.is_none())
+        {
+            self.cluster
+                .partitions(self.cluster.options.timeout)
+                .await?;
+            self.partition = self.cluster.layout().partition_of(hunt).0;
+        }
+        Ok(())
+    }
+
+    /// Notes whether the last message has lacked a partition.
+    pub(crate) fn note_delay(&mut self, is_delayed: bool) {
+        self.delayed_since = is_delayed.then(|| self.delayed_since.unwrap_or(self.cluster.now()));
+    }
+
+    /// Refuses to open a stream with a request of which a node would drop a part.
+    pub(crate) async fn check(&mut self, request: &impl Needs) -> Result<(), CallError> {
+        match self.stream.is_some() {
+            true => Ok(()),
+            false => {
+                (self.cluster.check_nodes_understand(request).await).map_err(CallError::Refused)
+            }
+        }
     }
 
     /// Keeps the chosen partition for good.
@@ -145,7 +185,8 @@ impl<M> Pages<M> {
     where
         F: Future<Output = Result<Response<Streaming<M>>, Status>>,
     {
-        let deadline = self.cluster.now() + self.cluster.options.timeout;
+        let since = self.delayed_since.unwrap_or(self.cluster.now());
+        let deadline = since + self.cluster.options.timeout;
         let mut wait = self.cluster.options.answer_timeout;
         let mut unreadable = None;
         loop {
@@ -185,8 +226,8 @@ impl<M> Pages<M> {
             self.attempts += 1;
             let covers_pools = self.located_among > 0
                 || (self.pinned && self.cluster.covers_pools(self.partition));
-            let (cluster, channels, address) = (&self.cluster, &self.channels, &self.address);
-            let new_attempt = || cluster.attempt_over(channels, self.window_bytes, address, wait);
+            let (cluster, address) = (&self.cluster, &self.address);
+            let new_attempt = || cluster.attempt(address, wait);
             let activity = new_attempt().activity;
             let made = async {
                 cluster.introduce(address, wait).await?;
@@ -238,6 +279,7 @@ impl<M> Pages<M> {
         }
         let delay = self.backoff.next(refusal.retry_after);
         if self.cluster.now() + delay >= deadline {
+            self.delayed_since = None;
             return Err(CallError::Unavailable {
                 timeout: self.cluster.options.timeout,
                 attempts: self.attempts,

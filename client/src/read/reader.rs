@@ -124,6 +124,7 @@ impl Reader {
             .await?;
         // A read ends where the log ended, so a pool that is added meanwhile has nothing for it.
         self.pages.pin();
+        self.pages.check(&self.request).await?;
         let (request, is_public) = (&self.request, self.is_public);
         let page = self
             .pages
@@ -145,6 +146,8 @@ impl Reader {
         let taken = self.cursor.take_page(&mut page.events, page.next_offset);
         taken.map_err(|fault| self.pages.broken(fault))?;
         self.request.from_offset = self.cursor.next_offset();
+        // The offset is this cluster's from now on.
+        self.request.cluster_id.clear();
         self.request.passed_freezes = page.passed_freezes;
         self.end_offset = Some(page.end_offset);
         self.revision = page.revision;

@@ -33,11 +33,11 @@ pub struct Subscription {
     /// where the subscription begins.
     cursor: Option<Cursor>,
     /// Sent with every request, since the time can still be to come.
-    pub(super) from_time: Option<Timestamp>,
+    from_time: Option<Timestamp>,
     /// The partition of the pages so far.
     partition: Option<u32>,
     /// From the last page. With them, the next node can tell whether a thaw was missed.
-    pub(super) passed_freezes: Vec<u64>,
+    passed_freezes: Vec<u64>,
     buffer: VecDeque<CommittedEvent>,
 }
 
@@ -105,6 +105,7 @@ impl Subscription {
             self.cursor = Some(Cursor::new(0, true));
         }
         let request = self.request(partition);
+        self.pages.check(&request).await?;
         let page = loop {
             let page = self
                 .pages
@@ -151,6 +152,7 @@ impl Subscription {
             filter: self.filter.clone(),
             passed_freezes: self.passed_freezes.clone(),
             from_time: self.from_time,
+            ..v1::SubscribeRequest::default()
         }
     }
 

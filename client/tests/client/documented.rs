@@ -98,6 +98,9 @@ async fn select(client: &Client, time: prost_types::Timestamp) -> Outcome {
     });
     let _subscription = client.subscribe(Start::Time(time), None);
     client.subscribe_all(StartAll::Time(time), None).await?;
+    client.subscribe_all(StartAll::Earliest, None).await?;
+    let mut reader = client.read_all(proto::ReadAllRequest::default());
+    let _: Option<proto::ReadAllResponse> = reader.next_page().await?;
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_client::proto::{ErrorReason, Filter, ReadRequest};
 use huntlog_client::{
     AppendError, Appended, CallError, Cause, Client, ClientOptions, InvalidBatch, Producer,
-    SessionOptions, StartAll, Ticket, event, limits, partition_of, proto,
+    SessionOptions, Ticket, event, limits, partition_of, proto,
 };
 use tonic::Code;
 
@@ -233,42 +233,12 @@ async fn a_producer_that_opens_all_partitions_cannot_fence_its_successor() {
 }
 
 #[tokio::test]
-async fn reads_find_their_partitions_and_a_cursor_resumes_after_every_event() {
+async fn reads_find_their_partitions() {
     let (_peers, client) = cluster();
     let producer = client.session("s").await.expect("opens");
     for partition in [0, 1, 1, 1, 2, 2] {
         append(&producer, partition).await;
     }
-    let mut from = StartAll::Beginning;
-    let mut seen = [0; 3];
-    for _ in 0..6 {
-        let mut all = client.subscribe_all(from, None).await.expect("starts");
-        let event = all.next().await.expect("an event");
-        let partition = partition_of(&event.event.expect("set").hunt, 3) as usize;
-        assert_eq!(event.offset, seen[partition]);
-        seen[partition] += 1;
-        assert_eq!(all.cursor().offsets(), seen);
-        from = StartAll::Cursor(all.cursor());
-    }
-    let end = client
-        .subscribe_all(StartAll::End, None)
-        .await
-        .expect("starts");
-    assert_eq!(
-        end.cursor().to_string(),
-        format!("0:1,1:3,2:2@{}", "c".repeat(32))
-    );
-    for parts in [2, 4] {
-        let wrong = client
-            .subscribe_all(StartAll::Cursor(vec![0; parts].into()), None)
-            .await;
-        let words = wrong.expect_err("wrong length").to_string();
-        assert!(
-            words.contains(&format!("has 3, the cursor {parts}")),
-            "{words}"
-        );
-    }
-
     let read = |hunts| {
         client.read(ReadRequest {
             filter: Some(Filter {
@@ -307,13 +277,11 @@ async fn a_node_locates_ids_that_are_not_ascii() {
         ..Filter::default()
     });
     let mut reader = client.read(ReadRequest {
-        filter: filter.clone(),
+        filter,
         ..ReadRequest::default()
     });
     let page = reader.next_page().await.expect("read");
     assert_eq!(page.expect("a page").len(), 2);
-    let all = client.subscribe_all(StartAll::End, filter).await;
-    assert_eq!(all.expect("starts").cursor().offsets()[home as usize], 2);
 
     // ASCII needs no lookup, and a refused lookup falls back on the library's own tables.
     for hunt in ["cafe", "thé"] {

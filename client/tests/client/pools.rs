@@ -5,7 +5,7 @@ use std::time::Duration;
 use huntlog_client::proto::{self, ErrorReason, Filter};
 use huntlog_client::{
     AppendError, CallError, Cause, Client, ClientOptions, InvalidBatch, Producer, SessionOptions,
-    Start, StartAll, event,
+    Start, event,
 };
 use tonic::Code;
 
@@ -123,47 +123,6 @@ async fn appends_to_an_ordinary_hunt_with_a_pool_s_prefix_are_pipelined() {
     };
     tokio::join!(submit, peers.until(|state| state.unanswered_total() == 3));
     assert_eq!(peers.state().asked.values().sum::<u64>(), 1);
-}
-
-#[tokio::test]
-async fn subscribe_all_picks_up_a_pool_and_a_shorter_cursor_covers_it() {
-    for (follow_leader, filter) in [(true, None), (false, only(&["pier", "@gps/a"]))] {
-        let (peers, client) = cluster(follow_leader).await;
-        let producer = other_producer(&peers).await;
-        let mut all = client
-            .subscribe_all(StartAll::End, filter.clone())
-            .await
-            .expect("starts");
-        append(&producer, message("pier", 0)).await;
-        assert_eq!(
-            all.next().await.expect("an event").event,
-            Some(message("pier", 0))
-        );
-        let before = all.cursor();
-
-        peers.state().add_pool("gps", 1);
-        append(&producer, message("@gps/a", 1)).await;
-        assert_eq!(
-            all.next().await.expect("an event").event,
-            Some(message("@gps/a", 1))
-        );
-        append(&producer, message("pier", 2)).await;
-        assert_eq!(
-            all.next().await.expect("an event").event,
-            Some(message("pier", 2))
-        );
-        assert_eq!(all.cursor().offsets(), [2, 1]);
-
-        let resumed = client.subscribe_all(StartAll::Cursor(before), filter).await;
-        assert_eq!(resumed.expect("starts").cursor().offsets(), [1, 0]);
-        assert!(
-            peers
-                .state()
-                .subscriptions
-                .iter()
-                .all(|(_, knows_pools)| *knows_pools)
-        );
-    }
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use huntlog_client::proto::ErrorReason;
-use huntlog_client::{CallError, Client, ClientOptions, Start, event, proto};
+use huntlog_client::{CallError, Client, ClientOptions, Start, StartAll, event, proto};
 
 use crate::peer::Peers;
 
@@ -54,6 +54,65 @@ async fn an_interrupted_read_resumes_where_it_stopped() {
         ..Default::default()
     };
     assert_eq!(read(&client, some).await, Ok((40..65).collect()));
+}
+
+/// Invariant I5.
+#[tokio::test]
+async fn an_interrupted_read_of_all_partitions_resumes_from_the_nodes_cursor() {
+    let peers = Peers::start(3);
+    let client = client(&peers);
+    fill(&client, "h", 100).await;
+    peers.state().break_reads_after = Some(10);
+    for (max_events, count) in [(0, 100), (25, 25)] {
+        let mut reader = client.read_all(proto::ReadAllRequest {
+            max_events,
+            ..Default::default()
+        });
+        let mut offsets = Vec::new();
+        while let Some(page) = reader.next_page().await.expect("read") {
+            offsets.extend(page.events.iter().map(|event| event.offset));
+        }
+        assert_eq!(offsets, Vec::from_iter(0..count));
+    }
+}
+
+/// Invariant I5.
+#[tokio::test]
+async fn a_cursor_resumes_after_every_event_and_after_a_broken_stream() {
+    let peers = Peers::start(3);
+    let client = client(&peers);
+    fill(&client, "h", 60).await;
+    peers.state().break_reads_after = Some(10);
+    let mut from = StartAll::Beginning;
+    for offset in 0..20 {
+        let mut all = client.subscribe_all(from, None).await.expect("starts");
+        assert_eq!(all.next().await.expect("an event").offset, offset);
+        from = StartAll::Cursor(all.cursor());
+    }
+    let mut all = client.subscribe_all(from, None).await.expect("starts");
+    for offset in 20..60 {
+        assert_eq!(all.next().await.expect("an event").offset, offset);
+    }
+}
+
+#[tokio::test]
+async fn a_request_is_refused_only_if_a_node_would_ignore_a_part_of_it() {
+    let peers = Peers::start(3);
+    let client = client(&peers);
+    fill(&client, "h", 3).await;
+    let selecting = |hunt: &str| proto::ReadRequest {
+        filter: Some(proto::Filter {
+            hunts: vec![hunt.to_owned()],
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    assert!(read(&client, selecting("h*")).await.is_ok());
+
+    peers.state().version = "0.15.0";
+    assert_eq!(read(&client, selecting("h")).await, Ok(vec![0, 1, 2]));
+    let error = read(&client, selecting("h*")).await.expect_err("a prefix");
+    assert!(error.to_string().contains("runs 0.15.0"), "{error}");
 }
 
 #[tokio::test]

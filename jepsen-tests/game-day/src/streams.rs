@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use huntlog_client::proto::{EventType, Filter};
-use huntlog_client::{CallError, Client, ClientOptions, Start, Subscription, VectorCursor};
+use huntlog_client::{CallError, Client, ClientOptions, Start, Subscription};
 use serde::Deserialize;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -258,7 +258,9 @@ async fn read_sse(address: &str, query: &str, cursor: &mut String, inbox: &Inbox
                 id.clone_into(cursor);
             }
         }
-        inbox.lock().next_offset = cursor.parse::<VectorCursor>()?.offsets()[0];
+        // The game day has one partition, so the cursor is `0:OFFSET@CLUSTER`.
+        let offset = cursor.split([':', '@']).nth(1).unwrap_or_default();
+        inbox.lock().next_offset = offset.parse()?;
         buffer.drain(..end + 2);
     }
     bail!("the node has ended the stream")

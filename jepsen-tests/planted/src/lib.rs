@@ -170,7 +170,7 @@ bugs! {
     ForkDoesNotFence "fork-does-not-fence" => "I24",
     /// A snapshot is written without the forks, and so without the floor of epochs and fences.
     SnapshotWithoutForks "snapshot-without-forks" => "I7, I24",
-    /// The client does not check a cursor's cluster id.
+    /// A node does not check a cursor's cluster id.
     CursorIdIgnored "cursor-id-ignored" => "I25",
     /// A replica that leaves a node loses its stored vote.
     DormantReplicaErased "dormant-replica-erased" => "I26",
@@ -282,6 +282,8 @@ bugs! {
     IndexChunkOffByOne "index-chunk-off-by-one" => "I46",
     /// A backup ends without its last entry if the message before it was full.
     BackupEndOffByOne "backup-end-off-by-one" => "I22",
+    /// A read up to a time ends although earlier events can still commit.
+    UntilTimeEndsEarly "until-time-ends-early" => "I60",
     /// The search for the newest events misses the first event of each window.
     LastWindowOffByOne "last-window-off-by-one" => "I46",
     /// A list continues after the item that did not fit into its page's bytes.

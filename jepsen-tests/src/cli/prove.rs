@@ -142,6 +142,7 @@ fn world_of(bug: KnownBug) -> SeedRun {
         KnownBug::AnswerCreditedByName => partitioned(4, None),
         KnownBug::SlotNotChecked
         | KnownBug::NotHereNotRecorded
+        | KnownBug::UntilTimeEndsEarly
         | KnownBug::CursorTakesOtherProgress => partitioned(2, None),
         KnownBug::DormantReplicaErased
         | KnownBug::RemovedBeforePromoted

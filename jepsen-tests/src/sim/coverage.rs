@@ -140,6 +140,8 @@ pub(super) struct Coverage {
     pub(super) sent_home: u64,
     /// Subscriptions to all partitions that continued from a printed cursor.
     pub(super) cursors_resumed: u64,
+    /// Reads up to a time that were compared with a later read.
+    pub(super) exports_judged: u64,
     /// Events checked for their partition and revision.
     pub(super) homes_judged: u64,
     /// Appends timed while another partition had no quorum.
@@ -307,6 +309,7 @@ impl Coverage {
             ("not_here_again", self.not_here_again),
             ("sent_home", self.sent_home),
             ("cursors_resumed", self.cursors_resumed),
+            ("exports_judged", self.exports_judged),
             ("homes_judged", self.homes_judged),
             ("isolation_judged", self.isolation_judged),
             ("graphs_judged", self.graphs_judged),

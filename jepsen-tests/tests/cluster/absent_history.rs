@@ -71,9 +71,21 @@ async fn check_new_group(live: &[String], curl: &Curl, prefix: &str) {
 
 async fn check_commands(live: &[String]) {
     for (line, words, has_notice) in [
-        ("event read --effect clue_solved", "ann", true),
-        ("event read --effect clue_solved --stale", "ann", true),
-        ("event export --effect clue_solved", "ann", true),
+        (
+            "event read --from earliest --effect clue_solved",
+            "ann",
+            true,
+        ),
+        (
+            "event read --from earliest --effect clue_solved --stale",
+            "ann",
+            true,
+        ),
+        (
+            "event export --from earliest --effect clue_solved",
+            "ann",
+            true,
+        ),
         ("event read --hunt new", "ann", false),
         (
             "event read --hunt new --from-time 2020-01-01T00:00Z",
@@ -81,12 +93,16 @@ async fn check_commands(live: &[String]) {
             false,
         ),
         (
-            "event read --effect clue_solved --from-time 2020-01-01T00:00Z",
+            "event read --from earliest --effect clue_solved --from-time 2020-01-01T00:00Z",
             "ann",
             true,
         ),
         ("event read --effect clue_solved --last 1", "ann", false),
-        ("event read --effect clue_solved --last 2", "ann", true),
+        (
+            "event read --from earliest --effect clue_solved --last 2",
+            "ann",
+            true,
+        ),
         ("event tail --hunt new --from 0 --limit 3", "ann", false),
         (&format!("hunt history {HUNT}"), "start is left out", false),
         ("hunt export new", "exported 1 attempt", false),
@@ -109,6 +125,7 @@ async fn check_commands(live: &[String]) {
         .failed(4, "may have the start");
     for (line, status) in [
         ("event read --from 0", 4),
+        ("event read --effect clue_solved", 4),
         ("group get old", 3),
         ("group reset old --beginning --dry-run", 4),
     ] {
@@ -119,7 +136,10 @@ async fn check_commands(live: &[String]) {
 
 async fn check_http(curl: &Curl) {
     for query in ["effect=clue_solved", "effect=clue_solved&stale=true"] {
-        let page = curl.get(&format!("/v1/events?{query}")).await.ok();
+        let page = curl
+            .get(&format!("/v1/events?from=earliest&{query}"))
+            .await
+            .ok();
         assert_eq!(page["older_elsewhere"], true, "{page}");
         assert_eq!(page["events"][0]["event"]["player"], "ann");
     }
@@ -148,12 +168,12 @@ async fn check_http(curl: &Curl) {
             "{text}"
         );
     }
-    assert_contains!(text, "event: position\ndata: {\"older_elsewhere\":true}");
+    assert_contains!(text, "event: position\ndata: {\"older_elsewhere\":true,");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "scripts/test --all slow"]
-async fn readers_without_an_offset_get_what_the_live_nodes_have() {
+async fn readers_from_earliest_get_what_the_live_nodes_have() {
     let settings = format!("{LONG_TIMERS}[retention]\nmax_bytes = 134217728\n");
     let mut cluster = start_cluster(3, &settings).await;
     let live = endpoints_of(&cluster, &[1, 2]);
@@ -174,13 +194,16 @@ async fn readers_without_an_offset_get_what_the_live_nodes_have() {
     }
     bring_up(&mut cluster, 1).await;
     let curl = Curl::of(&cluster, 1);
-    let is_served = async || (curl.get("/v1/events?page_size=1").await.status == 200).then_some(());
+    let is_served = async || {
+        let response = curl.get("/v1/events?from=earliest&page_size=1").await;
+        (response.status == 200).then_some(())
+    };
     until(&cluster, "a round of hellos", is_served).await;
     check_commands(&live).await;
     check_new_group(&live, &curl, "dead").await;
     check_http(&curl).await;
 
     cluster.node(2).kill().await.expect("killed");
-    let line = "event read --effect clue_solved --stale";
+    let line = "event read --from earliest --effect clue_solved --stale";
     ask(&live[..1], line).await.done_saying(NOTICE);
 }

@@ -196,7 +196,7 @@ async fn a_read_from_a_deleted_revision_fails_and_a_younger_stream_is_whole() {
     curl.get("/v1/events?hunt=old&from_revision=2")
         .await
         .problem(409, "OUT_OF_RANGE");
-    assert_eq!(revision_of(&curl, "old").await, Value::Null);
+    assert_eq!(revision_of(&curl, "old&from=earliest").await, Value::Null);
     run(&cluster, "event read --hunt old --from-revision 1")
         .await
         .refused("OUT_OF_RANGE");

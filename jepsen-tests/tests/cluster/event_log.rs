@@ -136,7 +136,7 @@ async fn every_interface_selects_by_custom_type_by_time_and_from_the_end() {
     for (query, advice) in [
         ("type=purchase", "custom_type"),
         ("last=1001", "1 to 1000"),
-        ("last=1&from=earliest", "excludes"),
+        ("last=1&from=0:0,1:0", "excludes"),
         ("from_time=14:05", "from_time"),
         (
             "from_time=2027-01-02T00:00Z&until_time=2027-01-01T00:00Z",
@@ -150,7 +150,7 @@ async fn every_interface_selects_by_custom_type_by_time_and_from_the_end() {
     }
     run(&cluster, "event read --last 10001")
         .await
-        .refused("at most 10000");
+        .failed(2, "1..=10000");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

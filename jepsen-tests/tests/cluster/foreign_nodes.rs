@@ -226,6 +226,7 @@ async fn messages_of_another_protocol_cluster_or_node_are_refused() {
         };
         refused(peer.transfer_leader(transfer).await.map(drop), words);
         let read = ReadIndexRequest {
+            awaited_time_ms: 0,
             header,
             ..ReadIndexRequest::default()
         };

@@ -28,7 +28,8 @@ use crate::support::{
 
 /// The methods that change nothing.
 const READS: &str = "GetPlacement GetStatus ListMembers ListSessions ReadLog WatchCluster \
-    DescribeHost GetDiagnostics ListAuditLines ListLogLines Read Subscribe GetGroup ListGroups \
+    DescribeHost GetDiagnostics ListAuditLines ListLogLines Read ReadAll Subscribe SubscribeAll \
+    GetGroup ListGroups \
     ListKeys ListParked GetHunt GetPlayer GetScoreboard GetScoreboardHistory ListHunts ListPlayers \
     LocateHunt WhatIf";
 

@@ -10,7 +10,7 @@ use crate::{DecodeError, RecordHeader};
 
 /// The place of a client's event in the bytes of its entry and its record. The bookmarks of an
 /// entry sort in the order of their events. Bookmarks are never stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Bookmark {
     /// The number of the entry's events before this one.
     pub(crate) position: u16,

@@ -1,6 +1,8 @@
 //! Committed events for readers. They are rebuilt from a log entry and its record, which holds
 //! the decisions made in applying the entry.
 
+use std::collections::BTreeSet;
+
 use crate::codec::batch::{Body, CommandRef, Events};
 use crate::codec::entry::{Commands, EncodedCommandRef, EntryRef};
 use crate::codec::event::{EventRef, KindRef};
@@ -37,18 +39,38 @@ pub struct CommittedEvent<'a> {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Filter {
     pub hunts: Vec<String>,
+    /// Beginnings of hunts' ids. An event has to match only one of `hunts` and `hunt_prefixes`.
+    pub hunt_prefixes: Vec<String>,
     pub players: Vec<String>,
     pub types: Vec<EventType>,
     /// Kinds of effects. An event has to match only one of `types`, `effects` and `custom_types`.
     pub effects: Vec<EffectType>,
-    pub custom_types: Vec<String>,
+    pub custom_types: BTreeSet<String>,
 }
 
 impl Filter {
     /// Returns whether events of this hunt can match.
     #[must_use]
     pub fn wants_hunt(&self, hunt: &str) -> bool {
-        self.hunts.is_empty() || self.hunts.iter().any(|wanted| wanted == hunt)
+        self.admits_all_hunts()
+            || self.hunts.iter().any(|wanted| wanted == hunt)
+            || self.hunt_prefixes.iter().any(|it| hunt.starts_with(it))
+    }
+
+    /// Returns whether the filter names no hunt and no prefix.
+    #[must_use]
+    pub fn admits_all_hunts(&self) -> bool {
+        self.hunts.is_empty() && self.hunt_prefixes.is_empty()
+    }
+
+    /// Returns the filter with `hunts` in place of its own hunts and prefixes.
+    #[must_use]
+    pub fn for_hunts(&self, hunts: Vec<String>) -> Self {
+        Self {
+            hunts,
+            hunt_prefixes: Vec::new(),
+            ..self.clone()
+        }
     }
 
     /// Returns whether the filter names no kind, effect or custom type.
@@ -62,7 +84,7 @@ impl Filter {
         let has_topic = self.admits_all_topics()
             || self.types.contains(&event.kind.event_type())
             || matches!(event.kind, KindRef::Custom { type_name, .. }
-                if self.custom_types.iter().any(|wanted| wanted == type_name))
+                if self.custom_types.contains(type_name))
             || effects.any(|effect| self.effects.contains(&effect.effect_type()));
         has_topic
             && self.wants_hunt(event.hunt)
@@ -81,10 +103,11 @@ pub fn events<'a>(entry: &'a [u8], record: &'a [u8]) -> Result<CommittedEvents<'
 
 static MATCH_ALL: Filter = Filter {
     hunts: Vec::new(),
+    hunt_prefixes: Vec::new(),
     players: Vec::new(),
     types: Vec::new(),
     effects: Vec::new(),
-    custom_types: Vec::new(),
+    custom_types: BTreeSet::new(),
 };
 
 /// Returns the accepted events of an entry that match a filter, from an offset on and in

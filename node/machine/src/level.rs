@@ -125,6 +125,12 @@ pub(crate) const LEVEL_DIGIT_GROUPS: u32 = 14;
 /// amendment has revoked.
 pub(crate) const LEVEL_AMENDED_FILES: u32 = 14;
 
+/// Filters select hunts by the prefixes of their ids.
+pub const LEVEL_PREFIXES: u32 = 14;
+
+/// Every node reads the cursors that carry a time, the ends of a read, or a summary of freezes.
+pub const LEVEL_CURSORS: u32 = 14;
+
 /// Returns the first release that reads `level`; `None` when this release does not know
 /// the level.
 #[must_use]

@@ -4,11 +4,13 @@
 //! state, so snapshots carry it, and nothing has to be rebuilt after a restart. It begins where
 //! feature level 5 does, and for custom types where level 13 does. Earlier entries are read one by one.
 
+use std::ops::Bound;
+
 use imbl::OrdMap;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::committed::Filter;
-use crate::{EffectType, EntryIndex, EventType, View};
+use crate::{EffectType, EntryIndex, EventType, Hunt, View};
 
 /// The number of the first effect's topic. The kinds of events have the numbers below it.
 const FIRST_EFFECT: u8 = 48;
@@ -16,6 +18,9 @@ const FIRST_EFFECT: u8 = 48;
 const FIRST_CUSTOM: usize = 64;
 /// Clients choose the types, so those share this many topics by their hash, which bounds the index.
 const CUSTOM_TOPICS: usize = 1024;
+/// The most custom types, and the most hunts under prefixes, that a search looks up. With more, the
+/// look-ups for each entry would cost more than reading it.
+const LOOKUPS_MAX: usize = 64;
 
 /// A set of topics, one bit for each.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -49,7 +54,8 @@ impl TopicSet {
 
     /// Returns the topics of which a matching event has at least one, if the filter is indexed.
     fn of_filter(filter: &Filter) -> Option<Self> {
-        let mut topics = filter.is_indexed().then(Self::default)?;
+        let is_useful = filter.is_indexed() && filter.custom_types.len() <= LOOKUPS_MAX;
+        let mut topics = is_useful.then(Self::default)?;
         filter.types.iter().for_each(|kind| topics.add_kind(*kind));
         (filter.effects.iter()).for_each(|kind| topics.add_effect(*kind));
         (filter.custom_types.iter()).for_each(|name| topics.add_custom_type(name));
@@ -112,12 +118,17 @@ impl View {
             true => self.topics.first_index,
             false => self.recorded_from,
         };
+        let prefixed = Vec::from_iter(self.prefixed_ids(filter).take(LOOKUPS_MAX + 1));
+        let names_hunts = !filter.admits_all_hunts() && prefixed.len() <= LOOKUPS_MAX;
+        let ids = filter.hunts.iter().map(String::as_str);
+        let ids = ids.chain(prefixed.iter().copied());
+
         // Each index in turn skips what it rules out, until both agree (a leapfrog join).
         for _ in 0..LEAPS_MAX {
-            if !filter.hunts.is_empty() {
+            if names_hunts {
                 // A hunt's changes are all of its events but the custom ones.
                 let by_changes = filter.excludes_custom() && self.topics.covers(from_index);
-                let hunts = filter.hunts.iter().filter_map(|id| self.hunt(id));
+                let hunts = ids.clone().filter_map(|id| self.hunt(id));
                 let hunts = hunts.map(|hunt| {
                     if by_changes {
                         &hunt.changes
@@ -125,7 +136,7 @@ impl View {
                         &hunt.entries
                     }
                 });
-                let deleted = filter.hunts.iter().filter_map(|id| {
+                let deleted = ids.clone().filter_map(|id| {
                     let [first, last] = self.hunts.deleted.get(id)?.entries;
                     (from_index <= last).then_some(from_index.max(first))
                 });
@@ -144,6 +155,51 @@ impl View {
             }
         }
         Some(from_index)
+    }
+
+    /// Returns whether an entry below `end_index` can have an event that matches `filter`. Unlike
+    /// [`Self::next_concerned`], it visits any number of hunts, so apply must not wait for it.
+    #[must_use]
+    pub fn may_match_before(&self, filter: &Filter, end_index: u64) -> bool {
+        let matches_early = |filter: &Filter| {
+            let first = self.next_concerned(filter, 0);
+            first.is_some_and(|index| index < end_index)
+        };
+        if filter.hunt_prefixes.is_empty() {
+            return matches_early(filter);
+        }
+        let named = filter.hunts.iter().map(String::as_str);
+        let mut ids = named.chain(self.prefixed_ids(filter));
+        matches_early(filter) && ids.any(|id| self.first_index_of(id) < end_index)
+    }
+
+    /// Returns whether an entry whose custom types are indexed can have an event that matches `filter`.
+    #[must_use]
+    pub fn has_indexed_match(&self, filter: &Filter) -> bool {
+        let first = self
+            .recorded_from
+            .and_then(|first| self.next_concerned(filter, first));
+        first.is_some()
+    }
+
+    /// Returns the ids of the hunts under the filter's prefixes, deleted hunts included.
+    fn prefixed_ids<'a>(&'a self, filter: &'a Filter) -> impl Iterator<Item = &'a str> {
+        filter.hunt_prefixes.iter().flat_map(|prefix| {
+            let is_under = move |id: &&str| id.starts_with(prefix);
+            let live = self.hunts.in_order(Bound::Included(prefix)).map(Hunt::id);
+            let deleted = self.hunts.deleted.iter_from(prefix).map(|(id, _)| id);
+            live.take_while(is_under)
+                .chain(deleted.take_while(is_under))
+        })
+    }
+
+    /// Returns the log index of a hunt's first event; `u64::MAX` if it has none.
+    fn first_index_of(&self, id: &str) -> u64 {
+        let first = match self.hunt(id) {
+            Some(hunt) => hunt.entries.iter_from(0).next(),
+            None => self.hunts.deleted.get(id).map(|it| it.entries[0]),
+        };
+        first.unwrap_or(u64::MAX)
     }
 }
 

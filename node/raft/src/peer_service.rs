@@ -403,6 +403,7 @@ impl PeerRaft {
         {
             return Ok(peer::ReadIndexResponse {
                 read_log_id: Some(log_id_to_proto(&applied)),
+                will_tick: false,
             });
         }
         let confirmed = self.raft.get_read_linearizer(ReadPolicy::ReadIndex);
@@ -412,6 +413,7 @@ impl PeerRaft {
             .map_err(|error| Status::unavailable(format!("no read index: {error}; retry")))?;
         Ok(peer::ReadIndexResponse {
             read_log_id: Some(log_id_to_proto(linearizer.read_log_id().log_id())),
+            will_tick: false,
         })
     }
 }

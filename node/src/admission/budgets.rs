@@ -28,6 +28,7 @@ pub(crate) struct RequestBudgets {
     relayed_queries: Arc<Semaphore>,
     backup_reads: Arc<Semaphore>,
     long_conversions: Arc<Semaphore>,
+    long_searches: Semaphore,
     unsent: UnsentBytes,
 }
 
@@ -64,6 +65,7 @@ impl RequestBudgets {
             relayed_queries: Arc::new(Semaphore::new(limits::RELAYED_QUERIES_MAX)),
             backup_reads: Arc::new(Semaphore::new(limits::BACKUP_READS_MAX)),
             long_conversions: Arc::new(Semaphore::new(shares.long_conversions)),
+            long_searches: Semaphore::new(limits::LONG_SEARCHES_MAX),
             unsent,
         }
     }
@@ -126,6 +128,12 @@ impl RequestBudgets {
         let resource = Resource::Reads;
         let permit = permit.map_err(|_| ApiError::TooMuch { resource })?;
         Ok(permit.expect("it is never closed"))
+    }
+
+    /// Waits for the turn of a long search for the newest events.
+    pub(crate) async fn turn_to_search(&self) -> SemaphorePermit<'_> {
+        let turn = self.long_searches.acquire().await;
+        turn.expect("it is never closed")
     }
 
     /// Waits for the permit of a scan, for a read that is open already.

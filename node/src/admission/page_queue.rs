@@ -63,7 +63,8 @@ pub(crate) fn page_queue(first_offset: u64) -> (PageQueue, PageStream) {
         shared: shared.clone(),
         next_offset: first_offset,
         ended: false,
-        permits: (None, None),
+        connection_permit: None,
+        quota_permit: None,
         consumer: None,
     };
     (PageQueue { shared }, stream)
@@ -244,22 +245,15 @@ pub(crate) struct PageStream {
     /// The offset after the last message that the transport has taken.
     next_offset: u64,
     ended: bool,
-    permits: (Option<Arc<Subscribed>>, Option<SubscriptionPermit>),
+    /// Counts the connection as one with subscriptions, as long as the stream lives.
+    pub(crate) connection_permit: Option<Arc<Subscribed>>,
+    /// Counts a subscription against the quota of its identity.
+    pub(crate) quota_permit: Option<SubscriptionPermit>,
     /// Keeps a client that does not know pools listed.
     pub(crate) consumer: Option<OldConsumer>,
 }
 
 impl PageStream {
-    /// Keeps a subscription's permits, of its connection and of its identity, as long as the stream
-    /// lives.
-    pub(crate) fn hold_permits(
-        &mut self,
-        connection: Option<Arc<Subscribed>>,
-        identity: Option<SubscriptionPermit>,
-    ) {
-        self.permits = (connection, identity);
-    }
-
     pub(crate) fn in_flight(&self) -> PageBudget {
         PageBudget(self.shared.clone())
     }

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::append::stream::AppendStream;
 use super::append::{committed, unary};
 use super::read::relay::client;
-use super::read::{start_read, start_subscribe};
+use super::read::{start_read, start_read_all, start_subscribe, start_subscribe_all};
 use crate::admission::PageStream;
 use crate::errors::{ApiError, Operation, refused};
 use crate::limits;
@@ -55,6 +55,8 @@ impl EventService for EventApi {
     type AppendStreamStream = AppendStream;
     type ReadStream = NoPages;
     type SubscribeStream = NoPages;
+    type ReadAllStream = NoPages;
+    type SubscribeAllStream = NoPages;
 
     handlers! { EventApi:
         open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
@@ -62,6 +64,8 @@ impl EventService for EventApi {
         append_stream(Streaming<EncodedAppend>) -> AppendStream;
         read(v1::ReadRequest) -> NoPages;
         subscribe(v1::SubscribeRequest) -> NoPages;
+        read_all(v1::ReadAllRequest) -> NoPages;
+        subscribe_all(v1::SubscribeAllRequest) -> NoPages;
     }
 }
 
@@ -159,15 +163,35 @@ impl EventApi {
         let subscribed =
             ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())
                 .map_err(|error| error.into_status(Operation::Read))?;
-        let counted = call
-            .caller
-            .count_subscription()
-            .map_err(|error| error.into_status(Operation::Read))?;
         let consumer = self.note_consumer(&call, "a subscriber", request.get_ref().filter.as_ref());
         let started = start_subscribe(&self.context, request.into_inner(), &call).await;
         let mut stream = started.map_err(|error| error.into_status(Operation::Read))?;
-        stream.hold_permits(subscribed, counted);
+        stream.connection_permit = subscribed;
         stream.consumer = consumer;
+        Ok(pages_response(stream, &call))
+    }
+
+    async fn read_all(
+        &self,
+        request: Request<v1::ReadAllRequest>,
+    ) -> Result<Response<NoPages>, Status> {
+        let call = Call::of_read(&request).or_public(request.get_ref().public_view);
+        let started = start_read_all(&self.context, request.into_inner(), &call).await;
+        let stream = started.map_err(|error| error.into_status(Operation::Read))?;
+        Ok(pages_response(stream, &call))
+    }
+
+    async fn subscribe_all(
+        &self,
+        request: Request<v1::SubscribeAllRequest>,
+    ) -> Result<Response<NoPages>, Status> {
+        let call = Call::of_read(&request).or_public(request.get_ref().public_view);
+        let subscribed =
+            ConnectionInfo::count_subscription_in(request.extensions(), self.context.metrics())
+                .map_err(|error| error.into_status(Operation::Read))?;
+        let started = start_subscribe_all(&self.context, request.into_inner(), &call).await;
+        let mut stream = started.map_err(|error| error.into_status(Operation::Read))?;
+        stream.connection_permit = subscribed;
         Ok(pages_response(stream, &call))
     }
 }

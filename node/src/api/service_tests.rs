@@ -245,9 +245,7 @@ fn subscription(start: v1::subscribe_request::Start) -> v1::SubscribeRequest {
     v1::SubscribeRequest {
         partition: 0,
         start: Some(start),
-        filter: None,
-        passed_freezes: Vec::new(),
-        from_time: None,
+        ..Default::default()
     }
 }
 

@@ -18,7 +18,7 @@ use crate::admission::SubscriptionPermit;
 use crate::errors::{ApiError, Operation, Unauthenticated};
 use crate::partition::Partitions;
 use crate::telemetry::Method;
-use crate::wire::{check_scopes, describe_organiser_events};
+use crate::wire::{check_scopes, describe_organiser_events, written_hunts};
 
 /// An admitted caller. It is in the extensions of every request that reaches a handler.
 #[derive(Clone)]
@@ -133,7 +133,7 @@ impl Caller {
 
     /// Decides whether all hunts of a group are in scope, without recording a refusal.
     pub(crate) fn decide_group(&self, policy: &Policy) -> Result<(), Forbidden> {
-        let named = &policy.filter.hunts;
+        let named = written_hunts(&policy.filter);
         let all = named.is_empty().then_some(ALL_HUNTS);
         let decide = |hunt| {
             self.identity

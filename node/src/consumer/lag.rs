@@ -74,11 +74,8 @@ pub(crate) async fn measure_stats(
     let filter = &group.policy.filter;
     let mut narrow = filter.clone();
     if hunts_behind.len() <= threshold!(GROUP_NARROW_KEYS_MAX) {
-        narrow.hunts = hunts_behind
-            .into_iter()
-            .filter(|id| filter.wants_hunt(id))
-            .map(str::to_owned)
-            .collect();
+        let wanted = hunts_behind.into_iter().filter(|id| filter.wants_hunt(id));
+        narrow = filter.for_hunts(wanted.map(str::to_owned).collect());
     }
     count
         .add_range(&narrow, group.lowest_offset()..group.floor)

@@ -19,7 +19,7 @@ use crate::partition::{
     offset_of_time,
 };
 use crate::routing::{GROUPS_READER, NodeContext, RemoteNode};
-use crate::wire::{encode_committed, filter_to_proto};
+use crate::wire::{encode_committed, filter_of_partition, filter_to_proto};
 
 /// An event that was read.
 #[derive(Debug)]
@@ -198,15 +198,13 @@ impl Source {
     ) -> Result<Chunk, ApiError> {
         let (peers, id) = (self.context.peers(), self.partition.id());
         // A node refuses a filter that names the hunts of other partitions.
-        let mut narrow = filter_to_proto(filter);
         let layout = self.context.partitions().layout();
-        narrow.hunts.retain(|hunt| layout.partition_of(hunt) == id);
-        if narrow.hunts.is_empty() && !filter.hunts.is_empty() {
+        let Some(narrow) = filter_of_partition(&filter_to_proto(filter), &layout, id) else {
             return Ok(Chunk {
                 end_offset: end,
                 ..Chunk::default()
             });
-        }
+        };
         // A holder that lags behind an erasure would still send its texts.
         let erased_end = self
             .partition
@@ -247,7 +245,13 @@ impl Source {
                 event,
             })
         };
+        // An old group can name a hunt whose id ends in `*`, which the holder takes for a prefix.
+        let has_hunt = |committed: &&v1::CommittedEvent| {
+            let event = committed.event.as_ref();
+            event.is_none_or(|event| filter.wants_hunt(&event.hunt))
+        };
         let wanted = page.events.iter().take_while(|event| event.offset < end);
+        let wanted = wanted.filter(has_hunt);
         Ok(Chunk {
             events: wanted
                 .map(fetched)
@@ -294,6 +298,14 @@ pub(crate) async fn offset_at_time(
         TimeLookup::Offset(offset) => return Ok(offset),
         TimeLookup::NotAfterStart { offset, time_ms } => (offset, time_ms),
     };
+    // An idle partition's first kept event can be much later than its last deleted one.
+    if let Some(deleted_ms) = partition.time_before_history().await {
+        if time_ms > deleted_ms {
+            return Ok(high);
+        }
+        earliest_ms = deleted_ms + 1;
+    }
+
     // Other nodes may have older events.
     let (mut source, all) = (
         Source::new(context.clone(), partition.clone(), false),

@@ -11,7 +11,7 @@ use huntlog_raft::{NodeId, PartitionId};
 use super::mapping::precise_time;
 use crate::cluster::{InitError, MemberError};
 use crate::limits;
-use crate::partition::{AdminError, ReadEventsError, ReadIndexError, WriteError};
+use crate::partition::{AdminError, ReadEventsError, ReadIndexError, UntilTimeError, WriteError};
 use crate::wire::InvalidRequest;
 
 /// The reason why a request failed. `table.rs` defines the answer that the caller gets for
@@ -118,6 +118,14 @@ pub(crate) enum ApiError {
     Behind { asked: u64, end: u64 },
     #[error(transparent)]
     ReadEvents(#[from] ReadEventsError),
+    #[error(transparent)]
+    UntilTime(#[from] UntilTimeError),
+    #[error("a pool has been added, whose partitions this stream lacks")]
+    PoolAdded,
+    #[error("the events have changed during the read")]
+    EventsChanged,
+    #[error("the position belongs to cluster {wanted}, and this is cluster {own}")]
+    ForeignPosition { wanted: String, own: String },
     #[error(
         "a thaw has made the events from offset {offset} public, and this reader has passed them"
     )]

@@ -11,8 +11,8 @@ use super::error::{ApiError, by_partition};
 use super::table::{self, Row};
 use crate::cluster::{FormationError, InitError, MemberError};
 use crate::partition::{
-    AdminError, Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, WriteError,
-    time_in_words,
+    AdminError, Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, UntilTimeError,
+    WriteError, time_in_words,
 };
 use crate::wire::stale_name;
 
@@ -201,9 +201,26 @@ impl ErrorMapping {
             ApiError::Thawed { partition, offset } => table::THAWED
                 .with("partition", partition)
                 .with("thawed_from", offset),
-            ApiError::BeforeEarliestTime { earliest_ms, .. } => {
-                table::BEFORE_EARLIEST_TIME.with("earliest_time", precise_time(*earliest_ms))
-            }
+            ApiError::BeforeEarliestTime {
+                earliest_ms,
+                earliest_offset,
+                ..
+            } => table::BEFORE_EARLIEST_TIME
+                .with("earliest_time", precise_time(*earliest_ms))
+                .with("earliest", earliest_offset),
+            ApiError::UntilTime(error) => match error {
+                UntilTimeError::TooLate { present_ms, .. } => {
+                    table::UNTIL_TOO_LATE.with("log_time", precise_time(*present_ms))
+                }
+                UntilTimeError::Clocks(error) => Self::write(error),
+                UntilTimeError::NoTick { .. } => table::BEHIND.into(),
+            },
+            ApiError::PoolAdded => table::POOL_ADDED.into(),
+            ApiError::EventsChanged => table::KEPT_ELSEWHERE.into(),
+            ApiError::ForeignPosition { wanted, own } => table::WRONG_CLUSTER
+                .with("expected", wanted)
+                .with("actual", own)
+                .with("field", "from"),
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }

@@ -7,6 +7,6 @@ mod table;
 
 pub(crate) use error::{ApiError, Resource, Unauthenticated};
 pub(crate) use response::{
-    Operation, PUSHBACK, after_unknown_attempt, is_not_applied, partly_done, refused,
-    status_of_failure,
+    Operation, PUSHBACK, after_unknown_attempt, is_not_applied, number_in, partly_done, refused,
+    status_of_failure, with_metadata,
 };

@@ -71,6 +71,25 @@ fn describe(
     message
 }
 
+/// Returns `status` with one more value in its metadata.
+pub(crate) fn with_metadata(status: Status, key: &str, value: String) -> Status {
+    let Some(mut info) = status.get_details_error_info() else {
+        return status;
+    };
+    info.metadata.insert(key.to_owned(), value);
+    restated(&status, status.message().to_owned(), info)
+}
+
+/// Returns the number under `key` in the metadata of `status`.
+pub(crate) fn number_in(status: &Status, key: &str) -> Option<u64> {
+    status
+        .get_details_error_info()?
+        .metadata
+        .get(key)?
+        .parse()
+        .ok()
+}
+
 /// Returns `status` with another message and other metadata.
 fn restated(status: &Status, message: String, info: ErrorInfo) -> Status {
     let mut details = status.get_error_details();

@@ -14,7 +14,9 @@ use tonic::Code;
 use super::*;
 use crate::cluster::{InitError, MemberError, keeps_quorum};
 use crate::errors::{Resource, Unauthenticated};
-use crate::partition::{Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, WriteError};
+use crate::partition::{
+    Lack, ReadEventsError, ReadIndexError, RoomResource, TimeJump, UntilTimeError, WriteError,
+};
 use crate::wire::InvalidRequest;
 
 const TWO: NodeId = NodeId(2);
@@ -140,6 +142,8 @@ fn errors_of_reads() -> Vec<ApiError> {
         E::NoLeader, E::Deadline, E::ReplayUnfinished { progress_ppm: 420_000 }, E::Stalled { next_offset: 42 },
         E::BeyondEnd { asked: 9, end: 5 }, E::Behind { asked: 9, end: 5 },
         E::Thawed { partition: PartitionId(0), offset: 5 },
+        E::PoolAdded, E::EventsChanged, E::ForeignPosition { wanted: "c1".into(), own: "c2".into() },
+        UntilTimeError::TooLate { until_ms: 9_000, present_ms: 5_000 }.into(), UntilTimeError::NoTick { until_ms: 9_000 }.into(),
         E::AmendmentTooSlow, E::BeyondRevision { hunt: "h".into(), asked: 9, revision: 5 },
         E::HuntUnknown("h".into()), E::PlayerUnknown { hunt: "h".into(), player: "p".into() },
         E::ReadIndex(ReadIndexError::NoLeader), E::ReadIndex(ReadIndexError::Stopping),

@@ -123,11 +123,13 @@ table! {
     BEYOND_REVISION: OutOfRange, OutOfRange, NOT, NEVER, "read the hunt from its start";
     BEYOND_END: OutOfRange, OutOfRange, NOT, NEVER, "ask for an offset up to the end";
     THAWED: OutOfRange, OutOfRange, NOT, NEVER, "continue from that offset, and skip the events that you already have";
-    BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "read from the earliest offset, or use another node, which may retain more";
-    BEFORE_EARLIEST_TIME: OutOfRange, OutOfRange, NOT, NEVER, "name that time or a later one";
+    BEFORE_HISTORY: OutOfRange, OutOfRange, NOT, NEVER, "to accept the gap, start from `earliest`";
+    BEFORE_EARLIEST_TIME: OutOfRange, OutOfRange, NOT, NEVER, "name that time or a later one; to accept the gap, read from `earliest`, or start a group at its beginning";
+    UNTIL_TOO_LATE: OutOfRange, OutOfRange, NOT, NEVER, "read again once that time has passed, or leave it out to read up to the end";
+    POOL_ADDED: PoolPending, Unavailable, NOT, SOON, "resume from the last cursor";
     LOG_NOT_RETAINED: OutOfRange, OutOfRange, NOT, NEVER, "use another node, which may retain more, or start a new backup";
     DAMAGED: Damaged, DataLoss, NOT, NEVER, "use another node, and replace this one's data";
-    STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume at `next_offset`, and read messages faster";
+    STALLED: Stalled, ResourceExhausted, NOT, OVERLOAD, "resume after the last message, and read messages faster";
 
     // The past of a hunt.
     MOMENT_IN_FUTURE: OutOfRange, OutOfRange, NOT, NEVER, "name that moment or an earlier one";

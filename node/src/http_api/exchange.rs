@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
+use huntlog_proto::CLUSTER_ID_HEADER;
 use huntlog_proto::v1::event_service_client::EventServiceClient;
 use huntlog_proto::v1::hunt_service_client::HuntServiceClient;
-use huntlog_proto::{CLUSTER_ID_HEADER, POOLS_HEADER};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::metadata::MetadataMap;
 
@@ -50,7 +50,6 @@ impl Exchange {
                 headers.insert(name, value.clone());
             }
         }
-        headers.insert(POOLS_HEADER, HeaderValue::from_static("true"));
         let mut extensions = Extensions::new();
         extensions.insert(self.connection.clone());
         extensions.insert(OverHttp);

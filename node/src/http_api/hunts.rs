@@ -7,7 +7,7 @@ use serde_json::json;
 use super::Responded;
 use super::exchange::Exchange;
 use super::json::line;
-use super::selection::cursor_after;
+use crate::wire::cursor::{Cursor, Notes};
 
 pub(super) async fn list_hunts(exchange: Exchange) -> Responded {
     let query = &exchange.query;
@@ -33,7 +33,11 @@ async fn with_cursor<A: prost::Message>(
     message: A,
     to_json: impl FnOnce(A, &str) -> Vec<u8>,
 ) -> Responded {
-    let cursor = cursor_after(exchange, as_of).to_string();
+    let context = exchange.context();
+    let partition_count = context.partitions().layout().total();
+    let cluster_id = context.peers().identity().cluster_id;
+    let cursor = Cursor::of_state(as_of.unwrap_or_default(), partition_count, cluster_id);
+    let cursor = cursor.text(Notes::All);
     let to_json = move |message| to_json(message, &cursor);
     exchange.json(message, to_json).await
 }

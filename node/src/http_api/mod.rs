@@ -6,6 +6,7 @@
 mod append;
 mod events;
 mod exchange;
+mod filter;
 mod hunts;
 mod json;
 mod openapi;
@@ -14,7 +15,6 @@ mod problem;
 mod query;
 mod route;
 mod routes;
-mod selection;
 mod stream;
 
 use std::sync::Arc;

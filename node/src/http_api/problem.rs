@@ -2,7 +2,6 @@
 
 use http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, Response, StatusCode};
-use huntlog_ids::VectorCursor;
 use huntlog_proto::disposition;
 use huntlog_proto::v1::ErrorReason;
 use huntlog_validation::faults::Faults;
@@ -19,8 +18,6 @@ pub(super) struct Problem {
     error: Box<ApiError>,
     /// The HTTP status, if it does not follow from the gRPC code.
     status: Option<StatusCode>,
-    /// The last cursor that a reader of events has got.
-    cursor: Option<Box<VectorCursor>>,
 }
 
 impl From<ApiError> for Problem {
@@ -28,7 +25,6 @@ impl From<ApiError> for Problem {
         Self {
             error: error.into(),
             status: None,
-            cursor: None,
         }
     }
 }
@@ -45,14 +41,6 @@ impl Problem {
         let mut faults = Faults::default();
         faults.add(field, message);
         ApiError::from(faults.finish(()).expect_err("it has a fault")).into()
-    }
-
-    /// Lets the error of a thaw name the cursor that leads to the withheld events.
-    pub(super) fn after(self, cursor: &VectorCursor) -> Self {
-        Self {
-            cursor: Some(cursor.clone().into()),
-            ..self
-        }
     }
 
     pub(super) fn with_status(self, status: StatusCode) -> Self {
@@ -78,11 +66,6 @@ impl Problem {
         let disposition = metadata.remove(disposition::KEY);
         // `detail` has these words.
         metadata.retain(|key, _| key != disposition::CAUSE && key != disposition::ADVICE);
-        let rewound = self.cursor.and_then(|cursor| {
-            let partition = metadata.get("partition")?.parse().ok()?;
-            cursor.back_to(partition, metadata.get("thawed_from")?.parse().ok()?)
-        });
-        metadata.extend(rewound.map(|cursor| ("cursor".to_owned(), cursor.to_string())));
         let delay = details.retry_info().and_then(|it| it.retry_delay);
         let status = self.status.unwrap_or(match error.code() {
             _ if reason == ErrorReason::KeyReused.name() => StatusCode::UNPROCESSABLE_ENTITY,
@@ -103,8 +86,8 @@ impl Problem {
             .bad_request()
             .into_iter()
             .flat_map(|it| &it.field_violations);
-        let violations =
-            violations.map(|it| json!({"field": it.field, "description": it.description}));
+        let violations = violations
+            .map(|it| json!({"field": name_of(&it.field), "description": it.description}));
         let mut document = json!({
             "title": status.canonical_reason(),
             "status": status.as_u16(),
@@ -124,6 +107,12 @@ impl Problem {
         let (status, document) = self.into_json(operation);
         response_of(status, &document)
     }
+}
+
+/// Returns the name that a field of a gRPC request has over HTTP: `filter.hunts` is `hunt`.
+fn name_of(field: &str) -> &str {
+    let list = field.strip_prefix("filter.");
+    list.and_then(|it| it.strip_suffix('s')).unwrap_or(field)
 }
 
 pub(super) fn response_of(status: StatusCode, document: &Value) -> Response<Body> {

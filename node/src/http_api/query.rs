@@ -75,7 +75,7 @@ impl Query {
     pub(super) fn time(&self, name: &str) -> Result<Option<prost_types::Timestamp>, Problem> {
         let time = self
             .text(name)
-            .map(huntlog_util::time::parse_time)
+            .map(huntlog_util::time::parse_time_or_date)
             .transpose();
         time.map_err(|error| Problem::invalid(name, format!("{error}; a + in a URL is %2B")))
     }

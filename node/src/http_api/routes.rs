@@ -55,13 +55,21 @@ const TOKEN: Parameter = Parameter(
     "The `next_page_token` of the page before.",
 );
 const SKIP: Parameter = Parameter("skip", Number, "The number of rows to skip at the top.");
-const FROM: Parameter = Parameter("from", Text, "A cursor, `earliest` or `latest`.");
+const FROM: Parameter = Parameter(
+    "from",
+    Text,
+    "A cursor, `beginning`, `earliest` or `latest`.",
+);
 const POSITIONS: Parameter = Parameter(
     "positions",
     Flag,
     "Send the heartbeats as messages of the type `position`.",
 );
-const HUNT: Parameter = Parameter("hunt", List, "Only events of these hunts.");
+const HUNT: Parameter = Parameter(
+    "hunt",
+    List,
+    "Only events of these hunts. A trailing * matches any rest of an id.",
+);
 const PLAYER: Parameter = Parameter("player", List, "Only events of these players.");
 const TYPE: Parameter = Parameter(
     "type",
@@ -96,7 +104,7 @@ const UNTIL_TIME: Parameter = Parameter(
 const LAST: Parameter = Parameter(
     "last",
     Number,
-    "Only the newest so many events, oldest first. Excludes `from` and `page_size`.",
+    "Only the newest so many events, oldest first. Excludes a cursor and `page_size`.",
 );
 
 pub(super) static ROUTES: [Route; 9] = [
@@ -113,8 +121,8 @@ pub(super) static ROUTES: [Route; 9] = [
         method: Method::GET,
         path: "/v1/events",
         name: "readEvents",
-        summary: "A page of events, by default from the earliest",
-        rpc: "huntlog.v1.EventService/Read",
+        summary: "A page of events, by default from the beginning",
+        rpc: "huntlog.v1.EventService/ReadAll",
         parameters: &[
             FROM,
             FROM_TIME,
@@ -137,7 +145,7 @@ pub(super) static ROUTES: [Route; 9] = [
         path: stream::PATH,
         name: "streamEvents",
         summary: "Events as they are committed, by default from now on",
-        rpc: "huntlog.v1.EventService/Subscribe",
+        rpc: "huntlog.v1.EventService/SubscribeAll",
         parameters: &[
             FROM,
             FROM_TIME,

@@ -52,9 +52,10 @@ pub(crate) use leadership::{
 };
 pub(crate) use read::{
     AppliedMark, CountedRange, EventReader, Flow, Folds, HistoryElsewhere, LagCounts, LogArchive,
-    LogCopy, LogPart, PastMemory, Person, ReadEventsError, ReadIndexError, ReadPool, Reservation,
-    Spare, Step, TimeLookup, Work, has_whole_history, in_fold_arena, offset_of_revision,
-    offset_of_time, on_fold_thread, purge_fold_arena,
+    LogCopy, LogPart, Matches, Newest, PastMemory, Person, ReadEventsError, ReadIndexError,
+    ReadPool, Reservation, Spare, Step, TimeLookup, UntilTimeError, Work, has_whole_history,
+    in_fold_arena, last_of_players, offset_of_revision, offset_of_time, on_fold_thread,
+    purge_fold_arena,
 };
 pub(crate) use registry::{Absent, Cuts, Partitions, Running};
 pub(crate) use replica::Replica;

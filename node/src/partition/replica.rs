@@ -54,6 +54,8 @@ pub(crate) struct Replica {
     pub(super) fan_out: FanOut,
     /// The end offset after the last entry with an indexed topic.
     topics_end: watch::Sender<u64>,
+    /// The earliest time that a reader waits for the log to reach, or one that it has reached.
+    pub(super) awaited_time_ms: watch::Sender<u64>,
     /// Notified when an operator has changed a group or the pools.
     group_versions: watch::Sender<()>,
     /// Cloned by each backup that reads this log, so that retention can wait for it.
@@ -102,6 +104,7 @@ impl Replica {
             subscribers: Mutex::default(),
             fan_out: FanOut::default(),
             topics_end: watch::Sender::new(0),
+            awaited_time_ms: watch::Sender::new(0),
             group_versions: watch::Sender::new(()),
             backups: Arc::default(),
             reported_erasures: Mutex::default(),
@@ -347,6 +350,19 @@ impl Replica {
         self.group_versions.subscribe()
     }
 
+    /// Asks for a tick at `time_ms`, if this node leads. Only the earliest time is kept, so a reader
+    /// has to repeat its request.
+    pub(crate) fn note_awaited_time(&self, time_ms: u64) {
+        let reached_ms = self.tail.mark().time_ms;
+        self.awaited_time_ms.send_if_modified(|awaited_ms| {
+            let is_next = time_ms > reached_ms && !(reached_ms + 1..=time_ms).contains(awaited_ms);
+            if is_next {
+                *awaited_ms = time_ms;
+            }
+            is_next
+        });
+    }
+
     /// Returns the log's time as it is now, which goes on between entries.
     pub(crate) fn log_time_ms(&self) -> u64 {
         self.clock.now_ms(self.log.id())
@@ -398,7 +414,7 @@ impl Replica {
         EntryBuilder::with_latest_time(stamp.time_ms, latest_ms, self.digest_check())
     }
 
-    async fn wait_mark(
+    pub(super) async fn wait_mark(
         &self,
         deadline: Instant,
         reached: impl FnMut(&AppliedMark) -> bool,

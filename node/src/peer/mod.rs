@@ -313,7 +313,17 @@ impl PeerServer {
         let raft = self
             .state
             .raft(request.header.as_ref(), PartitionId(request.partition))?;
-        raft.read_index().await.map(Response::new)
+        let will_tick = request.awaited_time_ms > 0;
+        if will_tick {
+            let partition = self.state.partition(PartitionId(request.partition))?;
+            partition
+                .replica()
+                .note_awaited_time(request.awaited_time_ms);
+        }
+        Ok(Response::new(peer::ReadIndexResponse {
+            will_tick,
+            ..raft.read_index().await?
+        }))
     }
 
     async fn compare_digest(

@@ -17,7 +17,7 @@ pub(crate) const FORWARDED_TO: &str = "huntlog-to-node-uuid";
 pub(crate) const FORWARDED_FOR: &str = "huntlog-identity";
 /// The name for which a node reads a group's events from another node.
 pub(crate) const GROUPS_READER: &str = "groups";
-/// The header that asks for only the public view in the response to a forwarded read, or one by HTTP.
+/// The header that asks for only the public view in the response to a forwarded read.
 pub(crate) const FORWARDED_PUBLIC: &str = huntlog_proto::PUBLIC_VIEW_HEADER;
 /// The header that passes on [`huntlog_access::Identity::hides_player_ids`].
 pub(crate) const FORWARDED_WITHOUT_IDS: &str = "huntlog-without-player-ids";
@@ -74,12 +74,30 @@ impl Call {
 
     /// Describes a read of events, which may have asked for only the public view.
     pub(crate) fn of_read<Q>(request: &tonic::Request<Q>) -> Self {
-        let mut call = Self::of(request);
-        if request.metadata().contains_key(FORWARDED_PUBLIC) {
-            let identity = Arc::make_mut(&mut call.caller.identity);
-            (identity.roles, identity.answers) = ([Role::Public].into(), false);
+        Self::of(request).or_public(request.metadata().contains_key(FORWARDED_PUBLIC))
+    }
+
+    /// Narrows the caller's rights to the public view, if that `is_asked` for.
+    pub(crate) fn or_public(mut self, is_asked: bool) -> Self {
+        if is_asked {
+            let identity = Arc::make_mut(&mut self.caller.identity);
+            identity.roles = [Role::Public].into();
+            identity.answers = false;
         }
-        call
+        self
+    }
+
+    /// Returns the call with the time for one more opening, which a stream needs after its start.
+    pub(crate) fn renewed(&self) -> Self {
+        let renewed = self
+            .deadline
+            .max(Instant::now() + limits::REQUEST_DEADLINE_DEFAULT);
+        Self {
+            deadline: self
+                .named_deadline
+                .map_or(renewed, |named| named.min(renewed)),
+            ..self.clone()
+        }
     }
 
     /// Reads the deadline and the forwarding mark from the headers.

@@ -34,6 +34,8 @@ impl EventService for ScriptedLeader {
         Pin<Box<dyn Stream<Item = Result<v1::AppendStreamResponse, Status>> + Send>>;
     type ReadStream = PageStream;
     type SubscribeStream = PageStream;
+    type ReadAllStream = PageStream;
+    type SubscribeAllStream = PageStream;
 
     async fn open_session(
         &self,
@@ -87,6 +89,20 @@ impl EventService for ScriptedLeader {
         } else {
             responses.boxed()
         }))
+    }
+
+    async fn read_all(
+        &self,
+        _: Request<v1::ReadAllRequest>,
+    ) -> Result<Response<Self::ReadAllStream>, Status> {
+        Err(Status::unimplemented("not scripted"))
+    }
+
+    async fn subscribe_all(
+        &self,
+        _: Request<v1::SubscribeAllRequest>,
+    ) -> Result<Response<Self::SubscribeAllStream>, Status> {
+        Err(Status::unimplemented("not scripted"))
     }
 
     async fn read(

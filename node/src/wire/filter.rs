@@ -1,5 +1,6 @@
 //! The consistency, the bounds and the filter of a read.
 
+use huntlog_ids::{Layout, PartitionId};
 use huntlog_machine::committed::Filter;
 use huntlog_machine::{EffectType, EventType, Timestamp};
 use huntlog_proto::v1;
@@ -65,9 +66,12 @@ impl Bounds {
         faults.finish(bounds)
     }
 
-    pub(crate) fn of_subscription(request: &v1::SubscribeRequest) -> Result<Self, InvalidRequest> {
+    /// Returns the bounds of a stream that has no end.
+    pub(crate) fn of_start(
+        from_time: Option<prost_types::Timestamp>,
+    ) -> Result<Self, InvalidRequest> {
         Self::of_read(&v1::ReadRequest {
-            from_time: request.from_time,
+            from_time,
             ..v1::ReadRequest::default()
         })
     }
@@ -115,10 +119,13 @@ pub(super) fn check_filter(
             faults.id(id, format_args!("{path}.{field}[{position}]"));
         }
     }
+    let (prefixed, hunts): (Vec<_>, _) = hunts.into_iter().partition(|id| prefix_of(id).is_some());
+    let prefixes = prefixed.iter().filter_map(|id| prefix_of(id));
     Filter {
         hunts,
+        hunt_prefixes: prefixes.map(str::to_owned).collect(),
         players,
-        custom_types,
+        custom_types: custom_types.into_iter().collect(),
         types: known(
             types,
             EventType::from_number,
@@ -134,6 +141,34 @@ pub(super) fn check_filter(
             faults,
         ),
     }
+}
+
+/// Returns the prefix for which one of a filter's hunts stands, if it ends in `*`.
+pub(crate) fn prefix_of(hunt: &str) -> Option<&str> {
+    hunt.strip_suffix('*')
+}
+
+/// Returns the filter's hunts as a caller writes them.
+pub(crate) fn written_hunts(filter: &Filter) -> Vec<String> {
+    let prefixed = filter
+        .hunt_prefixes
+        .iter()
+        .map(|prefix| format!("{prefix}*"));
+    filter.hunts.iter().cloned().chain(prefixed).collect()
+}
+
+/// Returns the part of `filter` that concerns `partition`; `None` if no event there can match.
+pub(crate) fn filter_of_partition(
+    filter: &v1::Filter,
+    layout: &Layout,
+    partition: PartitionId,
+) -> Option<v1::Filter> {
+    let mut own = filter.clone();
+    own.hunts.retain(|hunt| match prefix_of(hunt) {
+        Some(prefix) => layout.may_have_prefix(partition, prefix),
+        None => layout.partition_of(hunt) == partition,
+    });
+    (filter.hunts.is_empty() || !own.hunts.is_empty()).then_some(own)
 }
 
 /// Converts the numbers of a list of kinds.
@@ -158,9 +193,9 @@ fn known<T>(
 /// Converts a filter back to the contract's type.
 pub(crate) fn filter_to_proto(filter: &Filter) -> v1::Filter {
     v1::Filter {
-        hunts: filter.hunts.clone(),
+        hunts: written_hunts(filter),
         players: filter.players.clone(),
-        custom_types: filter.custom_types.clone(),
+        custom_types: filter.custom_types.iter().cloned().collect(),
         types: filter
             .types
             .iter()
@@ -195,7 +230,7 @@ mod tests {
     fn filters_name_hunts_players_and_types() {
         assert_eq!(filter_from_proto(None), Ok(Filter::default()));
         let filter = filter_from_proto(Some(v1::Filter {
-            hunts: vec!["h".to_owned()],
+            hunts: vec!["h".to_owned(), "wallet-*".to_owned()],
             players: vec!["p".to_owned()],
             types: vec![
                 v1::EventType::ClueAttempted.into(),
@@ -206,6 +241,7 @@ mod tests {
         }))
         .expect("valid");
         assert_eq!(filter.hunts, ["h"]);
+        assert_eq!(filter.hunt_prefixes, ["wallet-"]);
         assert_eq!(filter.players, ["p"]);
         assert_eq!(filter.types, [EventType::ClueAttempted, EventType::Custom]);
     }

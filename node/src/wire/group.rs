@@ -202,14 +202,17 @@ fn group_filter(filter: Option<v1::Filter>, faults: &mut Faults) -> Filter {
         "policy.filter",
         faults,
     );
-    for ids in [&mut filter.hunts, &mut filter.players] {
+    for ids in [
+        &mut filter.hunts,
+        &mut filter.hunt_prefixes,
+        &mut filter.players,
+    ] {
         let composed: Vec<_> = ids.iter().map(|id| composed(id).into_owned()).collect();
         ids.extend(composed);
         sort(ids);
     }
     sort(&mut filter.types);
     sort(&mut filter.effects);
-    sort(&mut filter.custom_types);
     filter
 }
 

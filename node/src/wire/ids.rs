@@ -340,6 +340,7 @@ pub(crate) fn settle_filter(filter: Filter, view: &View) -> Filter {
     // filter has the player id exactly as given.
     let is_player = |id: &str| {
         !hunts.is_empty()
+            && filter.hunt_prefixes.is_empty()
             && hunts
                 .iter()
                 .all(|hunt| hunt.is_some_and(|hunt| hunt.player(id).is_some()))
@@ -347,6 +348,7 @@ pub(crate) fn settle_filter(filter: Filter, view: &View) -> Filter {
     Filter {
         players: with_composed(filter.players, is_player),
         hunts: with_composed(filter.hunts, |id| view.hunt(id).is_some()),
+        hunt_prefixes: with_composed(filter.hunt_prefixes, |_| false),
         ..filter
     }
 }

@@ -8,6 +8,7 @@
 mod answer_hashing;
 mod batch;
 mod committed;
+pub(crate) mod cursor;
 #[cfg(test)]
 mod expansive_tests;
 mod filter;
@@ -40,7 +41,8 @@ pub(crate) use committed::encode_committed;
 pub use definition::definition_to_proto;
 pub use faults::{FieldFault, InvalidRequest};
 pub(crate) use filter::{
-    Bounds, ReadLevel, consistency_from_proto, filter_from_proto, filter_to_proto,
+    Bounds, ReadLevel, consistency_from_proto, filter_from_proto, filter_of_partition,
+    filter_to_proto, prefix_of, written_hunts,
 };
 pub(crate) use group::{
     GroupOrder, GroupRequest, Position, RequestedPolicy, control_order, create_order, delete_order,

@@ -238,9 +238,9 @@ fn is_public(kind: &Kind, effects: &[v1::Effect]) -> bool {
         | Kind::AttemptsGranted(_)
         | Kind::ProgressCorrected(_)
         | Kind::AmendmentBegun(_)
-        | Kind::AmendmentEnded(_)
-        | Kind::PlayerVisibilityChanged(_) => false,
+        | Kind::AmendmentEnded(_) => false,
         Kind::ClueChanged(_)
+        | Kind::PlayerVisibilityChanged(_)
         | Kind::PlayerReinstated(_)
         | Kind::TreasureCorrected(_)
         | Kind::HuntRescheduled(_)
@@ -355,17 +355,17 @@ impl<'a> Visibility<'a> {
         self.redact_players(Some(hunt), winners);
     }
 
-    /// Replaces the ids of players of `hunt` by their numbers, if the identity may not see ids. Those are
-    /// often e-mail addresses, and a dictionary attack would reverse a hash.
+    /// Replaces the ids of players of `hunt` by their numbers, in the public view. Ids are often
+    /// e-mail addresses, and a dictionary attack would reverse a hash.
     pub(crate) fn redact_players<'i>(
         self,
         hunt: Option<&Hunt>,
         ids: impl IntoIterator<Item = &'i mut String>,
     ) {
-        if self.identity.hides_player_ids {
+        if self.public || self.identity.hides_player_ids {
             for id in ids {
                 let player = hunt.and_then(|hunt| hunt.player(id));
-                *id = player.map_or_else(String::new, |it| format!("#{}", it.number()));
+                *id = player.map_or_else(String::new, |it| super::views::public_id(&it));
             }
         }
     }
@@ -495,10 +495,19 @@ impl<'a> Visibility<'a> {
                 shown.is_some_and(|it| it.player(player).is_some())
                     && self.is_disclosed(hunt, player, 0)
             }
+            // The public scoreboard loses a row at once, even while it is frozen.
+            Kind::PlayerVisibilityChanged(changed) if changed.hidden => {
+                shown.is_some_and(|it| it.player(player).is_some())
+            }
             _ => {
                 let is_locked = |clue: &str| shown.is_none_or(|it| !it.is_clue_public(clue));
+                let names_locked_clue = match &*kind {
+                    Kind::ClueChanged(it) => is_locked(&it.clue),
+                    Kind::Announced(it) => !it.clue.is_empty() && is_locked(&it.clue),
+                    _ => false,
+                };
                 is_public(kind, &committed.effects)
-                    && !matches!(&*kind, Kind::ClueChanged(it) if is_locked(&it.clue))
+                    && !names_locked_clue
                     && self.is_disclosed(hunt, player, committed.offset)
             }
         };

@@ -276,6 +276,7 @@ fn the_largest_responses_are_within_their_bounds() {
     };
     let player = v1::Player {
         id: name(),
+        public_id: format!("#{}", u64::MAX),
         display_name: "x".repeat(limits::TEXT_BYTES_MAX),
         status: i32::MAX,
         row: Some(row),

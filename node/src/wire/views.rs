@@ -99,6 +99,11 @@ pub(super) fn treasure_stats_to_proto(stats: TreasureStats<'_>) -> v1::TreasureS
     }
 }
 
+/// Returns what the public view has in place of a player's id.
+pub(super) fn public_id(player: &PlayerRef<'_>) -> String {
+    format!("#{}", player.number())
+}
+
 /// Converts a player of a hunt, at log time `time_ms`. Here and in rows, the name is that in the
 /// `present` hunt, so that a new name replaces the old one at every moment.
 pub(crate) fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u64) -> v1::Player {
@@ -111,6 +116,7 @@ pub(crate) fn player_to_proto(player: PlayerRef<'_>, present: &Hunt, time_ms: u6
     let display_name = beginning(name);
     v1::Player {
         id: player.id().to_owned(),
+        public_id: public_id(&player),
         display_name: display_name.to_owned(),
         display_name_cut: display_name.len() < name.len(),
         status: status.into(),

@@ -1,8 +1,7 @@
-//! The ids of nodes, partitions, log entries and hunts, and cursors, which nodes and clients share.
+//! The ids of nodes, partitions, log entries and hunts, which nodes and clients share.
 
 #![warn(missing_docs)]
 
-mod cursor;
 mod harness;
 mod hunt;
 mod pool;
@@ -11,7 +10,6 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use cursor::{InvalidCursor, VectorCursor};
 pub use hunt::{ID_BYTES_MAX, PARTITIONS_MAX, SLOTS, composed, partition_of};
 pub use pool::{Layout, POOL_NAME_RULE, Pool, is_pool_name, pool_named_by, shard_id};
 

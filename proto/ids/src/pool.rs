@@ -106,6 +106,16 @@ impl Layout {
             None => partition_of(hunt, self.original),
         }
     }
+
+    /// Returns whether `partition` can have a hunt whose id starts with `prefix`.
+    #[must_use]
+    pub fn may_have_prefix(&self, partition: PartitionId, prefix: &str) -> bool {
+        let own = self.pool_of(partition);
+        match pool_named_by(prefix).and_then(|name| self.pool(name)) {
+            Some(named) => own == Some(named),
+            None => own.is_none_or(|pool| format!("@{}/", pool.name).starts_with(prefix)),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -113,6 +123,19 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn a_prefix_covers_the_partitions_that_its_hunts_can_have() {
+        let covered = |prefix| {
+            let may_have = |id: &u32| layout().may_have_prefix(PartitionId(*id), prefix);
+            Vec::from_iter((0..7).filter(may_have))
+        };
+        assert_eq!(covered("wallet-"), [0, 1, 2]);
+        assert_eq!(covered("@other/"), [0, 1, 2]);
+        assert_eq!(covered("@gps/pier"), [3, 4, 5, 6]);
+        assert_eq!(covered("@g").len(), 7);
+        assert_eq!(covered("").len(), 7);
+    }
 
     fn layout() -> Layout {
         let pool = Pool {

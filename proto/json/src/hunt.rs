@@ -121,6 +121,7 @@ fn player_shape(
             clue: &progress.clue,
             hints: &progress.hints,
         })),
+        public_id if (!player.public_id.is_empty()): &player.public_id,
         rank: row.map_or(0, |row| row.rank),
         signed_points: player_points(player),
         solved: row.map_or(0, |row| row.solved),

@@ -1,7 +1,7 @@
 //! Moments of a hunt in text.
 
 use huntlog_proto::v1::{self as proto, moment::Moment};
-use huntlog_util::time::parse_time;
+use huntlog_util::time::parse_time_or_date;
 
 /// Parses a time, a date (its start in UTC), `offset:N`, `offset:PARTITION:N` or `rev:N`. The error
 /// for any other text suggests `other_forms`.
@@ -16,10 +16,9 @@ pub fn parse_moment(text: &str, other_forms: &str) -> Result<proto::Moment, Stri
             (partition, offset) = (Some(named.parse().map_err(not_a_number)?), rest);
         }
         Moment::Offset(offset.parse().map_err(not_a_number)?)
-    } else if let Ok(midnight) = parse_time(&format!("{text}T00:00Z")) {
-        Moment::Time(midnight)
     } else {
-        Moment::Time(parse_time(text).map_err(|it| format!("{it}; other forms are {other_forms}"))?)
+        let time = parse_time_or_date(text);
+        Moment::Time(time.map_err(|it| format!("{it}; other forms are {other_forms}"))?)
     };
     Ok(proto::Moment {
         moment: Some(moment),

@@ -23,6 +23,17 @@ impl fmt::Display for Text<'_> {
     }
 }
 
+/// Displays a JSON object or array as one field, which still parses to the same value.
+#[derive(Debug, Clone, Copy)]
+pub struct Json<'a>(pub &'a str);
+
+impl fmt::Display for Json<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // A semicolon can only be in a string, and the other breaks are escaped already.
+        Text(&self.0.replace(';', "\\u003b")).fmt(f)
+    }
+}
+
 /// Returns a field without the apostrophes that [`Text`] has added.
 pub fn unguard(field: &str) -> String {
     let parts = field.split_inclusive(BREAKS);
@@ -44,6 +55,12 @@ fn needs_guard(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_keeps_its_value_and_starts_no_cell() {
+        let field = Json(r#"{"at":"54.5;-3.1"}"#).to_string();
+        assert_eq!(field, r#""{""at"":""54.5\u003b-3.1""}""#);
+    }
 
     #[test]
     fn formulas_are_guarded_reversibly() {

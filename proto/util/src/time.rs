@@ -82,6 +82,14 @@ pub fn parse_time(text: &str) -> Result<prost_types::Timestamp, TimeError> {
     }
 }
 
+/// Parses a time as [`parse_time`] does, or a date, which stands for its midnight in UTC.
+///
+/// # Errors
+/// Those of the text as a time.
+pub fn parse_time_or_date(text: &str) -> Result<prost_types::Timestamp, TimeError> {
+    parse_time(&format!("{text}T00:00Z")).or_else(|_| parse_time(text))
+}
+
 /// Returns the error for a time that a change of its zone's clocks skips or repeats.
 fn clock_change_error(text: &str) -> Option<TimeError> {
     // Most times name no zone, and need not be parsed twice.

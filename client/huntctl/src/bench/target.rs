@@ -3,7 +3,7 @@
 use std::iter;
 use std::sync::LazyLock;
 
-use huntlog_client::{Client, ClientOptions, Layout, Producer, StartAll, Track, event, proto};
+use huntlog_client::{Client, ClientOptions, Layout, Producer, Start, Track, event, proto};
 use huntlog_ids::shard_id;
 use tokio::runtime::Runtime;
 
@@ -205,20 +205,14 @@ impl Target {
     ) -> Result<(Vec<Vec<String>>, Offsets), Failure> {
         let client = self.client()?;
         if let Some(track) = &self.track {
-            let filter = proto::Filter {
-                hunts: track.hunts().to_vec(),
-                ..Default::default()
-            };
-            let ends = client
-                .subscribe_all(StartAll::End, Some(filter))
-                .await?
-                .cursor();
-            let offsets = self
-                .partitions
-                .iter()
-                .map(|it| (*it, ends.offsets()[*it as usize]));
+            let mut offsets = Offsets::new();
+            for &partition in &self.partitions {
+                let mut subscription = client.at(partition).subscribe(Start::End, None);
+                subscription.next_page().await?;
+                offsets.extend(subscription.next_offset().map(|end| (partition, end)));
+            }
             let shards = track.hunts().iter().map(|shard| vec![shard.clone()]);
-            return Ok((shards.collect(), offsets.collect()));
+            return Ok((shards.collect(), offsets));
         }
         let share = (count as usize).div_ceil(self.partitions.len());
         let (mut all, mut offsets) = (Vec::new(), Offsets::new());

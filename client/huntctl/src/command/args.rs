@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use huntlog_client::event::expect_revision;
+use huntlog_client::proto;
 use huntlog_client::proto::NodeAddress;
-use huntlog_client::{VectorCursor, proto};
 use huntlog_util::time::{parse_duration, parse_time};
 
 use crate::flags::{FilterArguments, NodeArgument, stale};
@@ -53,10 +53,10 @@ pub(crate) enum EventCommand {
     /// Read committed events, one partition after the other.
     #[command(arg = stale())]
     Read {
-        /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
-        /// the earliest that the cluster still has.
-        #[arg(long, value_parser = parse_position)]
-        from: Option<Position>,
+        /// A cursor, an offset, `latest`, or `earliest`, which skips deleted events; by default the
+        /// beginning.
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        from: Option<String>,
         /// Has no effect: the position to continue from always has the cluster's id.
         #[arg(long)]
         with_cluster_id: bool,
@@ -77,10 +77,9 @@ pub(crate) enum EventCommand {
         /// The format of the file.
         #[arg(long, value_enum, default_value = "jsonl")]
         format: ExportFormat,
-        /// The first offset to export, or one for each partition, such as 0:123,1:77; by default
-        /// the earliest that the cluster still has.
-        #[arg(long, value_parser = parse_position)]
-        from: Option<Position>,
+        /// A cursor, an offset, or `earliest`, which skips deleted events; by default the beginning.
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        from: Option<String>,
         #[command(flatten)]
         range: RangeArguments,
         #[command(flatten)]
@@ -89,10 +88,10 @@ pub(crate) enum EventCommand {
     /// Follow the log until interrupted.
     #[command(arg = stale())]
     Tail {
-        /// The first offset to read, or one for each partition, such as 0:123,1:77; by default
+        /// A cursor, an offset, `beginning`, or `earliest`, which skips deleted events; by default
         /// the end of the log.
-        #[arg(long, value_parser = parse_position)]
-        from: Option<Position>,
+        #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        from: Option<String>,
         /// Has no effect: the position to continue from always has the cluster's id.
         #[arg(long)]
         with_cluster_id: bool,
@@ -109,10 +108,10 @@ pub(crate) enum EventCommand {
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct StartArguments {
     /// Only events that were logged at this time or later, such as 2027-05-01T14:05+02:00.
-    #[arg(long, value_parser = huntlog_util::time::parse_time, value_name = "TIME")]
+    #[arg(long, value_parser = huntlog_util::time::parse_time_or_date, value_name = "TIME")]
     pub from_time: Option<prost_types::Timestamp>,
     /// Start with the newest N events of all partitions, oldest first; at most 10,000.
-    #[arg(long, value_name = "N", conflicts_with = "from", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub last: Option<u32>,
 }
 
@@ -121,7 +120,7 @@ pub(crate) struct RangeArguments {
     #[command(flatten)]
     pub start: StartArguments,
     /// Only events that were logged before this time.
-    #[arg(long, value_parser = huntlog_util::time::parse_time, value_name = "TIME")]
+    #[arg(long, value_parser = huntlog_util::time::parse_time_or_date, value_name = "TIME")]
     pub until_time: Option<prost_types::Timestamp>,
 }
 
@@ -139,13 +138,6 @@ fn parse_expected(text: &str) -> Result<proto::ExpectedRevision, String> {
     let expected =
         parts.and_then(|(hunt, revision)| Some(expect_revision(hunt, revision.parse().ok()?)));
     expected.ok_or_else(|| "give a hunt and its revision, such as account-ada=5".to_owned())
-}
-
-/// The place at which reading begins.
-#[derive(Debug, Clone)]
-pub(crate) enum Position {
-    Offset(u64),
-    Cursor(VectorCursor),
 }
 
 #[derive(Debug, Subcommand)]
@@ -493,16 +485,6 @@ pub(crate) enum LeaderCommand {
         #[arg(long)]
         partition: Option<u32>,
     },
-}
-
-fn parse_position(text: &str) -> Result<Position, String> {
-    if let Ok(offset) = text.parse() {
-        return Ok(Position::Offset(offset));
-    }
-    let cursor = text.parse::<VectorCursor>();
-    cursor
-        .map(Position::Cursor)
-        .map_err(|error| error.to_string())
 }
 
 fn parse_member(text: &str) -> Result<NodeAddress, String> {

@@ -1,19 +1,19 @@
 //! Appending, reading and following events.
 
-use huntlog_client::{Client, Conditions, Start, StartAll, proto};
+use huntlog_client::{Client, Conditions, proto};
+use huntlog_proto::LATEST;
 use huntlog_util::time::format_time;
 use serde_json::json;
 
-use super::args::{EventCommand, Position, RangeArguments};
+use super::args::{EventCommand, RangeArguments};
 use super::event_file::Session;
 use super::event_spool::Spool;
-use super::selection::{Selection, note_skipped, read_last, read_partition};
-use super::{event_file, export, partitions};
+use super::selection::{note_skipped, read_request};
+use super::{event_file, export};
 use crate::append::{append_keyed, append_one, describe_effect};
 use crate::destination::Destination;
-use crate::failure::{Failure, usage};
+use crate::failure::Failure;
 use crate::interrupt::{interruptible, unless_interrupted};
-use crate::lookup;
 use crate::output::{self, Format};
 
 pub(crate) async fn run(
@@ -73,30 +73,19 @@ pub(crate) async fn run(
             range,
             filter,
         } => {
-            let mut selection = Selection::resolve(client, filter, from, range).await?;
-            if from_revision.is_some() && selection.filter.hunts.len() != 1 {
-                return usage("--from-revision needs exactly one --hunt");
-            }
-            selection.from_revision = from_revision.unwrap_or(0);
-            let Some(count) = range.start.last else {
-                return read(client, format, limit, &selection).await;
+            let request = proto::ReadAllRequest {
+                max_events: if range.start.last.is_some() { 0 } else { limit },
+                from_revision: from_revision.unwrap_or(0),
+                ..read_request(from, range, filter)?
             };
-            let (events, after) = read_last(client, &selection, count).await?;
-            events
-                .iter()
-                .try_for_each(|event| print(format, event, selection.count))?;
-            output::print_message(&format!("continue with --from {after}"));
-            Ok(())
+            read(client, format, request).await
         }
         EventCommand::Export {
             format,
             from,
             range,
             filter,
-        } => {
-            let selection = Selection::resolve(client, filter, from, range).await?;
-            export::events(client, format, &selection).await
-        }
+        } => export::events(client, format, read_request(from, range, filter)?).await,
         EventCommand::Tail {
             from,
             with_cluster_id: _,
@@ -104,150 +93,97 @@ pub(crate) async fn run(
             start,
             filter,
         } => {
-            let from = match from {
-                _ if start.from_time.is_some() && (from.is_some() || start.last.is_some()) => {
-                    return usage("give only one of --from, --from-time and --last");
-                }
-                None if client.is_stale() && start.from_time.is_none() && start.last.is_none() => {
-                    Some(own_end(client).await?)
-                }
-                from => from,
-            };
             let range = RangeArguments {
                 start,
                 until_time: None,
             };
-            let mut selection = Selection::resolve(client, filter, from, range).await?;
-            if let Some(count) = start.last {
-                let (events, after) = read_last(client, &selection, count).await?;
-                events
-                    .iter()
-                    .try_for_each(|event| print(format, event, selection.count))?;
-                selection.from = Some(Position::Cursor(after));
-            }
-            tail(client, format, selection, limit.unwrap_or(u64::MAX)).await
+            let request = read_request(from, range, filter)?;
+            tail(client, format, request, limit.unwrap_or(u64::MAX)).await
         }
     }
-}
-
-/// Returns the end of each partition on the node that responds.
-async fn own_end(client: &Client) -> Result<Position, Failure> {
-    let ends = partitions::end_offsets(client).await?.into_iter();
-    let offsets = Vec::from_iter(ends.map(Option::unwrap_or_default));
-    Ok(Position::Cursor(offsets.into()))
 }
 
 /// Prints events as they are committed. At the end, prints the position to continue from.
 async fn tail(
     client: &Client,
     format: Format,
-    selection: Selection,
+    request: proto::ReadAllRequest,
     limit: u64,
 ) -> Result<(), Failure> {
-    let (count, from_time) = (selection.count, selection.range.start.from_time);
-    if let [partition] = selection.partitions[..]
-        && !selection.can_grow
-    {
-        let start = selection
-            .first_offset(partition)
-            .map_or(from_time.map_or(Start::End, Start::Time), Start::Offset);
-        let mut subscription = client
-            .at(partition)
-            .subscribe(start, Some(selection.filter_of(partition)));
-        for left in (0..limit).rev() {
-            let event = subscription.next().await?;
-            print(format, &event, count)?;
-            if left == 0 {
-                let mut offsets = selection.first_offsets();
-                offsets[partition as usize] = event.offset + 1;
-                let from = selection.position(offsets);
-                output::print_message(&format!("continue with --from {from}"));
-            }
-        }
-        return Ok(());
-    }
-    let is_single = selection.partitions.len() == 1;
-    let start = match &selection.from {
-        None => from_time.map_or(StartAll::End, StartAll::Time),
-        Some(_) if is_single => StartAll::Cursor(selection.first_offsets().into()),
-        Some(Position::Offset(_)) => StartAll::Beginning,
-        Some(Position::Cursor(cursor)) => {
-            // A cursor has offset 0 for each partition that the earlier read did not reach.
-            let mut offsets = cursor.offsets().to_vec();
-            for (partition, offset) in (0..).zip(&mut offsets).filter(|(_, offset)| **offset == 0) {
-                let client = client.at(partition);
-                let mut reader = lookup::earliest_event(&client, None);
-                // The subscription meets any error again, if it needs this partition.
-                let _ = reader.next_page().await;
-                *offset = note_skipped(&client, &reader, count).unwrap_or(0);
-            }
-            StartAll::Cursor(offsets.into())
-        }
+    let from = if request.last > 0 {
+        print_all(client, format, request.clone()).await?.cursor
+    } else if request.from.is_empty() && request.from_time.is_none() {
+        LATEST.to_owned()
+    } else {
+        request.from
     };
-    let mut subscription = client
-        .subscribe_all(start, Some(selection.filter.clone()))
-        .await?;
+    let subscribing = client.subscribe_all_with(proto::SubscribeAllRequest {
+        from,
+        filter: request.filter,
+        from_time: request.from_time,
+        partition: request.partition,
+        ..Default::default()
+    });
+    let mut subscription = subscribing.await?;
+    let count = client.layout().await?.total();
+    note_skipped(subscription.skipped(), count);
     let following = async {
         for _ in 0..limit {
-            let event = subscription.next().await?;
-            print(
-                format,
-                &event,
-                count.max(u32::try_from(subscription.cursor().offsets().len()).unwrap_or(u32::MAX)),
-            )?;
+            print(format, &subscription.next().await?, count)?;
         }
         Ok(())
     };
-    // A tail that began with one partition is ended by a signal's default action, and prints its
-    // position only at the limit. If writing the output failed, the cursor is already past an event
-    // that was not printed.
-    let ended = match is_single {
-        true => following.await,
-        false => interruptible(following).await,
-    };
-    let has_position = match is_single {
-        true => ended.is_ok() && limit > 0,
-        false => !matches!(ended, Err(Failure::Io { .. })),
-    };
-    if has_position {
+
+    // If writing the output failed, the cursor is already past an event that was not printed.
+    let ended = interruptible(following).await;
+    if !matches!(ended, Err(Failure::Io { .. })) {
         let from = subscription.cursor();
         output::print_message(&format!("continue with --from {from}"));
     }
     ended
 }
 
-/// Prints the events of one partition after the other. If the limit ends the read before the end
-/// of the log, it says how to continue.
+/// Prints the events of a read. If the limit ends it before the end of the log, says how to continue.
 async fn read(
     client: &Client,
     format: Format,
-    mut limit: u64,
-    selection: &Selection,
+    request: proto::ReadAllRequest,
 ) -> Result<(), Failure> {
-    let mut offsets = selection.first_offsets();
-    for &partition in &selection.partitions {
-        let each = |event: proto::CommittedEvent, _| print(format, &event, selection.count);
-        let (events, reader) =
-            read_partition(&client.at(partition), selection, limit, each).await?;
-        let next = reader.next_offset();
-        let is_at_end = reader.end_offset().is_some_and(|end| end <= next);
-        offsets[partition as usize] = next;
-        // Only a reader that names its first revision is sure to have missed no event.
-        if let Some(revision) = reader.revision().filter(|_| selection.from_revision > 0) {
-            output::print_message(&format!("the hunt is at revision {revision}"));
-        }
-        if (1..=events).contains(&limit) {
-            let from = selection.position(offsets);
-            if !is_at_end || selection.partitions.last() != Some(&partition) {
-                output::print_message(&format!(
-                    "stopped at the limit; read all with --limit 0, or continue with --from {from}"
-                ));
-            }
-            break;
-        }
-        limit = limit.saturating_sub(events);
+    let has_last = request.last > 0;
+    // Only a reader that names its first revision is sure to have missed no event.
+    let has_revision = request.from_revision > 0;
+    let end = print_all(client, format, request).await?;
+    if let Some(revision) = end.revision.filter(|_| has_revision) {
+        output::print_message(&format!("the hunt is at revision {revision}"));
+    }
+    let from = end.cursor;
+    if has_last {
+        output::print_message(&format!("continue with --from {from}"));
+    } else if !end.at_end {
+        output::print_message(&format!(
+            "stopped at the limit; read all with --limit 0, or continue with --from {from}"
+        ));
     }
     Ok(())
+}
+
+/// Prints the events of a read, and returns its last page.
+async fn print_all(
+    client: &Client,
+    format: Format,
+    request: proto::ReadAllRequest,
+) -> Result<proto::ReadAllResponse, Failure> {
+    let count = client.layout().await?.total();
+    let mut reader = client.read_all(request);
+    let mut last_page = proto::ReadAllResponse::default();
+    while let Some(page) = reader.next_page().await? {
+        note_skipped(&page.skipped, count);
+        for event in &page.events {
+            print(format, event, count)?;
+        }
+        last_page = page;
+    }
+    Ok(last_page)
 }
 
 fn print(
@@ -283,8 +219,8 @@ fn print(
         .committed_at
         .as_ref()
         .map_or_else(String::new, format_time);
-    let place = match partition_count {
-        1 => committed.offset.to_string(),
+    let place = match (partition_count, committed.partition) {
+        (1, 0) => committed.offset.to_string(),
         _ => format!("{}:{}", committed.partition, committed.offset),
     };
     output::line(&format!(

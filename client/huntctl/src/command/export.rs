@@ -4,13 +4,13 @@ use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
 use huntlog_client::{CallError, Client, proto};
-use huntlog_util::csv::Text;
+use huntlog_util::csv::{Json, Text};
 use huntlog_util::text::printable;
 use indicatif::{ProgressBar, ProgressFinish};
 use serde_json::Value;
 
 use super::args::ExportFormat;
-use super::selection::{Selection, read_last, read_partition};
+use super::selection::note_skipped;
 use crate::failure::Failure;
 use crate::{lookup, output, progress};
 
@@ -83,10 +83,11 @@ async fn check_known(client: &Client, hunt: &str) -> Result<(), Failure> {
 pub(super) async fn events(
     client: &Client,
     format: ExportFormat,
-    selection: &Selection,
+    request: proto::ReadAllRequest,
 ) -> Result<(), Failure> {
     // A misspelt hunt would give an empty file.
-    for hunt in &selection.filter.hunts {
+    let hunts = request.filter.iter().flat_map(|filter| &filter.hunts);
+    for hunt in hunts.filter(|hunt| !hunt.ends_with('*')) {
         check_known(client, hunt).await?;
     }
     let mut file = ExportFile::new();
@@ -111,15 +112,16 @@ pub(super) async fn events(
         }
     };
     let export = async {
-        if let Some(count) = selection.range.start.last {
-            let (events, _) = read_last(client, selection, count).await?;
-            return events.into_iter().try_for_each(|event| each(event, 0));
+        let count = client.layout().await?.total();
+        let mut reader = client.read_all(request);
+        while let Some(page) = reader.next_page().await? {
+            note_skipped(&page.skipped, count);
+            bar.set_message(format!("partition {}", page.partition));
+            for event in page.events {
+                each(event, page.end_offset)?;
+            }
         }
-        for &partition in &selection.partitions {
-            bar.set_message(format!("partition {partition}"));
-            read_partition(&client.at(partition), selection, 0, &mut each).await?;
-        }
-        Ok(())
+        Ok::<_, Failure>(())
     };
     export
         .await
@@ -167,13 +169,13 @@ fn write_row(file: &mut ExportFile, committed: &proto::CommittedEvent) -> Result
         &kind,
         &text(&clue),
         &text(&answer),
-        &Text(&details.to_string()),
-        &Text(&document["effects"].to_string()),
+        &Json(&details.to_string()),
+        &Json(&document["effects"].to_string()),
         &text(&document["origin"]),
         &Text(&committed.session),
         &committed.sequence,
         &committed.log_index,
-        &Text(
+        &Json(
             &event
                 .get("metadata")
                 .map(Value::to_string)

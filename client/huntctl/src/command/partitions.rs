@@ -6,7 +6,6 @@ use crate::nodes::{NodeReport, choose_partitions, statuses};
 use huntlog_backup::name_partitions;
 use huntlog_client::CallError;
 use huntlog_client::{Client, proto};
-use huntlog_ids::Layout;
 use serde_json::{Value, json};
 
 use super::pool::pool_of;
@@ -107,37 +106,6 @@ pub(super) fn should_hold(report: &NodeReport, partition: u32, reports: &[NodeRe
         }
         Err(_) => newest.is_none() || voters.any(|it| it.client_address == report.address),
     }
-}
-
-/// Returns the end offset of each partition: that of the node that responds, or, if the partition is
-/// placed elsewhere, that of a node with a replica. It is `None` if the node has stopped its replica.
-pub(crate) async fn end_offsets(client: &Client) -> Result<Vec<Option<u64>>, CallError> {
-    let (count, node) = (client.layout().await?.total(), client.status().await?);
-    let elsewhere = placed_elsewhere(&node);
-    let end_of = async |partition| {
-        if !elsewhere.contains(&partition) {
-            let own = node.partitions.iter().find(|it| it.partition == partition);
-            return Ok(own.map(|it| it.end_offset));
-        }
-        let mut reader = crate::lookup::earliest_event(&client.at(partition), None);
-        reader.next_page().await?;
-        Ok(reader.end_offset().or(Some(reader.next_offset())))
-    };
-    futures::future::try_join_all((0..count).map(end_of)).await
-}
-
-/// Extends offsets from before some pools were added with 0 for their partitions. Offsets of any
-/// other number are left as they are.
-pub(crate) fn extend_to_pools(offsets: &[u64], layout: &Layout) -> Vec<u64> {
-    let mut offsets = offsets.to_vec();
-    if layout
-        .pools
-        .iter()
-        .any(|pool| pool.first as usize == offsets.len())
-    {
-        offsets.resize(layout.total() as usize, 0);
-    }
-    offsets
 }
 
 /// Lists each distinct fault once, prefixed with the affected partitions unless it affects all.

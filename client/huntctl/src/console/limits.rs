@@ -46,8 +46,6 @@ pub(super) const CHART_FRAMES: u32 = 40;
 /// The number of steps of the slider.
 pub(super) const SLIDER_STEPS: u32 = 200;
 
-/// The time after which a search for events starts no further read.
-pub(super) const SEARCH_TIME: Duration = Duration::from_millis(300);
 pub(super) const FIELD_CHARS_MAX: usize = 200;
 /// The most reads in one search for players. Each returns up to 1,000 players, or 1 MiB.
 pub(super) const PLAYER_READS_MAX: usize = 5;

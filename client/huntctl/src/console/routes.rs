@@ -31,7 +31,7 @@ const ROUTES: [Route; 10] = [
     (Page::Player, "/player", "Player", Page::Hunts, &["hunt", "player", "at", "clock", "clues"]),
     (Page::Players, "/players", "Players", Page::Hunts, &["hunt", "name", "status", "from", "skip"]),
     (Page::WhatIf, "/whatif", "What-if", Page::WhatIf, &["hunt", "clue", "answer", "skip"]),
-    (Page::Events, "/events", "Events", Page::Events, &["hunt", "player", "kind", "custom_type", "until_time", "before"]),
+    (Page::Events, "/events", "Events", Page::Events, &["hunt", "player", "kind", "custom_type", "from_time", "until_time", "before", "after"]),
     (Page::Groups, "/groups", "Groups", Page::Groups, &["skip"]),
     (Page::Group, "/group", "Group", Page::Groups, &["group", "partition", "keys", "parked"]),
     (Page::Unknown, "/", "Unknown page", Page::Unknown, &[]),

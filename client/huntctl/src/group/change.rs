@@ -43,6 +43,7 @@ impl Change<'_> {
         let homes = BTreeSet::from_iter(
             crate::command::partitions::locate_all(self.client, &filter.hunt).await?,
         );
+        let has_prefix = filter.hunt.iter().any(|hunt| hunt.ends_with('*'));
         warn_of_future(&start);
         warn_of_unknown_hunts(self.client, &filter.hunt).await;
         let ordering = match ordering {
@@ -65,7 +66,11 @@ impl Change<'_> {
         // An offset belongs to the partition of the filter's hunts. Workers need the group in the other
         // partitions too, where it has no events.
         let home = homes.first().copied().filter(|home| {
-            is_at_offset && homes.len() == 1 && count > 1 && chosen.is_none_or(|it| it == *home)
+            is_at_offset
+                && !has_prefix
+                && homes.len() == 1
+                && count > 1
+                && chosen.is_none_or(|it| it == *home)
         });
         request.partitions = Vec::from_iter(home.or(chosen));
         let created = self.client.create_group(request.clone()).await?;
@@ -356,7 +361,7 @@ fn warn_of_future(position: &PositionArguments) {
 
 /// Warns of a filter's hunts that do not exist. A group can be made before its hunts.
 async fn warn_of_unknown_hunts(client: &Client, hunts: &[String]) {
-    for hunt in hunts {
+    for hunt in hunts.iter().filter(|hunt| !hunt.ends_with('*')) {
         let request = proto::GetScoreboardRequest {
             hunt: hunt.clone(),
             page_size: 1,

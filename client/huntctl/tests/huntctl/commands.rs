@@ -246,17 +246,25 @@ async fn standard_input_is_read_with_or_without_a_byte_order_mark() {
 }
 
 #[tokio::test]
-async fn event_read_starts_at_the_first_retained_offset() {
+async fn event_read_skips_deleted_events_only_on_request() {
     let peers = Peers::start(1);
     json(&peers, &["play", "--events", "100"]).await;
     peers.state().released = 40;
-    let output = huntctl(&peers, &["event", "read", "--limit", "3", "-o", "json"]).await;
+    let read = [
+        "event",
+        "read",
+        "--from=earliest",
+        "--limit=3",
+        "-o",
+        "json",
+    ];
+    let output = huntctl(&peers, &read).await;
     assert_eq!(code(&output), 0, "{}", stderr(&output));
     let first = stdout(&output).lines().next().map(str::to_owned);
     let first: Value = serde_json::from_str(&first.expect("three lines")).expect("JSON");
     assert_eq!(first["offset"], 40);
     assert_says(&output, "from offset 40");
-    let output = huntctl(&peers, &["event", "read", "--from", "0"]).await;
+    let output = huntctl(&peers, &["event", "read"]).await;
     assert_eq!(code(&output), 3, "what is asked for is gone");
 }
 
@@ -558,7 +566,7 @@ async fn exit_codes_distinguish_usage_refused_and_unavailable() {
 async fn a_write_that_the_node_does_not_know_is_refused() {
     let peers = Peers::start(1);
     let output = huntctl(&peers, &["group", "create", "prizes"]).await;
-    assert_says(&output, "create_group");
+    assert_says(&output, "upgrade the nodes");
     assert_eq!(code(&output), 3);
 }
 

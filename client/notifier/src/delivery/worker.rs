@@ -218,7 +218,9 @@ impl Worker {
         let may_have_waited = Instant::now() < *self.reread_until.lock();
 
         // Get the event as the endpoint may see it now.
-        let event = if is_public && public_view::lacks(committed) {
+        let is_withheld = public_view::lacks(committed)
+            || (is_chat && public_view::changes_visibility(committed));
+        let event = if is_public && is_withheld {
             None
         } else if is_public_notice {
             self.read_again(committed, false).await?
@@ -230,20 +232,21 @@ impl Worker {
         } else {
             Some(committed.clone())
         };
-        let Some(mut event) = event else {
+        let Some(event) = event else {
             return Ok(None);
         };
 
+        // Only the delivered event has the player's id, which the public view replaces.
+        let context = self.read_context(committed).await?;
+
         // Write the message. No node has reduced a notice to the public view.
-        let context = self.read_context(&event).await?;
-        if is_public_notice {
-            if context.is_hunt_deleted {
-                return Ok(None);
-            }
-            public_view::redact_notice(&mut event, &context.definition);
-        }
+        let event = match is_public_notice {
+            true if context.is_hunt_deleted => None,
+            true => public_view::redact_notice(event, &context.definition),
+            false => Some(event),
+        };
         let id = id_of(committed);
-        Ok(Some(compose(&self.endpoint, id, event, &context)))
+        Ok(event.map(|event| compose(&self.endpoint, id, event, &context)))
     }
 
     /// Reports a failure of [`Self::prepare`], which does not count against the event.

@@ -19,8 +19,9 @@ use tracing::{info, warn};
 
 use super::error::ReadError;
 use super::history::History;
-use super::standings::{Query, Standings};
+use super::standings::{Ids, Query, Standings};
 use crate::config::View;
+use crate::groups::is_refused_as;
 use crate::limits;
 
 #[derive(Default)]
@@ -142,7 +143,11 @@ impl Board {
             let board = client.scoreboard(request).await?;
             is_frozen(board.as_of)?;
             let cluster_id = client.cluster_id().await?;
-            let new = Some(Standings::new(&cluster_id, &version.0, board, view));
+            let ids = match view.hides_ids {
+                true => Ids::new(),
+                false => read_ids(client, hunt).await?,
+            };
+            let new = Some(Standings::new(&cluster_id, &version.0, board, &ids, view));
             (self.standings).send_if_modified(|it| std::mem::replace(it, new) != *it);
         }
         Ok(version)
@@ -171,6 +176,28 @@ impl Board {
                 }
             }
         }
+    }
+}
+
+/// Returns the ids of a hunt's players. An identity without the role `reader` gets none.
+async fn read_ids(client: &Client, hunt: &str) -> Result<Ids, CallError> {
+    let mut ids = Ids::new();
+    let mut request = proto::ListPlayersRequest {
+        hunt: hunt.to_owned(),
+        page_size: limits::PLAYERS_PAGE_SIZE,
+        ..Default::default()
+    };
+    loop {
+        let page = client.players(request.clone()).await;
+        if is_refused_as(&page, ErrorReason::Forbidden) {
+            return Ok(ids);
+        }
+        let page = page?;
+        ids.extend(page.players.into_iter().map(|it| (it.public_id, it.id)));
+        if page.next_page_token.is_empty() {
+            return Ok(ids);
+        }
+        request.page_token = page.next_page_token;
     }
 }
 

@@ -1,5 +1,7 @@
 //! The copy of a hunt's standings from which all pages, searches and links are served.
 
+use std::collections::HashMap;
+
 use huntlog_client::proto::{self, GetScoreboardResponse};
 use huntlog_json::{hunt_state, player_name, points};
 use huntlog_util::text::{is_deceptive, searchable};
@@ -10,6 +12,9 @@ use serde_json::{Value, json};
 
 use crate::config::View;
 use crate::limits;
+
+/// The players' ids, by what the public view has in their place.
+pub(super) type Ids = HashMap<String, String>;
 
 /// The rows that a browser asks for. The default is the top of the scoreboard.
 #[derive(Default, PartialEq)]
@@ -37,6 +42,7 @@ impl Query {
 
 #[derive(PartialEq)]
 pub(super) struct Row {
+    /// What the public view has in place of the id.
     pub player: String,
     /// The id, or the name if ids are hidden.
     label: String,
@@ -46,16 +52,17 @@ pub(super) struct Row {
 }
 
 impl Row {
-    fn new(row: proto::ScoreboardRow, hides_ids: bool, key: &hmac::Key) -> Self {
+    fn new(row: proto::ScoreboardRow, ids: &Ids, hides_ids: bool, key: &hmac::Key) -> Self {
+        let id = ids.get(&row.player).unwrap_or(&row.player);
         let is_blank = (row.display_name.chars()).all(|c| c.is_whitespace() || is_deceptive(c));
         let name = match is_blank {
             true if hides_ids => "(no name)".to_owned(),
-            true => row.player.clone(),
+            true => id.clone(),
             false => player_name(&row).to_owned() + if row.display_name_cut { "…" } else { "" },
         };
         let link = match hides_ids {
             true => hex::encode(&hmac::sign(key, row.player.as_bytes()).as_ref()[..8]),
-            false => row.player.clone(),
+            false => id.clone(),
         };
         let mut json = json!({
             "link": link,
@@ -66,9 +73,9 @@ impl Row {
             "last_solve_at": format_time_if(row.last_solve_at.as_ref()),
         });
         if !hides_ids {
-            json["player"] = row.player.as_str().into();
+            json["player"] = id.as_str().into();
         }
-        let label = if hides_ids { name } else { row.player.clone() };
+        let label = if hides_ids { name } else { id.clone() };
         Self {
             player: row.player,
             label,
@@ -101,6 +108,7 @@ impl Standings {
         cluster_id: &str,
         hunt: &proto::Hunt,
         board: GetScoreboardResponse,
+        ids: &Ids,
         view: View,
     ) -> Self {
         let as_of = board.as_of.unwrap_or_default();
@@ -123,7 +131,7 @@ impl Standings {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
         let rows = board.rows.into_iter();
         let rows: Vec<_> = rows
-            .map(|row| Row::new(row, view.hides_ids, &key))
+            .map(|row| Row::new(row, ids, view.hides_ids, &key))
             .collect();
         let (mut text, mut row_ends) = (String::new(), Vec::new());
         for row in &rows {
@@ -145,7 +153,13 @@ impl Standings {
             id: id.to_owned(),
             ..Default::default()
         };
-        let mut standings = Self::new("", &hunt, GetScoreboardResponse::default(), view);
+        let mut standings = Self::new(
+            "",
+            &hunt,
+            GetScoreboardResponse::default(),
+            &Ids::new(),
+            view,
+        );
         standings.head["state"] = "deleted".into();
         standings
     }
@@ -210,7 +224,13 @@ mod tests {
                 rows: 10,
                 hides_ids: true,
             };
-            let mut standings = Standings::new(cluster_id, &proto::Hunt::default(), board, view);
+            let mut standings = Standings::new(
+                cluster_id,
+                &proto::Hunt::default(),
+                board,
+                &Ids::new(),
+                view,
+            );
             standings.rows.remove(0).link
         };
         assert_eq!(link_in("one"), link_in("one"));
@@ -233,7 +253,7 @@ mod tests {
             rows: 10,
             hides_ids: false,
         };
-        let standings = Standings::new("", &proto::Hunt::default(), board, view);
+        let standings = Standings::new("", &proto::Hunt::default(), board, &Ids::new(), view);
         for (search, expected) in [
             ("", &[0, 1, 2][..]),
             ("ab", &[0, 2]),

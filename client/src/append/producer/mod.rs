@@ -204,6 +204,8 @@ impl Producer {
     pub async fn append(&self, event: v1::Event) -> Result<Ticket<EventAppended>, AppendError> {
         let bytes = event.encoded_len();
         check_event(0, bytes)?;
+        let checked = self.shared.cluster.check_nodes_understand(&event).await;
+        checked.map_err(AppendError::unsent)?;
         let partition = match self.fixed_partition(once(&event.hunt)) {
             Some(partition) => partition,
             None => {
@@ -311,6 +313,8 @@ impl Producer {
     ) -> Result<Ticket<Appended>, AppendError> {
         let count = batch.events.len();
         check_events(&batch.events)?;
+        let checked = self.shared.cluster.check_nodes_understand(&batch).await;
+        checked.map_err(AppendError::unsent)?;
         let hunts = || hunts_of(&batch);
         let partition = match (self.fixed_partition(hunts()), numbering) {
             (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
@@ -342,9 +346,7 @@ impl Producer {
     async fn route(&self, hunts: Vec<&String>) -> Result<u32, AppendError> {
         let advice = "nothing was sent: send one batch for each partition";
         let common = self.shared.cluster.common_partition(hunts, advice).await;
-        common.map_err(|refusal| AppendError::NotApplied {
-            cause: Cause::Refused(refusal),
-        })
+        common.map_err(AppendError::unsent)
     }
 
     async fn send_batch(

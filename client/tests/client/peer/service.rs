@@ -1,6 +1,7 @@
 //! The services of one node.
 
 use std::collections::HashMap;
+use std::num::NonZeroU64;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -22,6 +23,16 @@ type Answers<T> = Pin<Box<dyn futures::Stream<Item = Result<T, Status>> + Send>>
 pub(super) struct Service {
     pub shared: Arc<Shared>,
     pub index: usize,
+}
+
+/// Writes a cursor of partition 0. It differs from a real node's, since clients only transport it.
+fn cursor_at(offset: u64) -> String {
+    format!("<{offset}>")
+}
+
+/// Returns the offset of a cursor; 0 for a word such as `beginning`.
+fn offset_of(cursor: &str) -> u64 {
+    cursor.trim_matches(['<', '>']).parse().unwrap_or(0)
 }
 
 /// Returns the field that a scripted failure calls invalid.
@@ -225,6 +236,19 @@ impl Service {
         }
     }
 
+    fn check_kept(&self, partition: u32, offset: u64) -> Result<(), Status> {
+        let mut state = self.shared.state();
+        let mut failure = failure(Code::OutOfRange, "OUT_OF_RANGE", true);
+        if offset < state.released {
+            failure.metadata = vec![("earliest", state.released.to_string())];
+            return Err(status(&failure));
+        }
+        match offset <= state.at(partition).log.len() as u64 {
+            true => Ok(()),
+            false => Err(status(&failure)),
+        }
+    }
+
     /// Sends the log from an offset on, to the end or for ever.
     async fn send_log<T>(
         self,
@@ -337,6 +361,64 @@ impl proto::event_service_server::EventService for Service {
         Ok(self.respond(partition, Box::pin(ReceiverStream::new(receiver))))
     }
 
+    type ReadAllStream = Answers<proto::ReadAllResponse>;
+
+    async fn read_all(
+        &self,
+        request: Request<proto::ReadAllRequest>,
+    ) -> Result<Response<Self::ReadAllStream>, Status> {
+        let request = request.into_inner();
+        let most = NonZeroU64::new(request.max_events).map_or(u64::MAX, u64::from);
+        let page = |events, next_offset, end_offset| proto::ReadAllResponse {
+            events,
+            cursor: cursor_at(next_offset),
+            at_end: next_offset == end_offset,
+            ..Default::default()
+        };
+        let skipped = (request.from == "earliest").then(|| proto::Skipped {
+            to_offset: self.shared.state().released,
+            ..Default::default()
+        });
+        let from = skipped.map_or(offset_of(&request.from), |it| it.to_offset);
+        self.check_kept(0, from)?;
+        let (sender, receiver) = mpsc::channel(4);
+        let first = sender.try_send(Ok(proto::ReadAllResponse {
+            skipped: Vec::from_iter(skipped),
+            ..page(Vec::new(), from, self.shared.state().log.len() as u64)
+        }));
+        first.expect("the channel is empty");
+        let filter = request.filter.unwrap_or_default();
+        let service = self.clone();
+        tokio::spawn(service.send_log((0, from), most, filter, false, page, sender));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
+    type SubscribeAllStream = Answers<proto::SubscribeAllResponse>;
+
+    async fn subscribe_all(
+        &self,
+        request: Request<proto::SubscribeAllRequest>,
+    ) -> Result<Response<Self::SubscribeAllStream>, Status> {
+        let request = request.into_inner();
+        let page = |events, next_offset, _| proto::SubscribeAllResponse {
+            events,
+            cursor: cursor_at(next_offset),
+            event_cursor: Some(proto::CursorPattern {
+                head: "<".to_owned(),
+                tail: ">".to_owned(),
+            }),
+            ..Default::default()
+        };
+        let (sender, receiver) = mpsc::channel(4);
+        let from = offset_of(&request.from);
+        let first = sender.try_send(Ok(page(Vec::new(), from, 0)));
+        first.expect("the channel is empty");
+        let filter = request.filter.unwrap_or_default();
+        let service = self.clone();
+        tokio::spawn(service.send_log((0, from), u64::MAX, filter, true, page, sender));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+    }
+
     type ReadStream = Answers<proto::ReadResponse>;
 
     async fn read(
@@ -344,16 +426,7 @@ impl proto::event_service_server::EventService for Service {
         request: Request<proto::ReadRequest>,
     ) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
-        let end = self.shared.state().at(request.partition).log.len() as u64;
-        if request.from_offset > end {
-            return Err(status(&failure(Code::OutOfRange, "OUT_OF_RANGE", true)));
-        }
-        let released = self.shared.state().released;
-        if request.from_offset < released {
-            let mut failure = failure(Code::OutOfRange, "OUT_OF_RANGE", true);
-            failure.metadata = vec![("earliest", released.to_string())];
-            return Err(status(&failure));
-        }
+        self.check_kept(request.partition, request.from_offset)?;
         let (sender, receiver) = mpsc::channel(4);
         let most = if request.max_events == 0 {
             u64::MAX
@@ -612,6 +685,7 @@ impl proto::admin_service_server::AdminService for Service {
         };
         Ok(Response::new(proto::GetStatusResponse {
             node_id: self.index as u64 + 1,
+            version: state.version.to_owned(),
             node_uuid: format!("{:032x}", self.index + 1),
             cluster_id: state.cluster_id.clone(),
             // Only the watch reports the leaders of the other partitions.

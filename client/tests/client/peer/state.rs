@@ -95,6 +95,7 @@ pub(crate) struct State {
     pub leader: Option<usize>,
     pub term: u64,
     pub cluster_id: String,
+    pub version: &'static str,
     /// The node of each `WatchCluster` call so far.
     pub watches: Vec<usize>,
     pub log: Vec<proto::CommittedEvent>,
@@ -156,6 +157,7 @@ impl State {
             leader: Some(0),
             term: 0,
             cluster_id: "c".repeat(32),
+            version: env!("CARGO_PKG_VERSION"),
             watches: Vec::new(),
             homes: HashMap::new(),
             log: Vec::new(),

@@ -24,6 +24,13 @@ struct Disk {
     due: Vec<u64>,
 }
 
+/// Returns the offsets of a cursor such as `0:12,1:7@CLUSTER`, without the node's parser.
+fn offsets_in(cursor: &str) -> Vec<u64> {
+    let (positions, _) = cursor.split_once('@').expect("a cluster's id");
+    let offsets = positions.split([':', ',']).skip(1).step_by(2);
+    offsets.map(|it| it.parse().expect("an offset")).collect()
+}
+
 impl Collector {
     pub(in crate::sim) fn new(groups: Vec<Shared>, random: Random) -> Self {
         let due = vec![0; groups.len()];
@@ -58,7 +65,7 @@ impl Collector {
             }
             let cursor = subscription.cursor();
             // A cursor lacks the partitions of a pool that the subscription has not met yet.
-            let mut offsets = cursor.offsets().to_vec();
+            let mut offsets = offsets_in(&cursor.to_string());
             offsets.resize(disk.due.len(), 0);
             if offsets != disk.due {
                 shared.violation(format!(

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::clients::{
-    self, Archiver, Claimer, Collector, Frozen, GroupRole, Grouped, Keyed, Liveness, Operator,
-    Phase, Prober, Producer, Program, Reader, RoomCheck, Router, Straggler, Stray, Subscriber,
-    Unlocker, Watcher,
+    self, Archiver, Claimer, Collector, Exporter, Frozen, GroupRole, Grouped, Keyed, Liveness,
+    Operator, Phase, Prober, Producer, Program, Reader, RoomCheck, Router, Straggler, Stray,
+    Subscriber, Unlocker, Watcher,
 };
 use super::coverage::Coverage;
 use super::faults::Fault;
@@ -564,10 +564,12 @@ impl Stages {
             let stray = Stray::new(groups.clone(), self.own());
             self.world.add_client(0, Arc::new(stray));
         }
-        // The collector expects every offset.
+        // The collector and the exporter expect every offset.
         if self.world.setup.retention_bytes.is_none() {
             let collector = Collector::new(groups, self.own());
             self.world.add_client(0, Arc::new(collector));
+            let exporter = Exporter::new(self.own());
+            self.world.add_client(0, Arc::new(exporter));
         }
     }
 

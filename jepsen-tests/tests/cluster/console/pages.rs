@@ -259,7 +259,7 @@ async fn bad_input_is_explained(site: &Site, console: &Console) {
         ("/players?hunt=cove&status=rude", 400, "is one of"),
         ("/players?hunt=none", 404, "none"),
         ("/events?kind=party", 400, "not a kind of event"),
-        ("/events?before=0:1", 400, "each of 2 partitions"),
+        ("/events?before=0:1", 400, "lacks partition 1"),
         ("/group?group=none", 404, "none"),
         ("/group?group=badges&partition=2", 400, "no partition 2"),
         (&format!("/hunt?hunt={}", "x".repeat(20_000)), 414, "longer"),

@@ -230,7 +230,14 @@ async fn markers_vanish(count: u64) {
     let accepted = &of_hunts | &words(&[IN_TRACK]);
     let logged = &accepted | &words(&[REJECTED, "<refused>"]);
     let before = responses(&cluster, count).await;
-    let of_events = ["Read", "Subscribe", "/v1/events", "/v1/events/stream"];
+    let of_events = [
+        "Read",
+        "ReadAll",
+        "Subscribe",
+        "SubscribeAll",
+        "/v1/events",
+        "/v1/events/stream",
+    ];
     for source in of_events.into_iter().chain(["event export"]) {
         assert_eq!(markers_in(&before[source]), accepted, "{source}");
     }

@@ -123,6 +123,8 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
     let group = || "failing".to_owned();
     let both_views = |requests: &dyn Fn(bool) -> Vec<Vec<u8>>| [false, true].map(requests).concat();
     match name {
+        "ReadAll" => vec![v1::ReadAllRequest::default().encode_to_vec()],
+        "SubscribeAll" => vec![v1::SubscribeAllRequest::default().encode_to_vec()],
         "Read" => of_partitions(|partition| v1::ReadRequest {
             partition,
             ..Default::default()
@@ -130,9 +132,7 @@ fn requests_of(name: &str) -> Vec<Vec<u8>> {
         "Subscribe" => of_partitions(|partition| v1::SubscribeRequest {
             partition,
             start: Some(v1::subscribe_request::Start::FromOffset(0)),
-            filter: None,
-            passed_freezes: Vec::new(),
-            from_time: None,
+            ..Default::default()
         }),
         "ReadLog" => of_partitions(|partition| v1::ReadLogRequest {
             partition,
@@ -258,7 +258,12 @@ async fn call(channel: &Channel, method: &str, request: Vec<u8>) -> Result<Strin
     let (mut responses, mut text) = (responses.await?.into_inner(), String::new());
     while let Some(response) = responses.message().await? {
         text.push_str(&String::from_utf8_lossy(&response));
-        if method.ends_with("/Subscribe") && text.contains(LAST) {
+        let partitions = if method.ends_with("/SubscribeAll") {
+            2
+        } else {
+            1
+        };
+        if method.contains("/Subscribe") && text.matches(LAST).count() >= partitions {
             break;
         }
     }

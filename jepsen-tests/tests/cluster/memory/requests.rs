@@ -81,7 +81,7 @@ async fn call<M: Message + Default + 'static>(
 ) -> String {
     let channel = channel_to(&limited.cluster, node_for(limited, number)).await;
     let mut client = tonic::client::Grpc::new(channel);
-    let is_endless = ["Subscribe", "WatchCluster", "Work"].contains(&method);
+    let is_endless = ["Subscribe", "SubscribeAll", "WatchCluster", "Work"].contains(&method);
     let stays_open = futures::stream::pending().take(usize::from(method == "Work"));
     let mut request = tonic::Request::new(futures::stream::iter([message]).chain(stays_open));
     // The first request is also sent alone, and then has to succeed.
@@ -319,6 +319,15 @@ async fn about_the_log(limited: &Limited) -> Vec<(String, Request)> {
         serde_json::json!({"hunt": HUNT, "custom": {"type": "note", "text": "x".repeat(900)}});
     let notes = serde_json::Value::from(vec![note; 4_096]).to_string();
     vec![
+        grpc("ReadAll", move |number| v1::ReadAllRequest {
+            filter: filter(number),
+            last: if number % 3 == 2 { 10_000 } else { 0 },
+            ..Default::default()
+        }),
+        grpc("SubscribeAll", move |number| v1::SubscribeAllRequest {
+            filter: filter(number),
+            ..Default::default()
+        }),
         grpc("Read", move |number| v1::ReadRequest {
             filter: filter(number),
             ..Default::default()

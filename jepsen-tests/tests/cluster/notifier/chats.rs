@@ -88,11 +88,10 @@ async fn a_frozen_hunts_notices_are_posted_and_its_play_is_not() {
     stage.append([event::of_kind(hunt, "", thawed)]).await;
 
     assert_eq!(
-        lines(&sink.receives(&stage, "chat", 8).await),
+        lines(&sink.receives(&stage, "chat", 7).await),
         [
             "[Cliffs] scoreboard frozen",
             "[Cliffs] announced (The Path): Storm: leave the cliff path",
-            "[Cliffs] announced: Bring a lamp",
             "[Cliffs] hunt paused",
             "[Cliffs] hunt resumed",
             "[Cliffs] hunt rescheduled (ends at 2099-01-01T00:00:00Z)",

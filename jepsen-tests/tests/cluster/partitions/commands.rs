@@ -44,8 +44,8 @@ async fn commands_reach_every_partition() {
     }
     let steps = "
         event append --file events --atomic => 3 is in partition 3
-        event read --from 1 => 2 its own offsets
-        event tail --from 0:1,1:1 => 2 it has 2, the cluster has 4
+        event read --from 1 => 3 its own offsets
+        event tail --from 0:1,1:1 => 3 lacks partition 2
         snapshot --partition 4 => 2 no partition 4
     ";
     transcript(cluster, steps).await;

@@ -1,6 +1,6 @@
 //! The Rust library, the notifier and the load tools on clusters with pools and placement.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use huntlog_client::proto::{self, Filter};
@@ -183,11 +183,8 @@ async fn a_track_keeps_each_player_s_order_and_can_be_measured() {
         seen.entry(fix.player.clone()).or_default().push(fix);
     }
     assert_eq!(seen, sent);
-    assert!(
-        all.cursor().offsets()[1..].iter().all(|end| *end > 1),
-        "{}",
-        all.cursor()
-    );
+    let shards = sent.keys().map(|player| track.hunt_of(player).to_owned());
+    assert_eq!(BTreeSet::from_iter(shards).len(), track.hunts().len());
 
     for load in ["--pool gps", "--pool gps --shards 2"] {
         let bench =

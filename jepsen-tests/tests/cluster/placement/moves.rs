@@ -355,9 +355,7 @@ async fn a_generated_stub_works_through_a_node_without_the_replica() {
     let subscribe = SubscribeRequest {
         partition: PARTITION,
         start: Some(Start::FromOffset(2)),
-        filter: None,
-        passed_freezes: Vec::new(),
-        from_time: None,
+        ..Default::default()
     };
     let mut subscription = events
         .subscribe(subscribe)

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use huntlog_client::VectorCursor;
+use huntlog_client::{StartAll, VectorCursor};
 use huntlog_jepsen::{Cluster, channel};
 use huntlog_proto::peer::HelloRequest;
 use huntlog_proto::peer::peer_service_client::PeerServiceClient;
@@ -139,10 +139,8 @@ async fn a_placed_cluster_with_a_pool_is_restored_from_its_survivors() {
         // The cuts are known also when no node has all partitions any more.
         place(&cluster, None).await;
         settled(&cluster).await;
-        assert_eq!(
-            client.check_cursor(&cursor).await.is_ok(),
-            *source == backup
-        );
+        let resumed = client.subscribe_all(StartAll::Cursor(cursor.clone()), None);
+        assert_eq!(resumed.await.is_ok(), *source == backup);
         no_node_panicked(&cluster);
         for id in 1..=5 {
             cluster.node(id).kill().await.expect("killed");

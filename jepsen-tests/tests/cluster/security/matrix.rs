@@ -58,6 +58,8 @@ pub(super) const TABLE: &[(&str, &[&str], PeerPort)] = &[
     ("huntlog.v1.EventService/OpenSession", PRODUCERS, Members),
     ("huntlog.v1.EventService/Append", PRODUCERS, Members),
     ("huntlog.v1.EventService/AppendStream", PRODUCERS, Members),
+    ("huntlog.v1.EventService/ReadAll", READERS, Members),
+    ("huntlog.v1.EventService/SubscribeAll", WATCHERS, Members),
     ("huntlog.v1.EventService/Read", READERS, Members),
     ("huntlog.v1.EventService/Subscribe", WATCHERS, Members),
     ("huntlog.v1.HuntService/GetHunt", WATCHERS, Members),

@@ -14,8 +14,8 @@ use crate::http::{Curl, note};
 #[rustfmt::skip]
 pub(super) const ROUTES: &[(&str, &str)] = &[
     ("POST /v1/events", "huntlog.v1.EventService/Append"),
-    ("GET /v1/events?hunt={hunt}", "huntlog.v1.EventService/Read"),
-    ("GET /v1/events/stream?hunt={hunt}&from=earliest", "huntlog.v1.EventService/Subscribe"),
+    ("GET /v1/events?hunt={hunt}", "huntlog.v1.EventService/ReadAll"),
+    ("GET /v1/events/stream?hunt={hunt}&from=earliest", "huntlog.v1.EventService/SubscribeAll"),
     ("GET /v1/hunts", "huntlog.v1.HuntService/ListHunts"),
     ("GET /v1/hunts/{hunt}", "huntlog.v1.HuntService/GetHunt"),
     ("GET /v1/hunts/{hunt}/players", "huntlog.v1.HuntService/ListPlayers"),

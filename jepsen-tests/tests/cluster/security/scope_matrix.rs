@@ -23,7 +23,9 @@ fn limits_of(method: &str) -> Option<(bool, bool)> {
         "Amend" | "Append" | "AppendStream" | "Work" => (true, true),
         "OpenSession" | "ListSessions" => (false, true),
         "Read"
+        | "ReadAll"
         | "Subscribe"
+        | "SubscribeAll"
         | "GetHunt"
         | "GetScoreboard"
         | "ListHunts"
@@ -110,6 +112,8 @@ async fn is_allowed(
             return format!("{:?}", client.sessions(Default::default()).await).contains(session);
         }
         "OpenSession" => call!(OpenSessionRequest { session: session }),
+        "ReadAll" => call!(ReadAllRequest { filter: filter }),
+        "SubscribeAll" => call!(SubscribeAllRequest { filter: filter }),
         "Read" => call!(ReadRequest {
             filter: filter,
             passed_freezes: Vec::new()

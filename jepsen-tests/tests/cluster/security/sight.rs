@@ -251,11 +251,13 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
                 .map(|it| it.offset),
         )
     };
-    assert_eq!(offsets(7).await, [0, 1, 2, 3, 7, 8, 12]);
+    // Offset 9 has taken a row off the frozen scoreboard.
+    let while_frozen = [0, 1, 2, 3, 7, 8, 9, 12];
+    assert_eq!(offsets(8).await, while_frozen);
 
     let show_tester = |shown: bool| vec![event::player_visibility_changed("h", "tester", !shown)];
     callers.append_events(show_tester(true)).await;
-    assert_eq!(offsets(7).await, [0, 1, 2, 3, 7, 8, 12], "it would be news");
+    assert_eq!(offsets(8).await, while_frozen, "it would be news");
     callers.append_events(show_tester(false)).await;
 
     callers
@@ -263,7 +265,7 @@ async fn the_public_learns_nothing_of_a_hidden_player_or_after_the_freeze() {
             v1::ScoreboardThawed {},
         ))])
         .await;
-    assert_eq!(offsets(9).await, [0, 1, 2, 3, 7, 8, 10, 11, 12]);
+    assert_eq!(offsets(10).await, [0, 1, 2, 3, 7, 8, 9, 10, 11, 12]);
     let thawed = look().await.1;
     assert_eq!(
         Vec::from_iter(thawed.rows.iter().map(|row| &*row.player)),

@@ -6,8 +6,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use huntlog_client::proto::ErrorReason;
-use huntlog_client::{CallError, Client, ClientOptions, VectorCursor};
+use huntlog_client::{Client, ClientOptions};
 
 use super::{CopyError, Progress, Settings, Summary, back_up};
 use crate::generations::{self, Generation};
@@ -106,10 +105,8 @@ async fn check_ancestry(client: &Client, all: &[Generation]) -> Result<(), CopyE
     let manifests = || all.iter().filter_map(Generation::manifest);
     let mut asked = BTreeSet::new();
     for manifest in manifests().rev().filter(|it| asked.insert(&it.cluster_id)) {
-        let start = VectorCursor::from(Vec::new()).with_cluster_id(&manifest.cluster_id);
-        match client.check_cursor(&start).await {
-            Err(CallError::Refused(it)) if it.reason == ErrorReason::WrongCluster => {}
-            checked => return Ok(checked?),
+        if client.continues_cluster(&manifest.cluster_id).await? {
+            return Ok(());
         }
     }
     match manifests().next_back() {

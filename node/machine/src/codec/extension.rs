@@ -19,7 +19,7 @@
 
 use super::{DecodeError, Put, Reader};
 use crate::level::{
-    FIRST_LEVEL, LEVEL_AMENDED_FILES, LEVEL_CONDITIONS, LEVEL_DOUBT, LEVEL_LOADS,
+    FIRST_LEVEL, LEVEL_AMENDED_FILES, LEVEL_CONDITIONS, LEVEL_DOUBT, LEVEL_LOADS, LEVEL_PREFIXES,
     LEVEL_SUPERSEDED_NONCES,
 };
 
@@ -107,6 +107,23 @@ pub(crate) const OF_FILE: Extension = Extension {
     is_valid: |value| value == [1],
 };
 
+/// The prefixes of hunts in a group's filter, as a list of strings.
+pub(crate) const HUNT_PREFIXES: Extension = Extension {
+    tag: 11,
+    record: Record::Policy,
+    level: LEVEL_PREFIXES,
+    is_valid: |value| read_prefixes(value).is_ok_and(|prefixes| !prefixes.is_empty()),
+};
+
+/// Decodes the value of [`HUNT_PREFIXES`].
+pub(crate) fn read_prefixes(value: &[u8]) -> Result<Vec<String>, DecodeError> {
+    let what = "prefixes";
+    let mut reader = Reader::new(value);
+    let prefixes = reader.list(what, |reader| reader.string(what))?;
+    reader.finish(what)?;
+    Ok(prefixes)
+}
+
 /// Every extension that this release reads. All kinds of record share one range of tags.
 const KNOWN: &[Extension] = &[
     EVENTS_HASH,
@@ -119,6 +136,7 @@ const KNOWN: &[Extension] = &[
     LATEST_TIME,
     TIME_IN_DOUBT,
     OF_FILE,
+    HUNT_PREFIXES,
     #[cfg(test)]
     examples::OF_COMMAND,
     #[cfg(test)]

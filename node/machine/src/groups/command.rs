@@ -34,6 +34,7 @@ impl Policy {
     #[must_use]
     pub(crate) fn level(&self) -> u32 {
         let least = match self.on_rejected {
+            _ if !self.filter.hunt_prefixes.is_empty() => crate::LEVEL_PREFIXES,
             _ if !self.filter.custom_types.is_empty() => LEVEL_EVENT_LOG,
             OnRejected::Done => LEVEL_GROUPS,
             OnRejected::Retry | OnRejected::Park => LEVEL_GROUP_CONTROLS,

@@ -3,7 +3,7 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Key;
-use crate::codec::extension::{Extensions, Record};
+use crate::codec::extension::{Extensions, HUNT_PREFIXES, Record, read_prefixes};
 use crate::codec::{DecodeError, Put, Reader};
 use crate::committed::Filter;
 use crate::{EffectType, EventType};
@@ -138,7 +138,7 @@ impl Policy {
         out.put_list(&filter.players, |out, id| out.put_str(id));
         out.put_list(&filter.types, |out, kind| out.put_u8(kind.number()));
         out.put_list(&filter.effects, |out, kind| out.put_u8(kind.number()));
-        self.extensions.put(out);
+        self.all_extensions().put(out);
         out.put_flag(self.order == KeyOrder::Player);
         // Below feature level 7 this byte is a flag.
         let parks = self.on_exhausted == OnExhausted::ParkEvent;
@@ -147,7 +147,8 @@ impl Policy {
             out.put_u8(fates);
         } else {
             out.put_u8(fates | HAS_CUSTOM_TYPES);
-            out.put_list(&filter.custom_types, |out, name| out.put_str(name));
+            let names = Vec::from_iter(&filter.custom_types);
+            out.put_list(&names, |out, name| out.put_str(name));
         }
         for number in [
             self.lease_ms,
@@ -163,6 +164,19 @@ impl Policy {
         }
     }
 
+    /// Returns the extensions, with those that stand for fields.
+    fn all_extensions(&self) -> Extensions {
+        let mut extensions = self.extensions.clone();
+        if !self.filter.hunt_prefixes.is_empty() {
+            let mut value = Vec::new();
+            value.put_list(&self.filter.hunt_prefixes, |out, prefix| {
+                out.put_str(prefix)
+            });
+            extensions.set(HUNT_PREFIXES, &value);
+        }
+        extensions
+    }
+
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let what = "policy";
         let unknown = DecodeError::OutOfRange { what };
@@ -175,12 +189,17 @@ impl Policy {
             effects: reader.list(what, |reader| {
                 EffectType::from_number(reader.u8(what)?).ok_or(unknown)
             })?,
-            custom_types: Vec::new(),
+            ..Filter::default()
         };
-        let extensions = Extensions::read(reader, Record::Policy)?;
+        let mut extensions = Extensions::read(reader, Record::Policy)?;
+        if let Some(value) = extensions.get(HUNT_PREFIXES) {
+            filter.hunt_prefixes = read_prefixes(value)?;
+            extensions.remove(HUNT_PREFIXES);
+        }
         let (is_by_player, fates) = (reader.flag(what)?, reader.u8(what)?);
         if fates & HAS_CUSTOM_TYPES != 0 {
-            filter.custom_types = reader.list(what, |reader| reader.string(what))?;
+            let names = reader.list(what, |reader| reader.string(what))?;
+            filter.custom_types = names.into_iter().collect();
         }
         Ok(Self {
             filter,

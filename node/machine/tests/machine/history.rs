@@ -8,6 +8,7 @@ use huntlog_machine::record::RecordHeader;
 use huntlog_machine::{EffectType, EventKind, EventType, encode_batch, encode_open_session};
 use proptest::prelude::*;
 use proptest::sample::subsequence;
+use std::collections::BTreeSet;
 
 fn all(log: &[Logged]) -> Vec<CommittedEvent<'_>> {
     read(log, 0, &MATCH_ALL)
@@ -18,7 +19,8 @@ static MATCH_ALL: Filter = Filter {
     players: Vec::new(),
     types: Vec::new(),
     effects: Vec::new(),
-    custom_types: Vec::new(),
+    hunt_prefixes: Vec::new(),
+    custom_types: BTreeSet::new(),
 };
 
 fn read<'a>(log: &'a [Logged], from: u64, filter: &'a Filter) -> Vec<CommittedEvent<'a>> {
@@ -56,7 +58,7 @@ fn any_filter() -> impl Strategy<Value = Filter> {
             players,
             types,
             effects,
-            custom_types: Vec::new(),
+            ..Filter::default()
         })
 }
 

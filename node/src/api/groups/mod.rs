@@ -9,7 +9,7 @@ use futures::future::join_all;
 use huntlog_ids::Layout;
 use huntlog_machine::committed::Filter;
 use huntlog_machine::groups::{Control, GroupChange, GroupCommand, Key, KeyOrder, Policy};
-use huntlog_machine::{CommandResult, encode_group_command};
+use huntlog_machine::{CommandResult, LEVEL_PREFIXES, encode_group_command};
 use huntlog_proto::encoded::group_service_server::GroupService;
 use huntlog_proto::v1::{self, group_service_client::GroupServiceClient};
 use huntlog_raft::PartitionId;
@@ -17,17 +17,19 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::append::committed;
-use super::read::{read_view, respond};
+use super::read::{check_not_joined, read_view, respond};
 use crate::consumer::{
     Coordinators, earliest_anywhere, may_have_events, measure_stats, offset_at_time,
     unreachable_offsets,
 };
 use crate::errors::{ApiError, partly_done, refused};
 use crate::limits;
-use crate::partition::Partition;
+use crate::partition::{Partition, has_whole_history};
 use crate::routing::{Call, Hop, NodeContext, Rights, Route};
 use crate::transport::{RequestStream, handlers};
-use crate::wire::{self, GroupOrder, GroupRequest, InvalidRequest, Position, RequestedPolicy};
+use crate::wire::{
+    self, GroupOrder, GroupRequest, InvalidRequest, Position, RequestedPolicy, written_hunts,
+};
 use queries::{client, group_at};
 use work_stream::{WorkStream, start_work};
 
@@ -72,6 +74,12 @@ impl GroupApi {
                     let changed = self.change_here(&partition, &order, &call).await;
                     return Ok(vec![changed.map_err(refused)?]);
                 };
+                // A leader of the release before would take a prefix for an id.
+                if let GroupRequest::Create(asked, _) = &order.request
+                    && !asked.policy.filter.hunt_prefixes.is_empty()
+                {
+                    partition.check_level(LEVEL_PREFIXES).map_err(refused)?;
+                }
                 let mut hop = Hop::to_leader(self.context.peers(), &partition, leader);
                 if unchecked.contains(&id) {
                     hop.rights = Rights::There;
@@ -206,6 +214,18 @@ impl GroupApi {
         if let Some(existing) = view.group(group).filter(|_| asked.keeps_on_rejected) {
             policy.on_rejected = existing.policy.on_rejected;
         }
+        // In a group from before prefixes, a `*` is part of an id, and stays so.
+        let mut written = written_hunts(&policy.filter);
+        written.sort();
+        let literal = policy.filter.for_hunts(written);
+        if view
+            .group(group)
+            .is_some_and(|it| it.policy.filter == literal)
+        {
+            policy.filter = literal;
+        } else if view.group(group).is_none() {
+            check_not_joined(&self.context, &view, &policy.filter, "policy.filter", call)?;
+        }
         Ok(policy)
     }
 
@@ -227,10 +247,18 @@ impl GroupApi {
                 let start = Some(skipped.end);
                 GroupChange::Create { policy, start }
             }
-            GroupRequest::Create(asked, start) => GroupChange::Create {
-                policy: self.policy_of(asked, id, &group, call).await?,
-                start: self.look_up(partition, start, call).await?,
-            },
+            GroupRequest::Create(asked, start) => {
+                let policy = self.policy_of(asked, id, &group, call).await?;
+                // A program may create its group at every start, and the position then has no effect.
+                let exists = partition.replica().machine().view().group(&group).is_some();
+                let start = match self.look_up(partition, start, &policy.filter, call).await {
+                    Err(ApiError::BeforeEarliestTime {
+                        earliest_offset, ..
+                    }) if exists => Some(earliest_offset),
+                    found => found?,
+                };
+                GroupChange::Create { policy, start }
+            }
             GroupRequest::Update(asked) => {
                 GroupChange::Update(self.policy_of(asked, id, &group, call).await?)
             }
@@ -248,9 +276,11 @@ impl GroupApi {
                 to,
                 dry_run,
             } => {
-                let offset = self.look_up(partition, to, call).await?;
+                let (view, state) = group_at(&self.context, id, &group, None, call).await?;
+                let offset = self
+                    .look_up(partition, to, &state.policy.filter, call)
+                    .await?;
                 if dry_run {
-                    let (view, state) = group_at(&self.context, id, &group, None, call).await?;
                     let state = state.rewound(offset.unwrap_or(u64::MAX).min(view.end_offset()));
                     let stats = measure_stats(&self.context, partition, &view, &state).await?;
                     return Ok(v1::PartitionChange {
@@ -288,6 +318,7 @@ impl GroupApi {
         &self,
         partition: &Arc<Partition>,
         position: Position,
+        filter: &Filter,
         call: &Call,
     ) -> Result<Option<u64>, ApiError> {
         if position == Position::End {
@@ -304,10 +335,9 @@ impl GroupApi {
             Position::Offset(offset) => offset,
             Position::Time(time_ms) => {
                 match offset_at_time(&self.context, partition, time_ms).await {
-                    // A program may create its group with the same time at every start.
                     Err(ApiError::BeforeEarliestTime {
                         earliest_offset, ..
-                    }) => earliest_offset,
+                    }) if has_whole_history(partition.replica(), filter) => earliest_offset,
                     found => found?,
                 }
             }

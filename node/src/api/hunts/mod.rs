@@ -229,7 +229,8 @@ impl HuntApi {
             .filter(|it| !seen.as_of.public_view || seen.hunt.is_clue_public(it.clue));
         let mut rows = rows_to_proto(&scoreboard.rows, &seen.present);
         let ids = rows.iter_mut().map(|row| &mut row.player);
-        Visibility::of(&call.caller.identity).redact_players(Some(&seen.present), ids);
+        let visibility = Visibility::of(&call.caller.identity).or_public(public);
+        visibility.redact_players(Some(&seen.present), ids);
         Ok(v1::GetScoreboardResponse {
             rows,
             total: scoreboard.total,

@@ -43,7 +43,8 @@ pub(super) async fn start_history(
         call.caller.check_past()?;
     }
     let replica = context.to_read(partition)?;
-    let public_place = if asked.is_public {
+    let is_public = asked.is_public;
+    let public_place = if is_public {
         let place = timeout_at(call.deadline, replica.folds().wait_for_public_history());
         place.await.map_err(|_| ApiError::Deadline)?
     } else {
@@ -95,7 +96,8 @@ pub(super) async fn start_history(
                 for frame in &mut frames {
                     let ids = frame.rows.iter_mut().map(|row| &mut row.player);
                     let (hunt, ids) = (Some(&builder.shown.hunt), ids.chain(&mut frame.gone));
-                    Visibility::of(&identity).redact_players(hunt, ids);
+                    let visibility = Visibility::of(&identity).or_public(is_public);
+                    visibility.redact_players(hunt, ids);
                 }
                 let next_offset = frames
                     .first()

@@ -15,7 +15,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::public_cursor::PublicCursor;
-use crate::admission::{MessageBudget, PageQueue, Stopped, shrink};
+use crate::admission::{MessageBudget, PageQueue, PageQueueWatch, Stopped, shrink};
 use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{AppliedMark, EventReader, Flow, Partition, ReadEventsError, Step};
@@ -50,6 +50,9 @@ struct PageInProgress {
     wanted: u64,
     /// The position of a reader of the public view.
     public: Option<PublicCursor>,
+    /// Whether the last event has passed a freeze. That ends the page, so that the cursors of the other
+    /// events need not list the freeze.
+    has_passed_freeze: bool,
     damage: Option<(u64, DecodeError)>,
 }
 
@@ -68,13 +71,13 @@ impl PageInProgress {
             Ok(added) => {
                 self.wanted -= added;
                 if let Some(cursor) = self.public.as_mut().filter(|_| added > 0) {
-                    cursor.note_delivered(committed.offset);
+                    self.has_passed_freeze = cursor.note_delivered(committed.offset);
                 }
             }
             Err(source) => self.damage = Some((log_index, source)),
         }
         if self.is_full() || self.damage.is_some() {
-            crossed!(READ_MESSAGE_BYTES_TARGET if self.wanted > 0 && self.is_full());
+            crossed!(READ_MESSAGE_BYTES_TARGET if self.is_large());
             Flow::Full
         } else {
             Flow::More
@@ -82,7 +85,11 @@ impl PageInProgress {
     }
 
     fn is_full(&self) -> bool {
-        self.events.size_bytes() >= threshold!(READ_MESSAGE_BYTES_TARGET) || self.wanted == 0
+        self.is_large() || self.wanted == 0 || self.has_passed_freeze
+    }
+
+    fn is_large(&self) -> bool {
+        self.events.size_bytes() >= threshold!(READ_MESSAGE_BYTES_TARGET)
     }
 }
 
@@ -105,27 +112,19 @@ pub(super) struct PageSender {
 
 impl PageSender {
     /// Creates a sender that passes the events of `reader` that `identity` sees to `page_queue`.
-    /// It sends at most `max_events`; 0 means no limit. Messages in progress count against
-    /// `budget`.
+    /// Messages in progress count against `budget`.
     pub(super) fn new(
         identity: Arc<Identity>,
         reader: EventReader,
-        Filter {
-            hunts,
-            types,
-            effects,
-            custom_types,
-            ..
-        }: Filter,
+        wanted: Filter,
         page_queue: PageQueue,
-        max_events: u64,
         budget: MessageBudget,
         head: PageHead,
     ) -> Self {
         // The progress of an indexed read would show where a player's hidden events are.
         let is_public = Visibility::of(&identity).is_public();
         let public =
-            is_public.then(|| PublicCursor::new(identity.clone(), hunts, reader.next_offset()));
+            is_public.then(|| PublicCursor::new(identity.clone(), &wanted, reader.next_offset()));
         Self {
             identity,
             reader: if is_public {
@@ -138,19 +137,16 @@ impl PageSender {
             batch: PageInProgress {
                 partition: PartitionId(head.partition),
                 topics: Filter {
-                    types,
-                    effects,
-                    custom_types,
+                    types: wanted.types,
+                    effects: wanted.effects,
+                    custom_types: wanted.custom_types,
                     ..Filter::default()
                 },
                 from_ms: 0,
                 until_offset: u64::MAX,
                 events: Events::default(),
-                wanted: if max_events == 0 {
-                    u64::MAX
-                } else {
-                    max_events
-                },
+                wanted: u64::MAX,
+                has_passed_freeze: false,
                 public,
                 damage: None,
             },
@@ -173,6 +169,17 @@ impl PageSender {
         }
         self.reveal_offset();
         self.flush().await
+    }
+
+    pub(super) fn watch(&self) -> PageQueueWatch {
+        self.page_queue.watch()
+    }
+
+    /// Sends at most `max_events`; 0 means no limit.
+    pub(super) fn limit_to(&mut self, max_events: u64) {
+        if max_events > 0 {
+            self.batch.wanted = max_events;
+        }
     }
 
     /// Leaves out the events before a time, which may still be to come.
@@ -323,6 +330,7 @@ impl PageSender {
 
     /// Sends the current page. Even an empty page carries the offset to resume from.
     async fn flush(&mut self) -> Result<(), Interruption> {
+        self.batch.has_passed_freeze = false;
         let bytes = self.batch.events.size_bytes();
         let permit = self.permit.take().map(|permit| shrink(permit, bytes));
         let public = self.batch.public.as_ref();

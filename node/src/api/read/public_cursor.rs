@@ -14,13 +14,14 @@ use std::sync::Arc;
 use either::Either;
 use huntlog_access::Identity;
 use huntlog_machine::View;
+use huntlog_machine::committed::Filter;
 
 use crate::errors::ApiError;
 
 pub(super) struct PublicCursor {
     identity: Arc<Identity>,
-    /// The hunts of the filter; empty for all.
-    hunts: Vec<String>,
+    /// The hunts and the prefixes of the filter.
+    hunts: Filter,
     offset: u64,
     /// The offset after the last event that the reader has got.
     delivered_to: u64,
@@ -29,10 +30,14 @@ pub(super) struct PublicCursor {
 }
 
 impl PublicCursor {
-    pub(super) fn new(identity: Arc<Identity>, hunts: Vec<String>, offset: u64) -> Self {
+    pub(super) fn new(identity: Arc<Identity>, wanted: &Filter, offset: u64) -> Self {
         Self {
             identity,
-            hunts,
+            hunts: Filter {
+                hunts: wanted.hunts.clone(),
+                hunt_prefixes: wanted.hunt_prefixes.clone(),
+                ..Filter::default()
+            },
             offset,
             delivered_to: 0,
             freezes: BTreeSet::new(),
@@ -57,14 +62,20 @@ impl PublicCursor {
         self.freezes.extend(passed);
     }
 
-    pub(super) fn note_delivered(&mut self, offset: u64) {
-        (self.offset, self.delivered_to) = (offset + 1, offset + 1);
+    /// Moves past the event at `offset`. Returns whether that passes a freeze.
+    pub(super) fn note_delivered(&mut self, offset: u64) -> bool {
+        let next_freeze = self.freezes.range(self.delivered_to..).next();
+        let passes_freeze = next_freeze.is_some_and(|freeze| *freeze <= offset);
+        self.offset = offset + 1;
+        self.delivered_to = offset + 1;
+        passes_freeze
     }
 
     /// Moves to `offset`, up to which the log has been read, unless a freeze comes first.
     pub(super) fn advance(&mut self, view: &View, offset: u64) {
         if offset > self.offset {
-            let stops = self.freezes_in(view).chain(self.freezes.first().copied());
+            let stops =
+                freezes_in(view, &self.hunts, &self.identity).chain(self.freezes.first().copied());
             self.offset = stops.fold(offset, u64::min).max(self.offset);
         }
     }
@@ -74,7 +85,7 @@ impl PublicCursor {
     /// # Errors
     /// When the reader has passed that freeze.
     pub(super) fn take_thaw(&mut self, view: &View) -> Result<bool, ApiError> {
-        let present = self.freezes_in(view).collect();
+        let present = freezes_in(view, &self.hunts, &self.identity).collect();
         let ended = self.freezes.difference(&present).next().copied();
         if let Some(offset) = ended.filter(|offset| *offset < self.delivered_to) {
             let partition = view.partition();
@@ -83,15 +94,23 @@ impl PublicCursor {
         self.freezes = present;
         Ok(ended.is_some())
     }
+}
 
-    fn freezes_in<'a>(&'a self, view: &'a View) -> impl Iterator<Item = u64> {
-        let hunts = match self.hunts.is_empty() {
-            true => Either::Left(view.frozen_hunts()),
-            false => Either::Right(self.hunts.iter().filter_map(|id| view.hunt(id))),
-        };
-        hunts.filter_map(|hunt| {
-            let offset = hunt.frozen()?.end_offset;
-            self.identity.reaches_hunt(hunt.id()).then_some(offset)
-        })
-    }
+/// Returns the offset after each freeze of the hunts that `filter` selects and `identity` sees.
+pub(super) fn freezes_in<'a>(
+    view: &'a View,
+    filter: &'a Filter,
+    identity: &'a Identity,
+) -> impl Iterator<Item = u64> {
+    let hunts = match filter.hunts.is_empty() || !filter.hunt_prefixes.is_empty() {
+        true => Either::Left(
+            view.frozen_hunts()
+                .filter(|hunt| filter.wants_hunt(hunt.id())),
+        ),
+        false => Either::Right(filter.hunts.iter().filter_map(|id| view.hunt(id))),
+    };
+    hunts.filter_map(|hunt| {
+        let offset = hunt.frozen()?.end_offset;
+        identity.reaches_hunt(hunt.id()).then_some(offset)
+    })
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::Peekable;
+use huntlog_machine::{LEVEL_CURSORS, LEVEL_PREFIXES};
 use huntlog_proto::encoded::Page;
 use huntlog_proto::encoded::event_service_client::EventServiceClient;
 use huntlog_proto::v1::{self, subscribe_request::Start};
@@ -28,7 +29,7 @@ use crate::errors::ApiError;
 use crate::limits;
 use crate::partition::{HistoryElsewhere, Partition, ReadEventsError};
 use crate::routing::{Call, FORWARDED_PUBLIC, Hop, NodeContext, RemoteNode, Rights, add_header};
-use crate::wire::Visibility;
+use crate::wire::{Visibility, prefix_of};
 
 const WINDOW_BYTES: usize = limits::FORWARDED_READ_WINDOW_BYTES as usize;
 
@@ -88,12 +89,31 @@ pub(super) fn holder(
     }
 }
 
+/// Refuses what a holder of the release before would ignore, while there can be one.
+fn check_holder_reads(
+    hop: &Hop,
+    filter: Option<&v1::Filter>,
+    cluster_id: &str,
+) -> Result<(), ApiError> {
+    let mut hunts = filter.iter().flat_map(|filter| &filter.hunts);
+    if hunts.any(|hunt| prefix_of(hunt).is_some()) {
+        hop.partition.check_level(LEVEL_PREFIXES)?;
+    }
+    // A node that has the replica has checked the id itself.
+    if !cluster_id.is_empty() && hop.rights == Rights::There {
+        hop.partition.check_level(LEVEL_CURSORS)?;
+    }
+    Ok(())
+}
+
 pub(super) async fn relay_read(
-    slot: OpenStream,
+    context: &Arc<NodeContext>,
     mut hop: Hop,
     call: &Call,
     mut request: v1::ReadRequest,
 ) -> Result<PageStream, ApiError> {
+    check_holder_reads(&hop, request.filter.as_ref(), &request.cluster_id)?;
+    let slot = OpenStream::read(context, false, call).await?;
     let (from_offset, max_events) = (request.from_offset, request.max_events);
     // The holder would also count events that are hidden from the caller, so this node enforces
     // `max_events` itself.
@@ -112,9 +132,12 @@ pub(super) async fn relay_subscription(
     slot: OpenStream,
     mut hop: Hop,
     call: &Call,
-    request: v1::SubscribeRequest,
+    mut request: v1::SubscribeRequest,
 ) -> Result<PageStream, ApiError> {
+    check_holder_reads(&hop, request.filter.as_ref(), &request.cluster_id)?;
     let mut pages = open(&mut hop, call, request.clone(), subscribe).await?;
+    // The later offsets are this cluster's.
+    request.cluster_id.clear();
     let from_offset = match request.start {
         Some(Start::FromOffset(offset)) => offset,
         // Only the first page tells where the end or the time was.
@@ -177,6 +200,8 @@ struct Relay {
     budget: MessageBudget,
     /// The offset after the last page that was queued.
     next_offset: u64,
+    /// The passed freezes of that page, which a new upstream has to know.
+    passed_freezes: Option<Vec<u64>>,
     /// The number of events that the client still wants, if this node removes events.
     wanted: u64,
 }
@@ -196,6 +221,7 @@ impl Relay {
             queue,
             budget: slot.budget(),
             next_offset: from_offset,
+            passed_freezes: None,
             wanted: if max_events == 0 {
                 u64::MAX
             } else {
@@ -234,6 +260,9 @@ impl Relay {
             drop(self.budget.reserve(&self.queue).await?);
             self.call.deadline = Instant::now() + limits::REQUEST_DEADLINE_DEFAULT;
             request.start = Some(Start::FromOffset(self.next_offset));
+            if let Some(passed) = self.passed_freezes.take() {
+                request.passed_freezes = passed;
+            }
             pages = open(&mut self.hop, &self.call, request.clone(), subscribe).await?;
         }
         Ok(())
@@ -302,6 +331,7 @@ impl Relay {
         // Free the spare capacity left by decoding: the queue counts only the encoded size.
         page.events = page.events.take();
         self.next_offset = page.head.next_offset;
+        self.passed_freezes = Some(page.head.passed_freezes.clone());
         let size_bytes = page.encoded_len();
         Ok(self.queue.send(page, size_bytes, Some(permit)).await?)
     }

@@ -8,7 +8,7 @@ use tokio::time::timeout_at;
 use crate::errors::ApiError;
 use crate::partition::{AppliedMark, Partition, offset_of_revision};
 use crate::routing::{Call, NodeContext};
-use crate::wire::{InvalidRequest, ReadLevel, Visibility, find_hunt};
+use crate::wire::{InvalidRequest, ReadLevel, Visibility, find_hunt, prefix_of};
 
 /// Refuses a `from_revision` that cannot be served, before the request is passed on to any other node.
 pub(super) fn check_from_revision(
@@ -34,7 +34,8 @@ fn only_hunt<'r>(request: &'r v1::ReadRequest, call: &Call) -> Option<&'r str> {
     let [hunt] = &request.filter.as_ref()?.hunts[..] else {
         return None;
     };
-    (!Visibility::of(&call.caller.identity).is_public()).then_some(hunt)
+    let is_public = Visibility::of(&call.caller.identity).is_public();
+    (!is_public && prefix_of(hunt).is_none()).then_some(hunt)
 }
 
 /// The only hunt of a read, in the state at which the read ends.

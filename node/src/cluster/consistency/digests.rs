@@ -106,6 +106,7 @@ pub(crate) async fn compare_with_leader(
         // The leader has no digest for this index. If it has only not applied it yet, a read index
         // that its quorum confirms covers it.
         let request = peer::ReadIndexRequest {
+            awaited_time_ms: 0,
             header: Some(peers.header(id, &node)),
             partition: partition.id().0,
         };

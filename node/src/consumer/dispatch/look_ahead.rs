@@ -79,15 +79,10 @@ impl Dispatcher {
         match self.first_reread() {
             Some(offset) if !has_new || self.window.rereads_in_a_row < REREADS_IN_A_ROW => {
                 self.window.rereads_in_a_row = self.window.rereads_in_a_row.saturating_add(1);
-                let narrow =
-                    (self.rereads.len() <= threshold!(GROUP_NARROW_KEYS_MAX)).then(|| Filter {
-                        hunts: self
-                            .rereads
-                            .iter()
-                            .map(|(_, key)| key.ids().0.to_owned())
-                            .collect(),
-                        ..self.state.policy.filter.clone()
-                    });
+                let narrow = (self.rereads.len() <= threshold!(GROUP_NARROW_KEYS_MAX)).then(|| {
+                    let hunts = self.rereads.iter().map(|(_, key)| key.ids().0.to_owned());
+                    self.state.policy.filter.for_hunts(hunts.collect())
+                });
                 crossed!(GROUP_NARROW_KEYS_MAX if narrow.is_none());
                 // An operator can hold a key that the filter leaves out.
                 let narrow = narrow.filter(|it| {

@@ -28,7 +28,7 @@ struct Table {
     /// Subscribers with equal filters share a feed.
     by_filter: HashMap<Filter, Arc<Feed>>,
     by_player: FeedsById,
-    /// The feeds that name no player. Those that name no hunt either are under [`ANY_HUNT`].
+    /// The feeds that name no player. Those that name no hunt either, or a prefix, are under [`ANY_HUNT`].
     by_hunt: FeedsById,
     /// The number of feeds that custom events can match. Without any, positions need no lookup.
     custom_feeds: usize,
@@ -88,7 +88,7 @@ impl Table {
         let ids = |ids: &'f [String]| ids.iter().map(String::as_str).collect();
         if !filter.players.is_empty() {
             (&mut self.by_player, ids(&filter.players))
-        } else if !filter.hunts.is_empty() {
+        } else if !filter.hunts.is_empty() && filter.hunt_prefixes.is_empty() {
             (&mut self.by_hunt, ids(&filter.hunts))
         } else {
             (&mut self.by_hunt, vec![ANY_HUNT])

@@ -282,13 +282,16 @@ fn any_filter() -> impl Strategy<Value = Filter> {
     ];
     let effects = select(vec![vec![], vec![], vec![EffectType::ClueSolved]]);
     let custom_types = select(vec![vec![], vec![], vec!["purchase".to_owned()]]);
-    let lists = (ids(HUNTS), ids(PLAYERS), types, effects, custom_types);
+    let prefixes = select(vec![vec![], vec![], vec![HUNTS[0][..1].to_owned()]]);
+    let hunts = (ids(HUNTS), prefixes);
+    let lists = (hunts, ids(PLAYERS), types, effects, custom_types);
     lists.prop_map(|(hunts, players, types, effects, custom_types)| Filter {
-        hunts,
+        hunts: hunts.0,
+        hunt_prefixes: hunts.1,
         players,
         types,
         effects,
-        custom_types,
+        custom_types: custom_types.into_iter().collect(),
     })
 }
 
@@ -485,7 +488,7 @@ async fn a_reader_of_a_custom_type_passes_only_the_entries_that_have_it() {
         game.append(vec![vec![event("north", "ada", kind)]]);
     }
     for hunts in [vec![], vec!["north".to_owned()]] {
-        let custom_types = vec!["purchase".to_owned()];
+        let custom_types = ["purchase".to_owned()].into();
         let (count, read_bytes) = game
             .read(
                 &Filter {

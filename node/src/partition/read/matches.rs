@@ -11,7 +11,7 @@ pub(super) struct Place {
 
 /// All matching events from a reader's next entry up to `end_index`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Matches {
+pub(crate) struct Matches {
     pub(super) places: Vec<Place>,
     pub(super) end_index: u64,
 }

@@ -100,7 +100,9 @@ impl PlayerIndexes {
             },
             is_by_player,
         };
-        let keys = if (1..=limits::PLAYER_INDEXES_PER_READER_MAX).contains(&filter.hunts.len()) {
+        let has_few_hunts =
+            (1..=limits::PLAYER_INDEXES_PER_READER_MAX).contains(&filter.hunts.len());
+        let keys = if has_few_hunts && filter.hunt_prefixes.is_empty() {
             filter.hunts.chunks(1).map(key).collect()
         } else {
             vec![key(&filter.hunts)]

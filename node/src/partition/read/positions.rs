@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use huntlog_machine::committed::Filter;
 use huntlog_machine::past::PastError;
-use huntlog_machine::{Hunt, RecordHeader, View};
+use huntlog_machine::{Hunt, Machine, RecordHeader, View};
 
 use super::disk::{ReadEventsError, earliest_index, earliest_on_disk, record_header};
 use super::tail::AppliedMark;
@@ -86,15 +86,31 @@ pub(crate) async fn offset_of_revision(
     Ok(found.map(|(_, offset)| offset))
 }
 
-/// Whether `filter` names hunts, all of which were created within this node's history.
+/// Whether no event from before this node's history can match `filter`.
 pub(crate) fn has_whole_history(replica: &Replica, filter: &Filter) -> bool {
-    let hunts = Filter {
-        hunts: filter.hunts.clone(),
-        ..Filter::default()
-    };
-    let view = replica.machine().view().clone();
     let first_kept = earliest_index(replica, replica.tail().mark());
-    !hunts.hunts.is_empty() && view.next_concerned(&hunts, 0) >= Some(first_kept)
+    let view = replica.machine().view().clone();
+    // The state of a replica that has been unloaded rules nothing out.
+    let applied_end = view.last_applied().map_or(0, |id| id.index + 1);
+    applied_end >= first_kept.max(1) && !view.may_match_before(filter, first_kept)
+}
+
+impl Partition {
+    /// Returns the log's time just before this node's history, if the snapshot there can be read.
+    pub(crate) async fn time_before_history(&self) -> Option<u64> {
+        let first_kept = earliest_index(&self.replica, self.replica.tail().mark());
+        let snapshots = self.storage.snapshots();
+        let mut all = snapshots.list(self.id).into_iter();
+        let base = all.find(|info| info.log_id.index + 1 == first_kept)?;
+        let limits = self.replica.machine().view().limits().clone();
+        let read_time = move || {
+            let head = Machine::restore_head(snapshots.open(&base).ok()?, &limits).ok()?;
+            Some(head.view().time_ms())
+        };
+        on_disk(&self.replica, move |_| Ok(read_time()))
+            .await
+            .ok()?
+    }
 }
 
 async fn on_disk<T: Send + 'static>(

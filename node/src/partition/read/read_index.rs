@@ -169,6 +169,7 @@ impl Asker {
                 let request = peer::ReadIndexRequest {
                     header: Some(self.peers.header(id, &node)),
                     partition: self.partition.0,
+                    awaited_time_ms: 0,
                 };
                 let mut client = self
                     .peers

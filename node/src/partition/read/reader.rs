@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use either::Either;
 use huntlog_machine::committed::{self, CommittedEvent, Filter};
-use huntlog_machine::{Blanker, RecordHeader, View};
+use huntlog_machine::{Blanker, DecodeError, RecordHeader, View};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::disk::{ReadEntry, ReadEventsError, known_earliest, read_disk, read_wanted};
 use super::fan_out::Subscription;
-use super::matches::Matches;
+use super::matches::{Matches, Place};
+use super::newest_places::{Sighting, Stretch};
 use super::player_index::PlayerIndex;
 use super::positions::{has_whole_history, index_of_offset};
 use super::tail::{AppliedMark, TailLookup};
@@ -68,18 +69,20 @@ pub(crate) struct EventReader {
     known: Matches,
     subscription: Option<Subscription>,
     player_index: Option<PlayerIndex>,
+    /// The stretch that takes the events in place of a sink, during a survey.
+    surveyed: Option<Stretch>,
 }
 
 impl EventReader {
-    /// Like [`Self::new`], but a read of hunts from offset 0 needs no history from before they were
-    /// created.
+    /// Like [`Self::new`], but needs none of the history that cannot match. For example, a hunt
+    /// needs none from before its creation.
     pub(crate) async fn for_client(
         replica: Arc<Replica>,
         offset: u64,
         filter: Filter,
     ) -> Result<Self, ReadEventsError> {
         let opened = Self::new(replica.clone(), offset, filter.clone()).await;
-        if let Err(ReadEventsError::BeforeHistory { asked: 0, earliest }) = opened
+        if let Err(ReadEventsError::BeforeHistory { earliest, .. }) = opened
             && has_whole_history(&replica, &filter)
         {
             return Self::new(replica, earliest, filter).await;
@@ -99,8 +102,8 @@ impl EventReader {
         // A repeated id would find its events twice.
         for ids in [
             &mut filter.hunts,
+            &mut filter.hunt_prefixes,
             &mut filter.players,
-            &mut filter.custom_types,
         ] {
             ids.sort_unstable();
             ids.dedup();
@@ -125,6 +128,7 @@ impl EventReader {
             known: Matches::default(),
             subscription: None,
             player_index: None,
+            surveyed: None,
         })
     }
 
@@ -134,6 +138,11 @@ impl EventReader {
             self.use_index();
         }
         self
+    }
+
+    /// Takes all matching events from the reader's position on, so that it need not scan for them.
+    pub(crate) fn with_matches(self, known: Matches) -> Self {
+        Self { known, ..self }
     }
 
     fn use_index(&mut self) {
@@ -186,6 +195,21 @@ impl EventReader {
             end_offset: offset,
             ..mark
         })
+    }
+
+    /// Notes the places of each player's newest events below `until_offset`, which is applied up to `mark`.
+    pub(super) async fn survey(
+        mut self,
+        until_offset: u64,
+        mark: AppliedMark,
+    ) -> Result<Stretch, ReadEventsError> {
+        let end = self.end_at(until_offset, mark).await?;
+        self.surveyed = Some(Stretch::new(self.next_offset..until_offset));
+        let mut step = Step::Short;
+        while !self.next_chunk(end, step, |_, _| Flow::More).await? {
+            step = Step::Long;
+        }
+        Ok(self.surveyed.expect("it was set above"))
     }
 
     /// Returns the end up to which a subscriber reads next.
@@ -352,7 +376,7 @@ impl EventReader {
 
     /// Whether the indexes of hunts and of topics can rule entries out.
     fn can_skip(&self) -> bool {
-        !self.filter.hunts.is_empty() || self.filter.is_indexed()
+        !self.filter.admits_all_hunts() || self.filter.is_indexed()
     }
 
     /// Returns the work of passing `entry`, as the bytes of log that take as long to scan.
@@ -506,6 +530,10 @@ impl EventReader {
             return Ok(Flow::More);
         }
         let header = RecordHeader::decode(&entry.record).map_err(decode)?;
+        if let Some(stretch) = &mut self.surveyed {
+            survey_entry(entry, &self.filter, stretch).map_err(decode)?;
+            return Ok(Flow::More);
+        }
         let (data, record) = (&entry.data, &entry.record);
         let events = if self.known.covers(index) {
             let places = self.known.in_entry(index).iter();
@@ -528,6 +556,32 @@ impl EventReader {
         self.next_offset = self.next_offset.max(header.first_offset + header.accepted);
         Ok(Flow::More)
     }
+}
+
+/// Adds the events of `entry` that match `filter` to `stretch`, as far as they lie within it.
+fn survey_entry(
+    entry: &ReadEntry,
+    filter: &Filter,
+    stretch: &mut Stretch,
+) -> Result<(), DecodeError> {
+    let offsets = stretch.offsets.clone();
+    let mut events = committed::events_from(&entry.data, &entry.record, offsets.start, filter)?;
+    while let Some(committed) = events.next().transpose()?
+        && committed.offset < offsets.end
+    {
+        let player = committed.event.player;
+        match events.bookmark(&committed) {
+            _ if player.is_empty() => {}
+            Some(bookmark) => {
+                let index = entry.index;
+                let place = Place { index, bookmark };
+                let offset = committed.offset;
+                stretch.push(player, Sighting { offset, place });
+            }
+            None => stretch.is_incomplete = true,
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

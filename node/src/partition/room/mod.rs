@@ -51,7 +51,7 @@ pub(super) use replica_room::ReplicaRoom;
 pub(crate) use report::{Bytes, Report, Resource, Shortages};
 pub(crate) use shares::Shares;
 
-use super::read::{PastMemory, PlayerIndexes};
+use super::read::{PastMemory, PlayerIndexes, PlayerPlaces};
 use crate::limits;
 use crate::platform::Platform;
 use ledger::Ledger;
@@ -65,6 +65,7 @@ pub(crate) struct Room {
     shares: Shares,
     pub(crate) past: Arc<PastMemory>,
     pub(crate) player_indexes: PlayerIndexes,
+    pub(crate) player_places: PlayerPlaces,
     expansion_turns: Arc<Semaphore>,
     /// The memory that the holders of those turns have reserved.
     expansion_bytes: AtomicU64,
@@ -119,6 +120,7 @@ impl Room {
             shares,
             past: Arc::default(),
             player_indexes: PlayerIndexes::new(shares.player_indexes),
+            player_places: PlayerPlaces::new(shares.player_places),
             expansion_turns: Arc::new(Semaphore::new(shares.long_conversions)),
             expansion_bytes: AtomicU64::new(0),
             reading: Mutex::default(),
@@ -134,6 +136,11 @@ impl Room {
 
     pub(crate) fn shares(&self) -> &Shares {
         &self.shares
+    }
+
+    /// Returns the memory of the indexes that readers have built.
+    fn index_bytes(&self) -> u64 {
+        (self.player_indexes.size_bytes() + self.player_places.size_bytes()) as u64
     }
 
     /// Returns the last measurement.
@@ -193,7 +200,7 @@ impl Room {
             memory_bytes: *host.memory_bytes.lock(),
             heap_bytes: memory.used_bytes,
             reserved_bytes: self.past.used_bytes() + self.expansion_bytes.load(Relaxed),
-            index_bytes: self.player_indexes.size_bytes() as u64,
+            index_bytes: self.index_bytes(),
             tail_bytes: host.storage.tail_bytes() as u64,
             disk: host.storage.disk_space().ok(),
             snapshots_bytes: host.storage.snapshots().newest_bytes(),
@@ -241,18 +248,22 @@ impl Room {
     /// it frees the rest.
     pub(crate) fn lend_spare_memory(&self, reading: &Reading) {
         let Some(memory_bytes) = reading.memory_bytes() else {
-            // Kept results still have to expire.
+            // What is kept still has to expire.
+            self.player_places.limit_to(self.shares.player_places);
             return self.past.expire();
         };
         let until_full = reading.room_until(Shortage::Full).memory;
         let index_bytes = usize::try_from(until_full).unwrap_or(usize::MAX);
         let index_bytes = index_bytes.max(limits::PLAYER_INDEXES_BYTES_MIN);
+        let places_bytes = (index_bytes / 3).min(self.shares.player_places);
+        self.player_places.limit_to(places_bytes);
+        let copies_bytes = index_bytes - self.player_places.size_bytes().min(places_bytes);
         self.player_indexes
-            .limit_to(index_bytes.min(self.shares.player_indexes));
+            .limit_to(copies_bytes.min(self.shares.player_indexes));
 
         // A replay soon ends, so it may go further than what is kept. Small hunts keep their past
         // even on a full node.
-        let index_bytes = self.player_indexes.size_bytes() as u64;
+        let index_bytes = self.index_bytes();
         let until_overdrawn = heap_bytes(memory_bytes).saturating_sub(reading.used_bytes);
         let for_replays = until_overdrawn.saturating_sub(reading.tolerance().memory);
         let least_bytes = memory_bytes / 64;

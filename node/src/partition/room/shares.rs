@@ -29,6 +29,8 @@ pub(crate) struct Shares {
     /// Unread responses other than pages of events.
     pub(crate) responses: usize,
     pub(crate) player_indexes: usize,
+    /// The places of each player's newest events.
+    pub(crate) player_places: usize,
     /// Events that groups read ahead.
     pub(crate) look_ahead: usize,
     /// The most threads of a runtime. Each can hold a decoded request.
@@ -63,6 +65,7 @@ impl Shares {
             subscriber_messages: messages(threshold!(SUBSCRIBER_BUFFERS_BYTES_MAX)),
             responses: messages(limits::UNSENT_BYTES_MAX),
             player_indexes: share(8, MIB, threshold!(PLAYER_INDEXES_BYTES_MAX)),
+            player_places: share(16, MIB, limits::PLAYER_PLACES_BYTES_MAX),
             look_ahead: share(32, 4 * MIB, limits::LOOK_AHEAD_NODE_BYTES_MAX),
             threads: share(limits::MEMORY_PER_THREAD_BYTES, 2, usize::MAX),
             long_conversions: share(

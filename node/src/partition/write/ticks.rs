@@ -15,7 +15,7 @@ use huntlog_raft::{ProposalError, RaftGroup, Stopped};
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end,
-/// or idempotency keys have to age. So do sessions while the memory is short, since nothing else may
+/// a reader waits for a time, or idempotency keys have to age. So do sessions while the memory is short, since nothing else may
 /// be written then. Entries whose time was in doubt age from the next certain one. No tick is needed
 /// if another entry has already advanced the log's time that far. Below `lowest_served_level`, nothing is due (I51).
 pub(in crate::partition) async fn propose_ticks(
@@ -26,6 +26,7 @@ pub(in crate::partition) async fn propose_ticks(
     let mut state = raft.watch();
     let mut marks = replica.tail().watch();
     let mut shortages = replica.budgets.room.watch();
+    let mut awaited = replica.awaited_time_ms.subscribe();
     loop {
         let leads = state.state().leads();
         // A new leader asks for the clocks here, before the first write needs them.
@@ -36,6 +37,7 @@ pub(in crate::partition) async fn propose_ticks(
         let stamp = stamp.filter(|stamp| replica.check_stamp(*stamp).is_ok());
         let is_certain = stamp.is_some_and(|stamp| stamp.latest_ms.is_none());
         let is_short = shortages.borrow_and_update().memory.is_some();
+        let awaited_ms = *awaited.borrow_and_update();
         let due_ms = {
             let machine = replica.machine();
             let view = machine.view();
@@ -43,6 +45,7 @@ pub(in crate::partition) async fn propose_ticks(
             view.next_due_ms()
                 .into_iter()
                 .chain(view.keys_due_ms())
+                .chain((awaited_ms > view.time_ms()).then_some(awaited_ms))
                 .chain(view.sessions_due_ms().filter(|_| is_short))
                 .chain(view.is_time_in_doubt().then_some(end_of_doubt_ms))
                 .min()
@@ -75,6 +78,7 @@ pub(in crate::partition) async fn propose_ticks(
         tokio::select! {
             () = wait => {}
             _ = shortages.changed() => {}
+            _ = awaited.changed() => {}
             changed = state.changed() => if changed.is_err() { return },
             changed = marks.changed(), if leads => if changed.is_err() { return },
         }

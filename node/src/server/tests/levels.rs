@@ -383,6 +383,7 @@ async fn peers_that_do_not_support_the_level_are_refused() {
             feature_level_max,
         };
         let request = peer::ReadIndexRequest {
+            awaited_time_ms: 0,
             header: Some(header),
             partition: 0,
         };

@@ -86,8 +86,7 @@ pub(super) fn subscription(partition: u32, hunts: Vec<String>) -> v1::SubscribeR
             hunts,
             ..Default::default()
         }),
-        passed_freezes: Vec::new(),
-        from_time: None,
+        ..Default::default()
     }
 }
 

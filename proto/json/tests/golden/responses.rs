@@ -102,6 +102,7 @@ fn a_full_player_has_the_bytes_of_its_value() {
     };
     let player = proto::Player {
         id: "ada".into(),
+        public_id: "#7".into(),
         display_name: "\\Ä\"".into(),
         display_name_cut: true,
         status: proto::PlayerStatus::Withdrawn.into(),
@@ -134,7 +135,7 @@ fn a_full_player_has_the_bytes_of_its_value() {
         "signed_points": -4, "hidden": true, "solved": 2, "last_solve_offset": 3,
         "last_solve_at": "9223372036854775807s since 1970",
         "lockouts": {"a": "", "z": "2027-01-15T08:00:00.0005Z"},
-        "solved_clues": ["s"], "open_clues": ["o"], "treasures": ["t"],
+        "solved_clues": ["s"], "open_clues": ["o"], "treasures": ["t"], "public_id": "#7",
         "progress": [{"clue": "c", "attempts": 5, "attempts_left": 6, "hints": ["i"]}],
     });
     check_player(player, Some(Default::default()), expected);

@@ -1,22 +1,19 @@
-//! The events page: the newest matching events of all partitions, or those before a cursor.
+//! The events page: the newest matching events of all partitions, or those before or after a position.
 
 use std::cmp::Reverse;
 
-use futures::future::try_join_all;
-use huntlog_client::proto::{CommittedEvent, EventType, ReadRequest};
-use huntlog_client::{CallError, Client, VectorCursor};
-use huntlog_ids::Layout;
+use huntlog_client::proto::{CommittedEvent, EventType, ReadAllRequest};
 use huntlog_json::{event_type, kind_name};
+use huntlog_proto::EARLIEST;
 use huntlog_util::text::printable;
-use huntlog_util::time::{ns_of, parse_time};
+use huntlog_util::time::{ns_of, parse_time, parse_time_or_date, wall_ns};
 use maud::{Markup, html};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use super::event_search::search_before;
+use super::event_list::EventList;
 use super::{Sources, View};
 use crate::append::describe_effect;
-use crate::command::partitions::{end_offsets, extend_to_pools};
 use crate::console::html::{
     Tone, badge, cells, command, field, form, hunt_link, link, number, table, text, time,
 };
@@ -24,8 +21,10 @@ use crate::console::limits::{FIELD_CHARS_MAX, PAGE_ROWS, VIEW_LIFETIME};
 use crate::console::problem::Problem;
 use crate::console::query::Query;
 use crate::console::routes::Page;
-use crate::failure::Failure;
 use crate::flags::{FilterArguments, parse_filter};
+
+/// The parameters that make the page stand still.
+const POSITIONS: [&str; 4] = ["before", "after", "from_time", "until_time"];
 
 pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
     let kinds = (1..).map_while(|number: i32| EventType::try_from(number).ok());
@@ -39,88 +38,81 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> View {
             }
         } }
         (field(query, "custom_type", "Custom type", "any"))
+        (field(query, "from_time", "Logged from", "2027-05-01T14:00Z"))
         (field(query, "until_time", "Logged before", "2027-05-01T14:05Z"))
     };
     let controls = form(query, Page::Events, &[], fields, "Filter");
     View {
-        is_live: query.get("before").or(query.get("until_time")).is_none(),
+        is_live: is_following(query),
         ..View::titled(query, controls, list(sources, query).await)
     }
 }
 
-/// Returns the offset in each partition below which events are shown.
-async fn ends(sources: &Sources<'_>, query: &Query, layout: &Layout) -> Result<Vec<u64>, Problem> {
-    let count = layout.total();
-    let ends = end_offsets(&sources.client).await?.into_iter();
-    let Some(ends) = ends.take(count as usize).collect::<Option<Vec<_>>>() else {
-        let why = "the node that responded does not run every partition; see the cluster page";
-        return Err(Failure::Unavailable(why.to_owned()).into());
-    };
-    // A single offset is enough where only one partition is read.
-    let is_single = count == 1 || query.get("hunt").is_some();
-    let before = match query.parsed::<u64>("before") {
-        Ok(Some(offset)) if is_single => vec![offset; ends.len()],
-        _ => match query.parsed::<VectorCursor>("before")? {
-            None => return Ok(ends),
-            Some(cursor) => extend_to_pools(cursor.offsets(), layout),
-        },
-    };
-    if before.len() != ends.len() {
-        let why = format!("`before` needs an offset for each of {count} partitions");
-        return Err(Problem::usage(why));
-    }
-    Ok(std::iter::zip(ends, before)
-        .map(|(a, b)| a.min(b))
-        .collect())
+fn is_following(query: &Query) -> bool {
+    POSITIONS.iter().all(|name| query.get(name).is_none())
 }
 
-async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
-    let values = |name| Vec::from_iter(query.get(name).map(str::to_owned));
-    let filter = parse_filter(FilterArguments {
+/// Parses a time. One without a zone is in UTC, like those that the console shows.
+fn time_of(query: &Query, name: &str) -> Result<Option<Timestamp>, Problem> {
+    let parse = |text: &str| parse_time(&format!("{text}Z")).or_else(|_| parse_time_or_date(text));
+    let parsed = query.get(name).map(|text| parse(text.trim())).transpose();
+    parsed.map_err(|error| Problem::usage(error.to_string()))
+}
+
+/// Returns the arguments of `event read` that select the page's events.
+fn arguments(query: &Query) -> FilterArguments {
+    let values = |name| Vec::from_iter(query.get(name).map(|it| it.trim().to_owned()));
+    let custom_type = values("custom_type");
+    // An event has to match only one of the two, so the kind would select every type.
+    let mut kind = values("kind");
+    kind.retain(|kind| kind != "custom" || custom_type.is_empty());
+    FilterArguments {
         partition: None,
         hunt: values("hunt"),
         player: values("player"),
-        kind: values("kind"),
+        kind,
         effect: Vec::new(),
-        custom_type: values("custom_type"),
-    })?;
-    let layout = sources.client.layout().await?;
-    let count = layout.total();
-    let mut ends = ends(sources, query, &layout).await?;
-    if let Some(hunt) = query.get("hunt") {
-        let home = sources.client.locate(hunt).await?;
-        for (_, end) in (0..).zip(&mut ends).filter(|(it, _)| *it != home) {
-            *end = 0;
-        }
+        custom_type,
     }
-    if let Some(time) = query.get("until_time") {
-        let time = parse_time(time).map_err(|error| Problem::usage(error.to_string()))?;
-        for (partition, end) in (0..).zip(&mut ends).filter(|(_, end)| **end > 0) {
-            *end = end_at(&sources.client.at(partition), *end, time).await?;
-        }
-    }
-    let searches = (0..count).zip(&ends).map(|(partition, end)| {
-        search_before(sources.client.at(partition), Some(filter.clone()), *end)
-    });
-    let found = try_join_all(searches).await?;
+}
 
-    // Merge the partitions by time. The next page begins after each one's newest event left over.
-    let mut events = Vec::from_iter(found.iter().flat_map(|it| &it.events));
+fn request(query: &Query) -> Result<ReadAllRequest, Problem> {
+    let from_time = time_of(query, "from_time")?;
+    // A read would wait for a time in the future, and a page shows what there is.
+    let until_time = time_of(query, "until_time")?.filter(|time| ns_of(*time) < wall_ns().into());
+    let before = query.text("before");
+    let is_forwards = before.is_empty() && (query.get("after").is_some() || from_time.is_some());
+    Ok(ReadAllRequest {
+        from: query.get("after").unwrap_or(EARLIEST).to_owned(),
+        filter: Some(parse_filter(arguments(query))?),
+        from_time,
+        until_time,
+        last: if is_forwards { 0 } else { PAGE_ROWS },
+        max_events: if is_forwards { PAGE_ROWS.into() } else { 0 },
+        before,
+        ..ReadAllRequest::default()
+    })
+}
+
+async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
+    let request = request(query)?;
+    let count = sources.client.layout().await?.total();
+    let list = EventList::read(&sources.client, request.clone()).await?;
+    let mut events = Vec::from_iter(&list.events);
     events.sort_by_key(|it| Reverse((it.committed_at.map(ns_of), it.partition, it.offset)));
-    let mut older = Vec::from_iter(found.iter().map(|it| it.from));
-    for event in events.split_off(events.len().min(PAGE_ROWS as usize)) {
-        let offset = &mut older[event.partition as usize];
-        *offset = (*offset).max(event.offset + 1);
-    }
-    let has_older = std::iter::zip(&older, &found).any(|(offset, it)| *offset > it.earliest);
 
-    let before = |offsets: Vec<u64>| query.with("before", VectorCursor::from(offsets));
-    let is_sampled =
-        has_older && events.len() == PAGE_ROWS as usize && are_within_an_update(&events);
-    let empty = match has_older {
-        true => "No event matches in the part of the log that was searched. Go on with “Older”.",
-        false => "No event matches.",
+    let is_forwards = request.last == 0;
+    let has_older = is_forwards || list.is_full;
+    let has_newer = if is_forwards {
+        list.is_full
+    } else {
+        !request.before.is_empty()
     };
+    let anywhere = query.without("before").without("after");
+    let newest = POSITIONS
+        .iter()
+        .fold(query.clone(), |query, name| query.without(name));
+    let is_sampled = has_older && are_within_an_update(&events);
     let headings = [
         "Offset#",
         "~Logged (UTC)",
@@ -133,12 +125,12 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
     Ok(html! {
         section.panel.events {
             p.links {
-                @if query.get("before").or(query.get("until_time")).is_some() {
+                @if !is_following(query) {
                     (badge(Tone::Plain, "paused"))
-                    (link(&query.without("before").without("until_time"), "Follow the newest"))
+                    (link(&newest, "Follow the newest"))
                 } @else {
                     (badge(Tone::Good, "following"))
-                    (link(&before(ends), "Pause"))
+                    (link(&query.with("before", &list.end), "Pause"))
                     @if is_sampled {
                         span.muted {
                             "Sampled: events came too fast to show each one. "
@@ -147,35 +139,26 @@ async fn list(sources: &Sources<'_>, query: &Query) -> Result<Markup, Problem> {
                     }
                 }
             }
-            (table("Events", &headings, rows, empty))
+            (table("Events", &headings, rows, "No event matches."))
             .pager {
-                @if has_older {
-                    (link(&before(older), "Older"))
+                @if has_newer {
+                    (link(&anywhere.with("after", &list.end), "Newer"))
                 }
-                @if found.iter().any(|partition| partition.older_elsewhere) {
+                @if has_older {
+                    (link(&anywhere.without("from_time").with("before", &list.start), "Older"))
+                }
+                @if list.skipped.iter().any(|it| it.older_elsewhere) {
                     span { "A node that was not reached may have older events." }
-                } @else if !has_older && found.iter().any(|it| it.earliest > 0) {
+                } @else if !list.skipped.is_empty() {
                     span { "Retention has deleted older events." }
                 }
             }
-            p.muted.small { "An ellipsis marks content that is cut. This command prints events whole:" }
-            (command(&read_command(sources, query)))
+            @if !events.is_empty() {
+                p.muted.small { "An ellipsis marks content that is cut. This command prints the events whole:" }
+                (command(&read_command(sources, query, &list)))
+            }
         }
     })
-}
-
-/// Returns the offset of the first event that was logged at `time` or later, or else `end`.
-async fn end_at(client: &Client, end: u64, time: Timestamp) -> Result<u64, CallError> {
-    let mut reader = client
-        .read(ReadRequest {
-            until_offset: Some(end),
-            until_time: Some(time),
-            last: 1,
-            ..ReadRequest::default()
-        })
-        .or_earliest();
-    reader.next_page().await?;
-    Ok(reader.end_offset().unwrap_or(end))
 }
 
 /// Whether these events, the newest first, were logged so fast that updates may skip some.
@@ -185,16 +168,36 @@ fn are_within_an_update(events: &[&CommittedEvent]) -> bool {
     span.is_some_and(|ns| ns < 2 * VIEW_LIFETIME.as_nanos().cast_signed())
 }
 
-fn read_command(sources: &Sources<'_>, query: &Query) -> String {
+/// Returns a command for the events of `list`. It can print others that have the same times too.
+fn read_command(sources: &Sources<'_>, query: &Query, list: &EventList) -> String {
+    let FilterArguments {
+        hunt,
+        player,
+        kind,
+        custom_type,
+        ..
+    } = arguments(query);
+    let newest = list
+        .events
+        .iter()
+        .filter_map(|it| it.committed_at)
+        .max_by_key(|it| ns_of(*it));
+    let after_newest = newest.map(|time| Timestamp {
+        nanos: time.nanos + 1,
+        ..time
+    });
     let options = [
-        ("hunt", "hunt"),
-        ("player", "player"),
-        ("type", "kind"),
-        ("custom-type", "custom_type"),
-        ("until-time", "until_time"),
-    ]
-    .into_iter();
-    let options = options.filter_map(|(option, name)| Some((option, query.get(name)?)));
+        ("hunt", hunt.first().cloned()),
+        ("player", player.first().cloned()),
+        ("type", kind.first().cloned()),
+        ("custom-type", custom_type.first().cloned()),
+        ("from", Some(list.start.clone())),
+        ("until-time", after_newest.map(|time| time.to_string())),
+        ("limit", Some("0".to_owned())),
+    ];
+    let options = options
+        .iter()
+        .filter_map(|(name, value)| Some((*name, value.as_deref()?)));
     sources
         .commands
         .line("event read", &[], &Vec::from_iter(options))
@@ -213,19 +216,21 @@ fn row(committed: &CommittedEvent, partition_count: u32) -> Vec<Markup> {
     let kind = kind_name(&event);
     let document = json!(huntlog_json::Event::from(&event));
     let fields = document[kind].as_object().into_iter().flatten();
-    let fields = fields.chain(
-        document
-            .as_object()
-            .and_then(|it| it.get_key_value("metadata")),
-    );
+    // Each value is cut by itself, so that a long one hides no other.
+    let fields = fields.chain(document["metadata"].as_object().into_iter().flatten());
     let fields = fields.map(|(name, value)| match value {
         Value::String(content) => (name, cut(content)),
         other => (name, cut(&other.to_string())),
     });
     let effects = Vec::from_iter(committed.effects.iter().map(describe_effect)).join(", ");
-    let player = Query::to(Page::Player)
-        .with("hunt", &event.hunt)
-        .with("player", &event.player);
+    // A custom event can name a player who has no page.
+    let player = Query::to(if kind == "custom" {
+        Page::Events
+    } else {
+        Page::Player
+    })
+    .with("hunt", &event.hunt)
+    .with("player", &event.player);
     cells![
         match partition_count {
             1 => number(committed.offset),

@@ -88,6 +88,7 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
             ("End", definition.ends_at),
         ]
     });
+    let is_plain = hunt.definition.as_ref().is_some_and(|it| it.no_clues);
     let head = html! {
         .title {
             h1 { (named(title, &hunt.id)) }
@@ -98,9 +99,9 @@ pub(super) async fn view(sources: &Sources<'_>, query: &Query) -> Result<View, P
             @for (label, moment) in schedule {
                 @if moment.is_some() { span { (label) " " (time(moment)) } }
             }
-            (link(&query.carry(Page::Players, &["hunt"]), "Find players"))
+            @if !is_plain { (link(&query.carry(Page::Players, &["hunt"]), "Find players")) }
             (link(&query.carry(Page::Events, &["hunt"]), "Events"))
-            (link(&query.carry(Page::WhatIf, &["hunt"]), "What-if"))
+            @if !is_plain { (link(&query.carry(Page::WhatIf, &["hunt"]), "What-if")) }
             @if hunt.titles_cut { span { "Long titles are cut." } }
         }
         (timeline::controls(query, past.as_ref(), shown))

@@ -1,7 +1,7 @@
 //! The pages. Each reads what it shows, and returns a [`View`].
 
 pub(super) mod cluster;
-mod event_search;
+mod event_list;
 mod events;
 mod groups;
 mod hunt;

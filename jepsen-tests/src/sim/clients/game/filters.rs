@@ -57,13 +57,13 @@ pub(super) fn draw(count: usize, twins: &Twins, random: &mut Random) -> Vec<Sele
     (0..count).map(next).collect()
 }
 
-pub(super) fn later(time: Timestamp, millis: u64) -> Timestamp {
+pub(in crate::sim::clients) fn later(time: Timestamp, millis: u64) -> Timestamp {
     let nanos = time.nanos + i32::try_from(millis * 1_000_000).expect("at most a second");
     Timestamp { nanos, ..time }.normalized()
 }
 
 /// Whether `committed` was logged before `time`.
-pub(super) fn is_before(committed: &CommittedEvent, time: Timestamp) -> bool {
+pub(in crate::sim::clients) fn is_before(committed: &CommittedEvent, time: Timestamp) -> bool {
     let own = committed.committed_at.expect("a time");
     (own.seconds, own.nanos) < (time.seconds, time.nanos)
 }

@@ -154,8 +154,8 @@ impl Follower {
             partition,
             start: Some(Start::FromOffset(self.next_offset)),
             filter,
-            passed_freezes: Vec::new(),
             from_time: self.selection.from_time,
+            ..SubscribeRequest::default()
         };
         let pages = service
             .subscribe(self.request(subscribe))

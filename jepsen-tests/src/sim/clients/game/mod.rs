@@ -26,6 +26,7 @@ use tonic::Code;
 use super::{Phase, Program, Shared, earliest_kept};
 use crate::past::Stop;
 use crate::sim::random::Random;
+pub(super) use filters::{is_before, later};
 use followers::Follower;
 use twins::Twins;
 pub(in crate::sim) use work::WorkProbe;

@@ -27,7 +27,7 @@ pub(crate) fn log(limits: Limits) -> Replica {
     let mut game = Game::with_limits(limits, 13, signed.clone());
     let opening = encode_open_session("load", b"nonce").with_fingerprint(0xF00D);
     let mut policy = Policy::default();
-    policy.filter.custom_types = vec!["position".to_owned()];
+    policy.filter.custom_types = ["position".to_owned()].into();
     let group = encode_group_command(&GroupCommand {
         group: "tracker".to_owned(),
         change: GroupChange::Create {

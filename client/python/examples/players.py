@@ -111,7 +111,10 @@ def scoreboard() -> str:
     if not 0 <= (skip := request.args.get("skip", 0, type=int)) < 2**32:
         abort(404)
     board = client.scoreboard(HUNT, skip=skip, public_view=True)
-    return render_template("scoreboard.html", board=board, end=skip + len(board.rows))
+    team = find_team(session.get("team"))
+    own_id = team.public_id if team else None
+    end = skip + len(board.rows)
+    return render_template("scoreboard.html", board=board, end=end, own_id=own_id)
 
 
 @app.route("/join", methods=["GET", "POST"])

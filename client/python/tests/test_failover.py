@@ -127,10 +127,15 @@ def test_transfer_moves_only_its_partitions_attempts(nodes, new_hunt, monkeypatc
         opened.append(partition)
         open_stream(stream, cluster, node, partition, *rest)
 
+    def transfer(partition):
+        successor = nodes.leaders()[partition] % 3 + 1
+        nodes.ctl("leader", "transfer", f"--partition={partition}", f"--to={successor}")
+
     monkeypatch.setattr(_stream.Stream, "__init__", note_stream)
     monkeypatch.setattr(_limits, "PROGRESS_INTERVAL", 0)
     monkeypatch.setattr(_limits, "REPORT_LAG", 0.5)
-    leader, endpoints = leader_first(nodes, 1)
+    # A subscription to all partitions counts as an attempt in partition 0.
+    _, endpoints = leader_first(nodes, 0)
     with ThreadPoolExecutor() as pool, huntlog.Client(endpoints) as client:
         cluster = client._async._cluster
         node = cluster._nodes[endpoints[0]]
@@ -138,12 +143,14 @@ def test_transfer_moves_only_its_partitions_attempts(nodes, new_hunt, monkeypatc
         with client.subscribe(hunts) as subscription:
             pool.submit(list, subscription)
             until(lambda: all(it.is_reachable for it in cluster._nodes.values()))
-            connection, term = node.connection, node.terms[0]
+            connection, terms = node.connection, dict(node.terms)
             opened.clear()
-            nodes.ctl("leader", "transfer", "--partition", "1", "--to", str(leader % 3 + 1))
-            until(lambda: 1 in opened)
+            transfer(1)
+            until(lambda: node.terms[1] > terms[1])
             # A busy machine can cause real elections.
-            assert node.terms[0] > term or (0 not in opened and node.connection is connection)
+            assert node.terms[0] > terms[0] or (not opened and node.connection is connection)
+            transfer(0)
+            until(lambda: 0 in opened)
 
 
 def test_only_a_replica_has_to_report_an_election():

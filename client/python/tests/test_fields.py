@@ -20,10 +20,14 @@ UNUSED = {
     "ListPlayersRequest.view_revision",
     "GetPlayerRequest.search_events",  # An erasure sets it.
     "Batch.acks",  # A worker sets it.
-    # A reader sets these when it reconnects.
-    "ReadRequest.passed_freezes",
-    "ReadRequest.until_offset",
-    "SubscribeRequest.passed_freezes",
+    # For pages and tools that show the log, or divide it among readers.
+    "ReadAllRequest.before",
+    "ReadAllRequest.partition",
+    "SubscribeAllRequest.partition",
+    "SubscribeAllRequest.consistency",
+    # A game server is no spectator. An identity with the role `public` gets this view unasked.
+    "ReadAllRequest.public_view",
+    "SubscribeAllRequest.public_view",
 }
 # The messages that a caller passes whole, or field by field under the same names.
 PASSED = {"Duration", "Event", "ExpectedRevision", "GroupPolicy", "Moment", "Stale", "Timestamp"}

@@ -48,9 +48,13 @@ def test_the_projection_counts_each_event_once_through_kills(python, nodes, clie
     for _ in range(2):
         assert python(BANK + FIRST_TRANSFER).communicate(timeout=30)[0] == "True\n"
 
+    def stored(selection):
+        with closing(sqlite3.connect(tmp_path / "balances.db")) as db:
+            return db.execute(f"SELECT {selection}").fetchone()[0]
+
     def balance():
-        with suppress(sqlite3.Error), closing(sqlite3.connect(tmp_path / "balances.db")) as db:
-            return db.execute("SELECT total(cents) FROM balances").fetchone()[0]
+        with suppress(sqlite3.Error):
+            return stored("total(cents) FROM balances")
         return 0
 
     for kill in range(1, 5):
@@ -61,10 +65,21 @@ def test_the_projection_counts_each_event_once_through_kills(python, nodes, clie
         projecting.wait()
         if kill == 2:
             nodes.kill(nodes.leaders()[0])
+
+    # An erasure and a deletion empty payloads that the projection has not read yet.
+    for account in "account-erased", "account-deleted":
+        booking = events.custom(account, "booking", '{"cents": 7}', player="cy")
+        client.producer().append(events.hunt_created(account, {"no_clues": True}), booking)
+    client.erase_player("account-erased", "cy")
+    client.delete_hunt("account-deleted")
     python(PROJECTION, cwd=tmp_path)
     client.producer().append(events.custom("account-ada", "booking", '{"cents": 10000}'))
     until(lambda: balance() > 10_000)
     assert balance() == 11_800
+
+    # The stored cursor passes other events, so that their deletion does not concern it.
+    client.producer().append(events.custom("account-ada", "note"))
+    until(lambda: not list(client.read("account-ada", start=stored("cursor FROM progress"))))
 
 
 @pytest.fixture

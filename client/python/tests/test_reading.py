@@ -118,7 +118,7 @@ def test_cursor_resumes_within_a_page(client, new_hunt):
     assert sorted((it.partition, it.revision) for it in seen) == [
         (partition, revision) for partition in (0, 1) for revision in (1, 2, 3)
     ]
-    for start in ("end", "0:0", "0:0,1:0,2:0", "0:0,1:0,1:1"):
+    for start in ("0:0", "0:0,1:0,2:0", "0:0,1:0,1:1"):
         with pytest.raises(ValueError, match="cursor"):
             client.read(hunts, start=start)
     with pytest.raises(huntlog.Error, match="OUT_OF_RANGE"):
@@ -223,7 +223,7 @@ def test_custom_types_times_and_the_newest_events(client, new_hunt):
     assert numbers(purchases(start=newest.cursor)) == [6]
     for wrong in (
         {"last": 0},
-        {"last": 1, "start": "earliest"},
+        {"last": 1, "start": newest.cursor},
         {"last": 2, "max_events": 1},
         {"from_time": datetime(2027, 1, 1)},
     ):

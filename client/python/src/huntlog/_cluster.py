@@ -18,7 +18,7 @@ from ._connection import Connection
 from ._failover import Failover, note_report
 from ._names import Name
 from ._node import Node
-from .errors import Cut, Error, NotApplied, OutcomeUnknown, from_status, timed_out
+from .errors import UPGRADE_ADVICE, Error, NotApplied, OutcomeUnknown, from_status, timed_out
 from .v1 import admin_service_pb2 as admin
 from .v1 import hunt_service_pb2 as hunts
 
@@ -94,6 +94,8 @@ class Cluster:
         self.pools: dict[str, range] = {}
         self._located: dict[str, int] = {}
         self._is_placed = False
+        # The highest feature level that a node has reported.
+        self._level = 0
         self._addresses: dict[int, str] = {}
         self._polling: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
@@ -137,9 +139,13 @@ class Cluster:
         if not self.closed and (self._polling is None or self._polling.done()):
             self._polling = asyncio.create_task(poll())
 
-    async def prefer_replicas(self, partitions: Iterable[int]) -> None:
-        """Finds the leaders under placement, where another node may have to relay a stream."""
-        if self._is_placed and set(partitions) - self._preferred.keys():
+    async def prefer_home_of(self, hunt: str) -> int:
+        """Returns a partition whose leader has the hunt. Without placement, every node has."""
+        await self.partitions()
+        if not self._is_placed:
+            return 0
+        partition = await self.locate(hunt)
+        if partition not in self._preferred:
             method, request = "AdminService/GetPlacement", admin.GetPlacementRequest()
             placement = await self.call(method, request, admin.GetPlacementResponse, None)
             for it in placement.partitions:
@@ -147,6 +153,7 @@ class Cluster:
                 if node and node.avoided_until <= time.monotonic():
                     self._preferred.setdefault(it.partition, node)
             await asyncio.gather(*self._explore(self._preferred.values()), return_exceptions=True)
+        return partition
 
     async def locate(self, hunt: str, timeout: float | None = None) -> int:
         """Asks the cluster: the hash depends on its Unicode tables, which may not be Python's."""
@@ -178,38 +185,25 @@ class Cluster:
         """Returns whether the known pools allow this partition for a hunt that names `pool`."""
         return partition in self.pools.get(pool or "", range(self.original))
 
-    async def check_offsets(self, cluster_id: str, offsets: dict[int, int]) -> None:
-        """Raises unless a restore from that cluster has kept the events before `offsets`."""
+    def may_have_older_nodes(self) -> bool:
+        return self._level < limits.LEVEL
 
-        async def ask(timeout: float, node: Node | None = None) -> Error:
-            """Returns the refusal of a request for that cluster, which says how it is related."""
-            node = await self.connect(0, timeout, node)
-            assert node.connection
-            with self.observe(node, node.connection):
-                try:
-                    async with asyncio.timeout(timeout):
-                        await node.connection.status({_ID_HEADER: cluster_id})
-                except grpc.aio.AioRpcError as status:
-                    refusal = from_status(node.address, status)
-                    if refusal.reason not in ("HISTORY_FORKED", "WRONG_CLUSTER"):
-                        raise
-                    return Error(refusal.message, refusal.reason, refusal.metadata)
-                raise Error(f"{node.address} belongs to another cluster", transient=True)
+    async def check_nodes_understand(self, what: str, level: int) -> None:
+        """Raises `NotApplied` if a node is older than `level`, and so would ignore `what`.
 
-        refusals = [await self.retry(0, ask, self.timeout)]
-        if not (cuts := refusals[0].cuts):
-            raise refusals[0]
-        # With placement, a node reports only the cuts of its own replicas.
-        if any(offset and partition not in cuts for partition, offset in offsets.items()):
-            for node in list(self._nodes.values()):
-                await node.name.wait(extra=self.timeout)  # Each node is asked only once.
-                with suppress(Error):
-                    refusals.append(await ask(limits.ATTEMPT_TIMEOUT[0], node))
-        for partition, offset in offsets.items():
-            refusal = next((it for it in refusals if partition in it.cuts), refusals[0])
-            # A pool that the restore has left out has no cut.
-            if offset > refusal.cuts.get(partition, Cut(0, 0)).offset:
-                raise refusal
+        Nodes forward requests, so any of them can get it. None is below the cluster's level.
+        """
+        if self._level < level:
+            with suppress(Error):
+                await self.refresh()
+        if self._level >= level:
+            return
+        for node in list(self._nodes.values()):
+            with suppress(Error):  # The request itself reports an outage.
+                await self.connect(0, limits.ATTEMPT_TIMEOUT[0], node)
+            if node.is_connected() and node.level_max < level:
+                message = f"{node.address} would ignore {what}; {UPGRADE_ADVICE}"
+                raise NotApplied(message, "FEATURE_LEVEL")
 
     async def call(
         self, method: str, request: Message, response: type[M], timeout: float | None = None
@@ -455,7 +449,7 @@ class Cluster:
         if status.cluster_id != self.id:
             message = f"{node.address} belongs to cluster {status.cluster_id}, not {self.id}"
             raise Error(message, "WRONG_CLUSTER", transient=True)
-        node.id, node.has_led = status.node_id, set()
+        node.id, node.has_led, node.level_max = status.node_id, set(), status.feature_level_max
         node.avoided_until = min(node.avoided_until, node.turn)  # It is back, and may lead again.
         note_report(node, status.partitions)
         if self.config.follow_leader and not self.total:
@@ -468,6 +462,7 @@ class Cluster:
             first = pool.first_partition
             self.pools[pool.name] = range(first, first + pool.partition_count)
         self.total = max([self.original, *(it.stop for it in self.pools.values())])
+        self._level = max([self._level, *(it.feature_level for it in status.partitions)])
         self._is_placed |= status.placement_replicas > 0
         for partition in status.partitions[:1]:
             self._addresses = {it.node_id: it.client_address for it in partition.members}
@@ -529,6 +524,11 @@ class Cluster:
                 error.reason = "DEADLINE"
             # The library names only partitions that a node has reported, so this one lags.
             error.transient |= error.reason == "UNKNOWN_PARTITION"
+            if status.code() == grpc.StatusCode.UNIMPLEMENTED:
+                error = Error(f"{node.address} lacks this call: {UPGRADE_ADVICE}", "FEATURE_LEVEL")
+            # With a field, the node is the right one, and the cursor is of another cluster.
+            if error.reason == "WRONG_CLUSTER" and "field" in error.metadata:
+                error.transient = False
         except TimeoutError:
             error = Error(f"{node.address} did not respond in time", "DEADLINE", transient=True)
         except asyncio.CancelledError:

@@ -4,6 +4,7 @@ import uuid
 from collections.abc import Callable
 
 from . import _keyed
+from . import _limits as limits
 from ._cluster import Cluster
 from .errors import Error, NotApplied
 from .track import shards_of
@@ -33,6 +34,7 @@ async def erase(
 
 async def _check_player(cluster: Cluster, hunts: list[str], player: str) -> None:
     """Asks the nodes whether there is anything to erase, in the hunt or in a shard."""
+    await cluster.check_nodes_understand("the search for a player's events", limits.LEVEL)
     for hunt in hunts:
         request = GetPlayerRequest(hunt=hunt, player=player, search_events=True)
         try:

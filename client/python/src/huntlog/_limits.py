@@ -63,3 +63,7 @@ STREAM_SILENCE = 3.0
 POOLS_INTERVAL = 1.0
 
 assert BATCH_BYTES + APPEND_OVERHEAD_BYTES <= BUFFER_BYTES
+
+# The feature levels of this release, and of the first one whose nodes keep metadata.
+LEVEL = 14
+LEVEL_OF_METADATA = 13

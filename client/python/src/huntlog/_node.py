@@ -27,6 +27,8 @@ class Node:
     # The time at which another cluster first responded at this address.
     foreign_since: float = math.inf
     id: int = 0
+    # The highest feature level of its release.
+    level_max: int = 0
     # For each partition, the last election that it has reported or missed.
     terms: dict[int, int] = field(default_factory=dict)
     # The terms in its last report, also those without a leader.

@@ -2,7 +2,7 @@
 
 import functools
 import inspect
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, Unpack
@@ -105,7 +105,7 @@ class Reader(_Closing):
 
     @property
     def cursor(self) -> str:
-        """The position after the last event returned, like "0:12,1:7@ID". Pass it as `start`."""
+        """The position after the last event returned, as opaque text. Pass it as `start`."""
         return self._async.cursor
 
     cursor_with_cluster_id = cursor
@@ -131,6 +131,11 @@ class Reader(_Closing):
             if not _loop.run(self._async._fill):
                 raise StopIteration
         return event
+
+    def pages(self) -> Iterator[list[CommittedEvent]]:
+        """Yields lists of events, and an empty one every second while nothing matches."""
+        while _loop.run(self._async._fill):
+            yield self._async._pop_all()
 
 
 class Worker:

@@ -26,9 +26,9 @@ from .v1.event_service_pb2 import (
     IDEMPOTENCY_WINDOW_SHORT,
     Consistency,
     ExpectedRevision,
-    ReadRequest,
+    ReadAllRequest,
     Stale,
-    SubscribeRequest,
+    SubscribeAllRequest,
 )
 from .worker import AsyncWorker
 
@@ -119,27 +119,24 @@ class AsyncClient:
     ) -> AsyncReader:
         """Returns the matching events from "beginning", "earliest" or a cursor to the log's end.
 
-        `last` keeps only the newest so many of all partitions, and excludes `start` and
+        `last` keeps only the newest so many of all partitions, and excludes a cursor and
         `max_events`. A read of one hunt can start at `from_revision`, and gives the `revision` at
         its end.
         """
-        if last is not None and start is not None:
-            raise ValueError("`last` excludes `start`; to follow a cursor, leave it out")
+        if last is not None and start not in (None, "beginning", "earliest"):
+            raise ValueError("`last` excludes a cursor; to follow one, leave `last` out")
         if last is not None and max_events is not None:
             raise ValueError("`last` excludes `max_events`")
-        filter = build_filter(hunts, players, kinds, effects, custom_types)
-        if from_revision is not None and len(filter.hunts) != 1:
-            raise ValueError("`from_revision` needs exactly one hunt")
-        read = ReadRequest(
+        times = {"from_time": from_time, "until_time": until_time}
+        read = ReadAllRequest(
+            filter=build_filter(hunts, players, kinds, effects, custom_types),
             from_revision=_positive("from_revision", from_revision),
             max_events=_positive("max_events", max_events),
             consistency=_consistency(stale),
             last=_positive("last", last),
-            **convert(ReadRequest.DESCRIPTOR, {"from_time": from_time, "until_time": until_time}),
+            **convert(ReadAllRequest.DESCRIPTOR, times),
         )
-        if start is None:
-            start = "earliest" if last and not from_revision else "beginning"
-        return await AsyncReader._open(self._cluster, filter, start, read)
+        return await AsyncReader._open(self._cluster, "beginning" if start is None else start, read)
 
     @_loop.threadsafe
     async def subscribe(
@@ -154,11 +151,13 @@ class AsyncClient:
         from_time: datetime | None = None,
     ) -> AsyncReader:
         """Follows the matching events from "end", a time, or any start of `read`."""
-        filter = build_filter(hunts, players, kinds, effects, custom_types)
-        request = SubscribeRequest(**convert(SubscribeRequest.DESCRIPTOR, {"from_time": from_time}))
+        request = SubscribeAllRequest(
+            filter=build_filter(hunts, players, kinds, effects, custom_types),
+            **convert(SubscribeAllRequest.DESCRIPTOR, {"from_time": from_time}),
+        )
         if start is None:
             start = "beginning" if from_time else "end"
-        return await AsyncReader._open(self._cluster, filter, start, request)
+        return await AsyncReader._open(self._cluster, start, request)
 
     @_loop.threadsafe
     async def locate(self, hunt: str) -> int:

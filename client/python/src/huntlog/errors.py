@@ -27,6 +27,8 @@ _TRANSIENT_CODES = {
 # Room can take hours to appear, so the caller gets these refusals although they have a retry delay.
 _FULL = ("KEYS_FULL", "NO_ROOM")
 
+UPGRADE_ADVICE = "upgrade the nodes and finalize the upgrade before the clients"
+
 _OUTCOMES = {
     "NOT_APPLIED": "this request was not applied",
     "UNKNOWN": "it may or may not be applied",
@@ -102,6 +104,10 @@ class Error(Exception):
             transient=cause.transient,
             retry_after=cause.retry_after,
         )
+
+
+class InvalidSelection(Error, ValueError):
+    """A node has refused the start or the filter of a read, such as text that is no cursor."""
 
 
 class NotApplied(Error):

@@ -51,7 +51,20 @@ async def prepare(
         limit = f"1 to {limits.BATCH_EVENTS} events and at most {limits.BATCH_BYTES} bytes"
         message = f"a batch has {limit}, not {len(batch.events)} and {append.size}"
         raise NotApplied(message, "INVALID")
-    return await append.locate(cluster), append
+    partition = await append.locate(cluster)
+    if cluster.may_have_older_nodes():
+        await _check_nodes_understand(cluster, batch)
+    return partition, append
+
+
+async def _check_nodes_understand(cluster: Cluster, batch: Batch) -> None:
+    is_guarded = len(batch.events) > 1 and bool(batch.expected_revisions)
+    if not batch.acks and (batch.atomic if batch.HasField("atomic") else is_guarded):
+        await cluster.check_nodes_understand("that the batch is atomic", limits.LEVEL)
+    elif any(event.player_registered.visible for event in batch.events):
+        await cluster.check_nodes_understand("a registration's `visible`", limits.LEVEL)
+    elif any(event.metadata for event in batch.events):
+        await cluster.check_nodes_understand("an event's metadata", limits.LEVEL_OF_METADATA)
 
 
 class AsyncProducer:

@@ -94,6 +94,7 @@ run_ci() {
     took "the system tests"
 
     # The Python tests mostly wait for nodes, so they run beside the remaining checks.
+    workspace build --example rust_client
     { scripts/python check && scripts/python stubs; } &
     python=$!
     # One simulated cluster twice, with the same trace. More seeds, scaled worlds and the planted bugs

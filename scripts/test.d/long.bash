@@ -126,6 +126,7 @@ long() {
             ;;
         python)
             build_tests
+            workspace build --example rust_client
             scripts/python install
             scripts/python slow
             scripts/python site

@@ -51,12 +51,12 @@ func appendOnce(ctx context.Context, key string, events ...*pb.Event) (response 
 }
 
 func follow(ctx context.Context) error {
-	start := &pb.SubscribeRequest_FromOffset{FromOffset: 0}
+	cursor := "beginning"
 	return retry(ctx, func(node pb.EventServiceClient) error {
 		const silence = 1500 * time.Millisecond // A working node sends a message every second.
 		ctx, cancel := context.WithCancel(ctx)
 		watchdog := time.AfterFunc(silence, cancel)
-		stream, err := node.Subscribe(ctx, &pb.SubscribeRequest{Partition: 0, Start: start})
+		stream, err := node.SubscribeAll(ctx, &pb.SubscribeAllRequest{From: cursor})
 		if err != nil {
 			return err
 		}
@@ -68,7 +68,7 @@ func follow(ctx context.Context) error {
 			for _, committed := range page.Events {
 				fmt.Printf("event %d %s\n", committed.Offset, committed.Event.GetCustom().GetPayload())
 			}
-			start.FromOffset = page.NextOffset
+			cursor = page.Cursor
 			watchdog.Reset(silence)
 		}
 	})

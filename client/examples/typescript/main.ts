@@ -9,7 +9,7 @@ import type { ProtoGrpcType } from "./generated/event_service.js";
 import type { AppendResponse__Output } from "./generated/huntlog/v1/AppendResponse.js";
 import type { Event } from "./generated/huntlog/v1/Event.js";
 import type { EventServiceClient } from "./generated/huntlog/v1/EventService.js";
-import type { SubscribeResponse__Output } from "./generated/huntlog/v1/SubscribeResponse.js";
+import type { SubscribeAllResponse__Output } from "./generated/huntlog/v1/SubscribeAllResponse.js";
 
 const RETRIED = [
   status.UNAVAILABLE,
@@ -64,16 +64,16 @@ function appendOnce(key: string, ...events: Event[]): Promise<AppendResponse__Ou
 }
 
 function follow(): Promise<void> {
-  let fromOffset = "0";
+  let cursor = "beginning";
   return retry(Infinity, async (node) => {
-    const stream = node.subscribe({ partition: 0, fromOffset }, metadata);
+    const stream = node.subscribeAll({ from: cursor }, metadata);
     // A working node sends a message every second.
     const watchdog = setTimeout(() => stream.cancel(), 1500);
-    for await (const page of stream as AsyncIterable<SubscribeResponse__Output>) {
+    for await (const page of stream as AsyncIterable<SubscribeAllResponse__Output>) {
       for (const { offset, event } of page.events) {
         console.log(`event ${offset} ${event?.custom?.payload ?? ""}`);
       }
-      fromOffset = page.nextOffset;
+      cursor = page.cursor;
       watchdog.refresh();
     }
   });

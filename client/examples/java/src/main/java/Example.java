@@ -48,10 +48,10 @@ public class Example {
   }
 
   static void follow() {
-    var request = SubscribeRequest.newBuilder().setPartition(0).setFromOffset(0);
+    var request = SubscribeAllRequest.newBuilder().setFrom("beginning");
     try {
       retry(Instant.MAX, node -> {
-        var stream = node.subscribe(request.build());
+        var stream = node.subscribeAll(request.build());
         try {
           while (true) {
             // A working node sends a message every second.
@@ -60,7 +60,7 @@ public class Example {
               var text = committed.getEvent().getCustom().getPayload().toStringUtf8();
               System.out.println("event " + committed.getOffset() + " " + text);
             }
-            request.setFromOffset(page.getNextOffset());
+            request.setFrom(page.getCursor());
           }
         } catch (TimeoutException silence) {
           stream.cancel("the node is silent", silence);

@@ -297,11 +297,6 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// Returns the error of a batch that the client itself has refused.
-    pub(crate) fn unsent(refusal: Arc<Refusal>) -> Self {
-        Self::new(Disposition::NotApplied, Cause::Refused(refusal))
-    }
-
     pub(crate) fn new(disposition: Disposition, mut cause: Cause) -> Self {
         if let Cause::Refused(refusal)
         | Cause::DeadlineExceeded {

@@ -49,8 +49,7 @@ impl Client {
         request: v1::CreateGroupRequest,
     ) -> Result<Written<v1::CreateGroupResponse>, CallError> {
         if let Some(policy) = &request.policy {
-            let checked = self.cluster.check_nodes_understand(policy).await;
-            checked.map_err(CallError::Refused)?;
+            self.cluster.check_nodes_understand(policy).await?;
         }
         self.write(Repeat::Idempotent, request, rpc!(groups.create_group))
             .await

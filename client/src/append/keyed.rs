@@ -34,6 +34,12 @@ fn append_error(error: CallError) -> AppendError {
     }
 }
 
+/// Converts the failure of a call that precedes the sending of a batch.
+pub(super) fn unsent(error: CallError) -> AppendError {
+    let cause = append_error(error).cause().clone();
+    AppendError::new(Disposition::NotApplied, cause)
+}
+
 impl Client {
     /// Appends one batch under an idempotency key, without a session. For at least 24 hours,
     /// a repeat from any process of the same identity gets the first outcome, marked as a
@@ -74,8 +80,6 @@ impl Client {
         let is_conditional = conditions != Conditions::default();
         let mut batch = conditions.into_batch(events);
         check_batch_bytes(batch.encoded_len())?;
-        let checked = self.cluster.check_nodes_understand(&batch).await;
-        checked.map_err(AppendError::unsent)?;
         batch.idempotency_key = key.to_owned();
         batch.set_idempotency_window(self.key_window);
         if is_conditional {
@@ -83,11 +87,11 @@ impl Client {
         }
 
         let deadline = Instant::now() + self.timeout();
+        let checked = self.cluster.check_nodes_understand(&batch).await;
+        checked.map_err(unsent)?;
         // The partition only chooses the node. Any node routes the batch by its hunts.
         let partition = self.likely_partition(&batch.events[0].hunt).await;
-        let unsent = |error| append_error(error).cause().clone();
-        let partition =
-            partition.map_err(|error| AppendError::new(Disposition::NotApplied, unsent(error)))?;
+        let partition = partition.map_err(unsent)?;
         let attempts = AtomicU32::new(0);
         let sent = self.send_keyed(batch, partition, deadline, &attempts).await;
         let (response, sent_at) = sent.map_err(append_error)?;

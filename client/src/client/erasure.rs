@@ -101,8 +101,7 @@ impl Client {
                 search_events: true,
                 ..Default::default()
             };
-            let checked = self.cluster.check_nodes_understand(&request).await;
-            checked.map_err(CallError::Refused)?;
+            self.cluster.check_nodes_understand(&request).await?;
             match client.player(request).await {
                 Err(CallError::Refused(it)) if it.reason == v1::ErrorReason::NotFound => {}
                 found => return found.map(drop),

@@ -12,7 +12,7 @@ use huntlog_proto::v1::{self, ErrorReason, event::Kind};
 use tonic::Code;
 
 use super::Cluster;
-use crate::error::Refusal;
+use crate::error::CallError;
 use crate::status::own_refusal;
 
 pub(super) const UPGRADE_ADVICE: &str =
@@ -139,7 +139,7 @@ impl Cluster {
     pub(crate) async fn check_nodes_understand(
         &self,
         request: &impl Needs,
-    ) -> Result<(), Arc<Refusal>> {
+    ) -> Result<(), CallError> {
         if self.level.load(Relaxed) >= V0_16.level {
             return Ok(());
         }
@@ -150,10 +150,10 @@ impl Cluster {
         }
     }
 
-    async fn check_need(&self, Need { release, what }: Need) -> Result<(), Arc<Refusal>> {
-        // The first response names the members and the level. The request itself reports an outage.
-        let is_known = self.partitions(self.options.timeout).await.is_ok();
-        if !is_known || self.level.load(Relaxed) >= release.level {
+    async fn check_need(&self, Need { release, what }: Need) -> Result<(), CallError> {
+        // The first response names the members and the level.
+        self.partitions(self.options.timeout).await?;
+        if self.level.load(Relaxed) >= release.level {
             return Ok(());
         }
         let limit = self.options.connect_timeout;
@@ -169,7 +169,8 @@ impl Cluster {
         };
         let message =
             format!("{address} runs {version}, which would ignore {what}; {UPGRADE_ADVICE}");
-        Err(own_refusal(Code::FailedPrecondition, ErrorReason::FeatureLevel, message).into())
+        let refusal = own_refusal(Code::FailedPrecondition, ErrorReason::FeatureLevel, message);
+        Err(CallError::Refused(refusal.into()))
     }
 }
 

@@ -154,9 +154,7 @@ impl<M> Pages<M> {
     pub(crate) async fn check(&mut self, request: &impl Needs) -> Result<(), CallError> {
         match self.stream.is_some() {
             true => Ok(()),
-            false => {
-                (self.cluster.check_nodes_understand(request).await).map_err(CallError::Refused)
-            }
+            false => self.cluster.check_nodes_understand(request).await,
         }
     }
 

@@ -195,7 +195,7 @@ class Cluster:
         """
         if self._level < level:
             with suppress(Error):
-                await self.refresh()
+                await self.refresh(limits.ATTEMPT_TIMEOUT[0])
         if self._level >= level:
             return
         for node in list(self._nodes.values()):

@@ -17,6 +17,7 @@ use super::appended::{Appended, Callers, EventAppended, Ticket};
 use super::buffer::{Buffer, BufferPermit};
 use super::conditions::Conditions;
 use super::connection::{Claim, Command, Commands};
+use super::keyed::unsent;
 use super::sequencer::Numbering;
 use super::session::{EncodedEvent, Owner, Payload, ProducerId, Work};
 use crate::cluster::Cluster;
@@ -205,7 +206,7 @@ impl Producer {
         let bytes = event.encoded_len();
         check_event(0, bytes)?;
         let checked = self.shared.cluster.check_nodes_understand(&event).await;
-        checked.map_err(AppendError::unsent)?;
+        checked.map_err(unsent)?;
         let partition = match self.fixed_partition(once(&event.hunt)) {
             Some(partition) => partition,
             None => {
@@ -314,7 +315,7 @@ impl Producer {
         let count = batch.events.len();
         check_events(&batch.events)?;
         let checked = self.shared.cluster.check_nodes_understand(&batch).await;
-        checked.map_err(AppendError::unsent)?;
+        checked.map_err(unsent)?;
         let hunts = || hunts_of(&batch);
         let partition = match (self.fixed_partition(hunts()), numbering) {
             (_, Numbering::At(_)) => self.home.ok_or_else(|| invalid(InvalidBatch::NotPinned))?,
@@ -346,7 +347,7 @@ impl Producer {
     async fn route(&self, hunts: Vec<&String>) -> Result<u32, AppendError> {
         let advice = "nothing was sent: send one batch for each partition";
         let common = self.shared.cluster.common_partition(hunts, advice).await;
-        common.map_err(AppendError::unsent)
+        common.map_err(CallError::Refused).map_err(unsent)
     }
 
     async fn send_batch(

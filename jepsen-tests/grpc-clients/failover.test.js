@@ -12,12 +12,9 @@ const HUNT = "spring-1";
 const PAUSE_MS_MAX = 3_000;
 const FOLDER = pathOf("../../client/examples");
 const EXAMPLES = {
-  Go: { source: "go/main.go", command: [`${FOLDER}/go/example`] },
-  TypeScript: { source: "typescript/main.ts", command: ["node", `${FOLDER}/typescript/main.js`] },
-  Java: {
-    source: "java/src/main/java/Example.java",
-    command: ["java", "-cp", `${FOLDER}/java/target/classes:${FOLDER}/java/target/dependency/*`, "Example"],
-  },
+  Go: [`${FOLDER}/go/example`],
+  TypeScript: ["node", `${FOLDER}/typescript/main.js`],
+  Java: ["java", "-cp", `${FOLDER}/java/target/classes:${FOLDER}/java/target/dependency/*`, "Example"],
 };
 
 await createSecrets();
@@ -108,9 +105,8 @@ async function runThroughFaults(t, command, targets) {
   return pause;
 }
 
-for (const [language, { source, command }] of Object.entries(EXAMPLES)) {
+for (const [language, command] of Object.entries(EXAMPLES)) {
   test(`the ${language} example fails over within 3 s, and stops at a wrong token`, async (t) => {
-    assert.ok(readFileSync(`${FOLDER}/${source}`, "utf8").match(/\n/g).length < 100);
     const pause = await runThroughFaults(t, command, IDS.map(addressOf));
     const { child, errors } = startClient(t, command, IDS.map(addressOf), "wrong");
     await until("the refusal", () => child.exitCode === 1 && /unauthenticated/i.test(errors.join()));

@@ -14,10 +14,11 @@ use huntlog_raft::{ProposalError, RaftGroup, Stopped};
 /// it may have been corrected.
 const DUE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end,
-/// a reader waits for a time, or idempotency keys have to age. So do sessions while the memory is short, since nothing else may
-/// be written then. Entries whose time was in doubt age from the next certain one. No tick is needed
-/// if another entry has already advanced the log's time that far. Below `lowest_served_level`, nothing is due (I51).
+/// Proposes an empty entry (a tick) whenever this node leads and a hunt is due to start or end, a
+/// reader waits for a time, or idempotency keys have to age. So do sessions while the memory is short,
+/// since nothing else may be written then. Entries whose time was in doubt age from the next certain
+/// one. No tick is needed if another entry has already advanced the log's time that far. Below
+/// `lowest_served_level`, nothing is due (I51).
 pub(in crate::partition) async fn propose_ticks(
     raft: RaftGroup,
     replica: Arc<Replica>,

@@ -308,10 +308,11 @@ async fn paging_finds_every_event_once(site: &Site, console: &Console) {
     loop {
         assert!(page.len() < 100_000, "{path}: {} bytes", page.len());
         notes.extend(between(&page, "note-", "."));
-        match between(&page, "class=\"pager\"><a href=\"", "\">Older").pop() {
-            Some(older) => path = older,
-            None => break,
-        }
+        let Some((before_link, _)) = page.split_once("\">Older") else {
+            break;
+        };
+        let (_, older) = before_link.rsplit_once("href=\"").expect("a link");
+        path = older.replace("&amp;", "&");
         page = console.get(&path).await;
     }
     assert_eq!(

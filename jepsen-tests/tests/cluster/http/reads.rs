@@ -79,9 +79,9 @@ async fn scoreboards_show_the_view_that_is_asked_for(curl: &Curl) {
     for (query, expected) in [
         ("", "ann=1 bob=1 cy=0"),
         ("at=rev:5", "ann=0 bob=0 cy=0"),
-        ("public_view=true", "ann=1 bob=0 cy=0"),
-        ("public_view=True", "ann=1 bob=0 cy=0"),
-        ("public_view=1", "ann=1 bob=0 cy=0"),
+        ("public_view=true", "#1=1 #2=0 #3=0"),
+        ("public_view=True", "#1=1 #2=0 #3=0"),
+        ("public_view=1", "#1=1 #2=0 #3=0"),
         ("skip=1&page_size=1", "bob=1"),
     ] {
         let path = format!("/v1/hunts/pier/scoreboard?{query}");
@@ -196,7 +196,7 @@ async fn events_have_a_public_view(curl: &Curl) {
     let attempt = json!({"clue": "c", "answer": ""});
     assert_eq!(
         events,
-        [&json!({"hunt": "pier", "player": "ann", "clue_attempted": attempt})]
+        [&json!({"hunt": "pier", "player": "#1", "clue_attempted": attempt})]
     );
 }
 

@@ -401,7 +401,7 @@ async fn a_thaw_gives_a_subscriber_the_withheld_events_or_an_error() {
 }
 
 #[tokio::test]
-async fn only_a_reader_gets_the_ids_of_players_in_the_public_view() {
+async fn the_public_view_has_no_ids_of_players_even_for_a_reader() {
     const ID: &str = "bo@example.org";
     let identities = [
         ("public", "roles = ['public']"),
@@ -424,7 +424,7 @@ async fn only_a_reader_gets_the_ids_of_players_in_the_public_view() {
     ]);
     callers.append_events(events).await;
 
-    for (name, shown) in [("public", "#2"), ("site", ID)] {
+    for name in ["public", "site"] {
         let client = callers.client(1, name);
         let board = v1::GetScoreboardRequest {
             public_view: true,
@@ -435,19 +435,29 @@ async fn only_a_reader_gets_the_ids_of_players_in_the_public_view() {
             public_view: true,
             ..Default::default()
         };
-        let hunt = client.hunt(hunt_request("h")).await.expect("found");
+        let hunt = v1::GetHuntRequest {
+            public_view: true,
+            ..hunt_request("h")
+        };
+        let hunt = client.hunt(hunt).await.expect("found");
         let mut encoded = vec![
             hunt.encode_to_vec(),
             (client.scoreboard(board).await.expect("found")).encode_to_vec(),
         ];
         let frames = client.scoreboard_history(history).await.expect("allowed");
         encoded.push(frames.iter().flat_map(Message::encode_to_vec).collect());
-        let events = subscribed_events(&client, 7).await;
-        encoded.extend(events[4..].iter().map(Message::encode_to_vec));
+        let request = v1::SubscribeAllRequest {
+            public_view: true,
+            ..Default::default()
+        };
+        let mut subscription = client.subscribe_all_with(request).await.expect("allowed");
+        for offset in 0..7 {
+            let event = subscription.next().await.expect("an event");
+            encoded.extend((offset >= 4).then(|| event.encode_to_vec()));
+        }
         for bytes in encoded {
             let text = String::from_utf8_lossy(&bytes);
-            assert!(text.contains(shown), "{name}: {text}");
-            assert_eq!(text.contains(ID), shown == ID, "{name}: {text}");
+            assert!(text.contains("#2") && !text.contains(ID), "{name}: {text}");
         }
 
         // A filter would tell whether an id plays.
@@ -456,6 +466,6 @@ async fn only_a_reader_gets_the_ids_of_players_in_the_public_view() {
             ..Default::default()
         };
         let mut filtered = client.subscribe(Start::Offset(0), Some(filter));
-        assert_eq!(filtered.next().await.is_ok(), shown == ID, "{name}");
+        assert_eq!(filtered.next().await.is_ok(), name == "site", "{name}");
     }
 }

@@ -56,7 +56,7 @@ func follow(ctx context.Context) error {
 		const silence = 1500 * time.Millisecond // A working node sends a message every second.
 		ctx, cancel := context.WithCancel(ctx)
 		watchdog := time.AfterFunc(silence, cancel)
-		stream, err := node.SubscribeAll(ctx, &pb.SubscribeAllRequest{From: cursor})
+		stream, err := node.SubscribeAll(ctx, &pb.SubscribeAllRequest{Start: cursor})
 		if err != nil {
 			return err
 		}

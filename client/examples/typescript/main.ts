@@ -66,7 +66,7 @@ function appendOnce(key: string, ...events: Event[]): Promise<AppendResponse__Ou
 function follow(): Promise<void> {
   let cursor = "beginning";
   return retry(Infinity, async (node) => {
-    const stream = node.subscribeAll({ from: cursor }, metadata);
+    const stream = node.subscribeAll({ start: cursor }, metadata);
     // A working node sends a message every second.
     const watchdog = setTimeout(() => stream.cancel(), 1500);
     for await (const page of stream as AsyncIterable<SubscribeAllResponse__Output>) {

@@ -89,7 +89,7 @@ def _request(kind, query):
     selected = pb.Filter(
         hunts=query.hunts, players=query.players, types=kinds, custom_types=query.custom_types
     )
-    request = kind(filter=selected, public_view=query.public, **{"from": query.start})
+    request = kind(filter=selected, public_view=query.public, start=query.start)
     for name in "from_time", "until_time":
         if getattr(query, name):
             getattr(request, name).FromDatetime(getattr(query, name))

@@ -289,9 +289,7 @@ def test_a_public_follower_ends_up_with_the_public_scoreboard(shared, game):
             [visibility("bo", False)],
         ):
             shared.append(*changes)
-            request = pb.ReadAllRequest(
-                public_view=True, filter={"hunts": [game]}, **{"from": cursor}
-            )
+            request = pb.ReadAllRequest(public_view=True, filter={"hunts": [game]}, start=cursor)
             pages = StockGrpc(shared.nodes).call(
                 lambda it, r=request: list(EventServiceStub(it).ReadAll(r))
             )

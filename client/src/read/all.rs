@@ -29,7 +29,7 @@ pub enum StartAll {
 
 impl StartAll {
     pub(crate) fn into_request(self) -> v1::SubscribeAllRequest {
-        let (from, from_time) = match self {
+        let (start, from_time) = match self {
             Self::Beginning => (BEGINNING.to_owned(), None),
             Self::Earliest => (EARLIEST.to_owned(), None),
             Self::End => (LATEST.to_owned(), None),
@@ -37,7 +37,7 @@ impl StartAll {
             Self::Time(time) => (BEGINNING.to_owned(), Some(time)),
         };
         v1::SubscribeAllRequest {
-            from,
+            start,
             from_time,
             ..v1::SubscribeAllRequest::default()
         }
@@ -107,7 +107,7 @@ impl ReaderAll {
             let count = page.events.len() as u64;
             self.is_done = page.at_end || (1..=count).contains(&self.request.max_events);
             self.request.max_events = self.request.max_events.saturating_sub(count);
-            self.request.from.clone_from(&page.cursor);
+            self.request.start.clone_from(&page.cursor);
             return Ok(Some(page));
         }
         Ok(None)
@@ -181,7 +181,7 @@ impl SubscriptionAll {
                 continue;
             };
             self.pages.note_delay(page.delayed);
-            self.request.from = page.cursor;
+            self.request.start = page.cursor;
             self.skipped.extend(page.skipped);
             self.buffer.events = page.events.into();
             self.buffer.pattern = page.event_cursor.unwrap_or_default();
@@ -193,7 +193,7 @@ impl SubscriptionAll {
     /// filter continues without a gap or a duplicate.
     #[must_use]
     pub fn cursor(&self) -> VectorCursor {
-        self.buffer.cursor(&self.request.from)
+        self.buffer.cursor(&self.request.start)
     }
 
     /// Returns what [`StartAll::Earliest`] has left out.

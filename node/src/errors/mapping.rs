@@ -220,7 +220,7 @@ impl ErrorMapping {
             ApiError::ForeignPosition { wanted, own } => table::WRONG_CLUSTER
                 .with("expected", wanted)
                 .with("actual", own)
-                .with("field", "from"),
+                .with("field", "start"),
             ApiError::BeyondEnd { asked, end } => {
                 table::BEYOND_END.with("asked", asked).with("end", end)
             }

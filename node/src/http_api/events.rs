@@ -52,7 +52,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
     let size = size.map_err(ApiError::from)?;
     let last = last(query)?;
     let request = v1::ReadAllRequest {
-        from: query.get("from")?,
+        start: query.get("from")?,
         filter: Some(filter(query)?),
         max_events: if last > 0 { 0 } else { size as u64 },
         consistency: query.consistency()?,
@@ -63,7 +63,7 @@ pub(super) async fn read_events(exchange: Exchange) -> Responded {
         public_view: query.flag("public_view")?,
         ..v1::ReadAllRequest::default()
     };
-    let mut start = request.from.clone();
+    let mut start = request.start.clone();
     let parts = exchange.events().read_all(exchange.request(request)).await;
     let mut parts = parts?.into_inner();
 

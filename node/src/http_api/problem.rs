@@ -111,8 +111,11 @@ impl Problem {
 
 /// Returns the name that a field of a gRPC request has over HTTP: `filter.hunts` is `hunt`.
 fn name_of(field: &str) -> &str {
-    let list = field.strip_prefix("filter.");
-    list.and_then(|it| it.strip_suffix('s')).unwrap_or(field)
+    match field.strip_prefix("filter.") {
+        Some(list) => list.strip_suffix('s').unwrap_or(list),
+        None if field == "start" => "from",
+        None => field,
+    }
 }
 
 pub(super) fn response_of(status: StatusCode, document: &Value) -> Response<Body> {

@@ -76,7 +76,7 @@ pub(super) async fn stream_events(exchange: Exchange) -> Responded {
         from => from.unwrap_or(LATEST),
     };
     let request = exchange.request(v1::SubscribeAllRequest {
-        from: exchange
+        start: exchange
             .header(LAST_ID_HEADER)?
             .unwrap_or_else(|| from.to_owned()),
         filter: Some(filter(query)?),

@@ -110,15 +110,15 @@ async fn tail(
     request: proto::ReadAllRequest,
     limit: u64,
 ) -> Result<(), Failure> {
-    let from = if request.last > 0 {
+    let start = if request.last > 0 {
         print_all(client, format, request.clone()).await?.cursor
-    } else if request.from.is_empty() && request.from_time.is_none() {
+    } else if request.start.is_empty() && request.from_time.is_none() {
         LATEST.to_owned()
     } else {
-        request.from
+        request.start
     };
     let subscribing = client.subscribe_all_with(proto::SubscribeAllRequest {
-        from,
+        start,
         filter: request.filter,
         from_time: request.from_time,
         partition: request.partition,

@@ -13,7 +13,7 @@ pub(super) fn read_request(
     filter: FilterArguments,
 ) -> Result<proto::ReadAllRequest, Failure> {
     Ok(proto::ReadAllRequest {
-        from: from.unwrap_or_default(),
+        start: from.unwrap_or_default(),
         partition: filter.partition,
         filter: Some(parse_filter(filter)?),
         from_time: range.start.from_time,

@@ -104,7 +104,7 @@ class _Source:
         return since is not None and time.monotonic() > since + self._cluster.timeout
 
     def _note(self, page: _Page) -> None:
-        setattr(self._request, "from", page.cursor)
+        self._request.start = page.cursor
         if isinstance(page, pb.SubscribeAllResponse):
             since = self._delayed_since or time.monotonic()
             self._delayed_since = since if page.delayed else None
@@ -139,7 +139,7 @@ class AsyncReader:
         self._page: _Page = pb.ReadAllResponse()
         self._events: deque[CommittedEvent] = deque()
         # The cursor before the page, and the offset of the last event returned from the page.
-        self._cursor_before: str = getattr(request, "from")
+        self._cursor_before = request.start
         self._offset: int | None = None
         self._close = weakref.finalize(self, _close_source, self._source)
 
@@ -147,7 +147,7 @@ class AsyncReader:
     async def _open(cls, cluster: Cluster, start: str, request: _Request) -> Self:
         if not start:
             raise ValueError('start must be a cursor or a word such as "beginning", not ""')
-        setattr(request, "from", "latest" if start == "end" else start)
+        request.start = "latest" if start == "end" else start
         reader = cls(cluster, request)
         # The first page fixes where "end" is, and reveals a refusal now instead of later.
         try:

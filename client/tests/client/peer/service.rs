@@ -375,11 +375,11 @@ impl proto::event_service_server::EventService for Service {
             at_end: next_offset == end_offset,
             ..Default::default()
         };
-        let skipped = (request.from == "earliest").then(|| proto::Skipped {
+        let skipped = (request.start == "earliest").then(|| proto::Skipped {
             to_offset: self.shared.state().released,
             ..Default::default()
         });
-        let from = skipped.map_or(offset_of(&request.from), |it| it.to_offset);
+        let from = skipped.map_or(offset_of(&request.start), |it| it.to_offset);
         self.check_kept(0, from)?;
         let (sender, receiver) = mpsc::channel(4);
         let first = sender.try_send(Ok(proto::ReadAllResponse {
@@ -410,7 +410,7 @@ impl proto::event_service_server::EventService for Service {
             ..Default::default()
         };
         let (sender, receiver) = mpsc::channel(4);
-        let from = offset_of(&request.from);
+        let from = offset_of(&request.start);
         let first = sender.try_send(Ok(page(Vec::new(), from, 0)));
         first.expect("the channel is empty");
         let filter = request.filter.unwrap_or_default();

@@ -83,7 +83,7 @@ fn request(query: &Query) -> Result<ReadAllRequest, Problem> {
     let before = query.text("before");
     let is_forwards = before.is_empty() && (query.get("after").is_some() || from_time.is_some());
     Ok(ReadAllRequest {
-        from: query.get("after").unwrap_or(EARLIEST).to_owned(),
+        start: query.get("after").unwrap_or(EARLIEST).to_owned(),
         filter: Some(parse_filter(arguments(query))?),
         from_time,
         until_time,

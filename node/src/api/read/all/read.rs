@@ -30,7 +30,7 @@ pub(in crate::api) async fn start_read_all(
     Bounds::of_read(&shared)?;
     let level = consistency_from_proto(request.consistency);
     let selected = v1::SubscribeAllRequest {
-        from: request.from,
+        start: request.start,
         filter: request.filter,
         consistency: request.consistency,
         from_time: request.from_time,

@@ -19,7 +19,7 @@ use crate::wire::{
     Bounds, InvalidRequest, filter_from_proto, filter_of_partition, timestamp_of_ms,
 };
 
-/// The kind of a request's `from`.
+/// The kind of a request's `start`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Beginning,
@@ -52,12 +52,12 @@ impl Selection {
         // The filter is checked before it is copied for each partition.
         filter_from_proto(request.filter.clone())?;
         call.caller.check_filter(request.filter.as_ref())?;
-        let from = request.from.trim();
+        let start = request.start.trim();
         let mut selection = Self {
             context: context.clone(),
             call: call.clone(),
             own_id: context.peers().identity().cluster_id,
-            start: match from {
+            start: match start {
                 "" | BEGINNING => Start::Beginning,
                 EARLIEST => Start::Earliest,
                 LATEST => Start::Latest,
@@ -71,7 +71,7 @@ impl Selection {
         let covered = selection.checked_partitions()?;
 
         let mut cursor = match selection.start {
-            Start::Position => selection.parse("from", from, &covered)?,
+            Start::Position => selection.parse("start", start, &covered)?,
             _ => Cursor::default(),
         };
         if cursor.cluster_id.is_empty() {

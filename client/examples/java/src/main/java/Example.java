@@ -48,7 +48,7 @@ public class Example {
   }
 
   static void follow() {
-    var request = SubscribeAllRequest.newBuilder().setFrom("beginning");
+    var request = SubscribeAllRequest.newBuilder().setStart("beginning");
     try {
       retry(Instant.MAX, node -> {
         var stream = node.subscribeAll(request.build());
@@ -60,7 +60,7 @@ public class Example {
               var text = committed.getEvent().getCustom().getPayload().toStringUtf8();
               System.out.println("event " + committed.getOffset() + " " + text);
             }
-            request.setFrom(page.getCursor());
+            request.setStart(page.getCursor());
           }
         } catch (TimeoutException silence) {
           stream.cancel("the node is silent", silence);

@@ -108,9 +108,10 @@ async fn a_kept_view_has_the_old_ranks_with_the_present_names_until_it_expires()
     )])
     .await;
     let (frozen, top) = page(0, 0, true).await;
+    let (_, top_with_id) = page(0, 0, false).await;
     append(vec![event(
         "h",
-        &top.player,
+        &top_with_id.player,
         Kind::PlayerDisqualified(Default::default()),
     )])
     .await;

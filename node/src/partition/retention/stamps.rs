@@ -158,6 +158,7 @@ mod tests {
 
     #[test]
     fn an_entry_in_doubt_ages_from_its_latest_time() {
+        crate::server::tests::plant_named_bug();
         let latest_ms = Some(24 * HOUR_MS);
         assert!(!expires(latest_ms, 26 * HOUR_MS), "I50: it expires early");
         assert!(expires(latest_ms, 26 * HOUR_MS + 1));

@@ -60,7 +60,7 @@ const NEW_COMMANDS: [&str; 0] = [];
 
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// The `huntlog-node` binary of the earlier release.
+    /// The `huntlog-node` binary of the earlier release. Its `huntctl` is in the same directory.
     pub old: PathBuf,
     /// The duration of the load. The steps of the upgrade must end before the load
     /// does.
@@ -262,7 +262,11 @@ impl Upgrade {
     }
 
     fn huntctl(&self, endpoints: &[String]) -> Command {
-        let mut command = Command::new(&self.huntctl);
+        Self::command(&self.huntctl, endpoints)
+    }
+
+    fn command(huntctl: &Path, endpoints: &[String]) -> Command {
+        let mut command = Command::new(huntctl);
         command
             .env_remove("HUNTLOG_CONTEXT")
             .arg("--endpoints")
@@ -323,7 +327,9 @@ impl Upgrade {
     ) -> Result<(Child, u64), UpgradeError> {
         let events = RATE * time.as_secs();
         let flowing = self.cluster.dir().join("flowing");
-        let mut load = self.huntctl(&self.cluster.endpoints());
+        // Clients are upgraded last, so the load comes from the old release.
+        let old_huntctl = self.old.with_file_name("huntctl");
+        let mut load = Self::command(&old_huntctl, &self.cluster.endpoints());
         load.args(["-o", "json", "play", "--hunt", "upgraded"])
             .args(["--sessions", "8", "--batch", "32"])
             .args(["--rate", &RATE.to_string()])

@@ -11,7 +11,7 @@ use crate::upgrade::{Plan, Report, UpgradeError, execute};
 
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// The `huntlog-node` binary of the release to upgrade from.
+    /// The `huntlog-node` binary of the release to upgrade from, with its `huntctl` beside it.
     #[arg(long)]
     old: PathBuf,
     /// The duration of the load in seconds. The steps of the upgrade must end before
